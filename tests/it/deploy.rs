@@ -131,8 +131,8 @@ fn prometheus_accepts_the_rules() {
     }
 }
 
-/// Regression: without an interval Prometheus scrapes every minute, and half of the panels were empty, because Grafana
-/// computes rates for intervals of 15 seconds.
+/// Regression: half of the panels were empty. Prometheus scrapes once a minute by default, but Grafana computes rates
+/// for a scrape interval of 15 seconds.
 #[test]
 fn members_are_scraped_as_often_as_grafana_expects() {
     for file in ["prometheus.yml", "kubernetes/prometheus.yaml", "kubernetes/podmonitor.yaml"] {

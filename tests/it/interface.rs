@@ -205,7 +205,7 @@ fn metrics(text: &str) -> Names {
         }
         let mut names = BTreeSet::new();
         for labels in samples.iter().filter_map(|sample| sample.split_once('{')) {
-            // Before each `="` is a name, preceded by the end of the previous value.
+            // Splitting at `="` yields the rest of the previous value, followed by the next label name.
             let (before_values, _) = labels.1.rsplit_once("=\"").unwrap_or_default();
             let parts = before_values.split("=\"");
             names.extend(parts.filter_map(|part| part.rsplit([',', '"']).next()));

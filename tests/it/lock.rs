@@ -291,7 +291,7 @@ async fn observers_on_every_member_see_each_leader_and_each_proclamation() {
     }
 }
 
-/// etcd reports such a candidate as the leader.
+/// A candidate whose key was deleted must not win the election. etcd reports it as the leader.
 #[tokio::test]
 async fn candidate_without_its_key_does_not_win() {
     let server = Server::start_alone(&program_under_test());

@@ -4,9 +4,9 @@
 //! file of `tests/corpus/<target>/`, and then mutations of both until its time is up. A failing input is written to a
 //! file, and the panic message says how to reproduce it. Such an input should be added to the corpus permanently.
 //!
-//! This is used instead of a crate because bugs here are found by structure (fields, lengths, nesting) and by the
-//! checks, not by coverage, and because it adds no dependency to compile. The file is also part of the unit tests of
-//! the library and of `quoratectl`, whose decoders are private.
+//! No fuzzing crate is used: these bugs are found by structure-aware mutations (fields, lengths, nesting) and by the
+//! checks rather than by coverage guidance, and a crate would add compile time. The file is also part of the unit tests
+//! of the library and of `quoratectl`, whose decoders are private.
 //!
 //! | variable | meaning |
 //! |---|---|

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 
-/// Regression: the shell did not show what its user typed after the process had been ended.
+/// Regression: terminal echo stayed off after a signal ended the process at a prompt.
 #[test]
 fn signal_at_a_prompt_restores_the_echo() {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;

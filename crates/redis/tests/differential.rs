@@ -151,7 +151,7 @@ impl Ours {
 /// - Ranges and positions: `B` and `C` ends of ranges by score and by name, `Q` and `W` degrees, `F` and `U` a length
 ///   with its unit.
 ///
-/// Words in brackets are optional, and `a|b` is one of both.
+/// Words in brackets are optional, and `a|b` is either `a` or `b`.
 const SHAPES: &str = include_str!("shapes.txt");
 
 /// Commands whose replies have no order.
@@ -465,7 +465,7 @@ fn random_commands_respond_like_redis() {
         let command = shapes.next();
         let shown = command.iter().map(|word| format!("{:?}", word.escape_ascii().to_string()));
         let shown = shown.collect::<Vec<_>>().join(" ");
-        // With a BY pattern without a star, nothing is sorted, and sets have no order.
+        // SORT does not sort if its BY pattern has no `*`, so the elements of a set come in any order.
         let is_unsorted = command.iter().any(|word| word == "nothing");
         let name =
             if is_unsorted { "keys".to_owned() } else { command[0].escape_ascii().to_string() };

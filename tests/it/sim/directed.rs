@@ -301,7 +301,7 @@ fn leader_with_a_fast_lease_clock_returns(seed: u64) -> Vec<String> {
         let value = Bytes::from("v");
         let put = PutRequest { key: key.clone(), value, lease: 5, ..PutRequest::default() };
         cluster.call_until_ok(first, Op::Put(put.clone())).await;
-        // An entry that the others have in their logs, and that the next leader commits seconds later.
+        // Replicate an entry without committing it. The next leader commits it seconds later.
         for other in others.clone() {
             cluster.world.net.change(other, first, |link| link.is_blocked = true);
         }
@@ -371,8 +371,8 @@ fn keep_alive_waits_for_a_pending_expiry(seed: u64) -> Vec<String> {
     })
 }
 
-/// After a long time without writes, leadership is transferred, with every second seed to a member that was partitioned
-/// until shortly before. The idle time counts towards the TTL of leases.
+/// Leadership is transferred after a long time without writes. With even seeds, the new leader is a member that was
+/// partitioned until shortly before. The idle time counts towards the TTL of leases.
 fn idle_time_counts_towards_ttls(seed: u64) -> Vec<String> {
     const TTL: Duration = Duration::from_secs(60);
     run_scenario(seed, async |cluster| {
@@ -529,8 +529,8 @@ fn fast_receiver_needs_one_snapshot(seed: u64) -> Vec<String> {
     })
 }
 
-/// A snapshot reaches a follower whose disk has yet to flush an entry that was not committed when the follower received
-/// it. Users of openraft have reported a panic here. This implementation waits for the disk.
+/// A follower receives an uncommitted entry, and then a snapshot before its disk has flushed that entry. Users of
+/// openraft have reported a panic here. This implementation waits for the disk.
 fn snapshot_overtakes_a_flush(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

@@ -36,7 +36,7 @@ const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(120);
 /// Interval at which the monitor samples the members.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The first client number of the liveness check.
+/// The clients of the liveness check are numbered from here.
 const FIRST_PROBE: usize = 900;
 
 /// The result of one run.

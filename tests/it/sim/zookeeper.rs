@@ -1,8 +1,8 @@
 //! ZooKeeper clients of the simulation: sessions that move from member to member, with ephemeral and sequential nodes
 //! and conditional writes.
 //!
-//! This file has the clients and the final checks, `connection` a session on one member and the checks of what it sees
-//! there.
+//! This file contains the clients and the final checks. `connection` runs a session on one member and checks what the
+//! session observes.
 //!
 //! A connection is a task of the member's process, and ends with it. It calls the functions that the ZooKeeper front
 //! end uses.

@@ -1,4 +1,4 @@
-//! The crate as the server uses it: entries of the log, storage, restarts and bytes of clients.
+//! Tests of the crate as the server uses it: log entries, storage, restarts and raw client input.
 
 mod member;
 mod model;
