@@ -134,7 +134,7 @@ impl Scope {
         self.inner.environment.suspended()
     }
 
-    /// Kills the scope and reports `reason`, where a real member would end its process.
+    /// Simulates a process exit: kills the scope and reports `reason`.
     pub fn exit(&self, reason: &str) {
         if self.kill() {
             self.inner.environment.exited(reason);

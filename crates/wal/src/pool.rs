@@ -25,11 +25,12 @@ const ZERO_CHUNK_BYTES: usize = 16 * 1024;
 const SYNC_BYTES: u64 = 4 * 1024 * 1024;
 /// The interval of checks for disk space.
 const RETRY: Duration = Duration::from_secs(1);
-/// The writer checks the disk space at least each time that it has written this many bytes.
+/// The writer checks the disk space whenever it has written this many bytes, if not sooner.
 const CHECK_BYTES: u64 = 1024 * 1024;
-/// The maximum size of the reserve, the disk space that is kept free for the state; it is a quarter of a segment's size
-/// if that is less. Spare files leave it free, and new writes are refused once some of it is used. Three quarters serve
-/// writes that were accepted before, deletions and elections. The writer waits once less than a quarter is left.
+/// Upper bound of the reserve, the disk space that is kept free for the state. The reserve is a quarter of the segment
+/// size, up to this limit. Spare files never use it, and new writes are refused once any of it is used. Deletions,
+/// elections and writes that were already accepted may use three quarters of it. The writer waits once less than a
+/// quarter is left.
 const RESERVE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const SUFFIX_READY: &str = ".spare";
 const SUFFIX_UNFINISHED: &str = ".tmp";
@@ -53,7 +54,7 @@ enum Disposed {
 struct State {
     spares: Vec<SpareFile>,
     unused: VecDeque<Arc<Segment>>,
-    /// The segment that was renamed or removed last, while that change is not durable yet.
+    /// The most recently renamed or removed segment, until that change is durable.
     disposed: Option<Disposed>,
     /// Size of the file that the writer is waiting for; 0 if it does not wait.
     wanted_bytes: u64,
@@ -81,8 +82,8 @@ pub(super) struct SegmentPool {
 }
 
 impl Wal {
-    /// From now on, the space that the state will need for `backlog` does not count as free. The state writes later
-    /// than the log, and must not find the disk full.
+    /// From now on, the space that the state will need for `backlog` does not count as free. The state is written after
+    /// the log, and must not run out of space.
     pub fn watch_state(&self, backlog: StateBacklog) {
         *self.pool.state_backlog.lock() = Some(backlog);
     }
@@ -264,7 +265,7 @@ impl SegmentPool {
         }
         let has_room = !Self::lacks_spare(&state);
         if !has_room {
-            // The writer does not wait for such a file.
+            // Withdraw the request: the writer will not wait for a file of this size.
             state.wanted_bytes = 0;
         }
         has_room
@@ -275,8 +276,8 @@ impl SegmentPool {
         !state.spares.iter().any(enough)
     }
 
-    /// Waits while the disk is full. `written_bytes` is the number of bytes written since the last check; returns false
-    /// if they are too few for another check. Fails only if the log is closed.
+    /// Waits while the disk is full. `written_bytes` counts the bytes written since the last check. Returns false if no
+    /// check is due yet. Fails only if the log is closed.
     pub(super) fn wait_for_space(&self, written_bytes: u64) -> Result<bool, WalError> {
         let is_full = || self.is_disk_full.load(Ordering::Relaxed);
         if written_bytes < CHECK_BYTES && !is_full() {
@@ -299,7 +300,7 @@ impl SegmentPool {
 
     /// Fails if less than the reserve is left on either disk. Other programs can use it up at any time.
     fn check_reserve(&self) -> io::Result<()> {
-        // Without a thread of its own, the pool runs on the writer, which then could not wait.
+        // Without its own thread, the pool runs on the writer, so the writer cannot block waiting for space.
         if !matches!(self.workers, Workers::Threads) {
             return Ok(());
         }
@@ -342,8 +343,8 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Renames or removes the oldest unused segment; false if there is none. If the previous change is not durable yet
-    /// because a flush failed, it is not repeated, as the old name no longer exists.
+    /// Renames or removes the oldest unused segment; false if there is none. If a flush failed after the previous
+    /// rename or removal, that operation is not repeated, because the old name no longer exists.
     fn release_oldest(&self) -> io::Result<bool> {
         let mut state = self.state.lock();
         if state.disposed.is_some() {

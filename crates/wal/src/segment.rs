@@ -65,7 +65,7 @@ pub(super) struct SegmentHeader {
     pub(super) sequence: u64,
     /// Number of the segment's first record.
     pub(super) first_lsn: u64,
-    /// The index that the next appended entry would have had.
+    /// The next log index at the time the segment was created.
     pub(super) next_index: u64,
     /// Checksum of the previous segment's last record; 0 if there is none.
     pub(super) previous_crc: u32,

@@ -122,8 +122,8 @@ impl Auth {
         })
     }
 
-    /// A fingerprint of the password hash of `user` for a [`Credential`], never 0. It changes like the
-    /// [`Auth::token_key`].
+    /// A fingerprint of the password hash of `user` for a [`Credential`], never 0. It changes whenever
+    /// [`Auth::token_key`] does.
     pub fn password_fingerprint(&self, user: &str) -> Option<u64> {
         let sum = crc32c::crc32c(self.password_hash(user)?);
         Some(match self.enabled_at {
@@ -178,7 +178,7 @@ impl Auth {
         having.for_each(|account| account.refresh(roles));
     }
 
-    /// Everything as pairs of etcd's buckets.
+    /// All auth data as key-value pairs in etcd's buckets.
     pub fn pairs(&self) -> impl Iterator<Item = (&'static str, Bytes, Bytes)> + '_ {
         let roles = self.roles.values();
         let users = self.users.values().map(|account| &account.user);

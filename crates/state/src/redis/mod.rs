@@ -27,7 +27,7 @@ pub(super) struct Redis {
     refused: Vec<(Place, Reply)>,
     /// The place of the next command.
     place: Place,
-    /// The number of the first `Body::Redis` in this entry to which the rules of the current feature level apply.
+    /// The index of the first `Body::Redis` in this entry that runs under the current feature level.
     raised_at: usize,
 }
 
@@ -68,9 +68,9 @@ impl Redis {
         self.store.model.set_rules(rules(level));
     }
 
-    /// During a replay, sets the rules by which the next command was executed the first time. `level` is the current
-    /// feature level. If this entry has raised it, the commands before that had [`Rules::Level1`]: entries are only
-    /// replayed from [`Rules::Level2`] on.
+    /// During a replay, restores the rules under which the next command originally ran. `level` is the current feature
+    /// level. Commands that precede a level increase in this entry ran under [`Rules::Level1`], since replays only
+    /// happen from [`Rules::Level2`] on.
     fn restore_rules(&mut self, level: Level) {
         let was_raised = self.place.0 >= self.raised_at;
         self.store.model.set_rules(if was_raised { rules(level) } else { Rules::Level1 });
