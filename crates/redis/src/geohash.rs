@@ -84,7 +84,7 @@ impl Cell {
             longitude: edge(column, LONGITUDE_MAX),
             latitude: edge(row, LATITUDE_MAX),
         };
-        // ZADD can set scores that are no hashes. Their cells are outside the grid.
+        // ZADD can set scores that are not valid geohashes. Their cells are outside the grid.
         let next = |at: u32| at.wrapping_add(1);
         (corner(self.column, self.row), corner(next(self.column), next(self.row)))
     }

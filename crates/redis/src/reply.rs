@@ -56,9 +56,9 @@ pub enum Reply {
     Status(Cow<'static, str>),
     /// An error as one of several replies.
     Error(Error),
-    /// A status of a script that is not UTF-8.
+    /// A non-UTF-8 status returned by a script.
     RawStatus(Data),
-    /// An error of a script that is not UTF-8.
+    /// A non-UTF-8 error returned by a script.
     RawError(Data),
     /// An integer.
     Integer(i64),
@@ -143,8 +143,8 @@ impl Replies {
         self.push(if is_full { Reply::Error(Self::REFUSAL) } else { call() });
     }
 
-    /// Executes a command of a transaction, which is executed completely. Its reply is omitted if the replies have
-    /// reached their maximum size.
+    /// Executes a command of a transaction. It is never refused, because a transaction must run to completion. Its
+    /// reply is omitted if the replies have reached their maximum size.
     pub fn add_atomic(&mut self, call: impl FnOnce() -> Reply) {
         let is_full = self.bytes > Self::BYTES_MAX;
         let reply = call();

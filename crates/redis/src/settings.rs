@@ -77,7 +77,7 @@ const ALL: [(&str, Kind, &str); 39] = [
 /// A setting that release 0.2.0 does not know.
 const ZIPLIST_VALUE: &str = "zset-max-ziplist-value";
 
-/// The other name of a setting that Redis renamed, and that it knows by both names.
+/// The alias of a setting. Redis renamed `ziplist` to `listpack`, and accepts both names.
 fn alias(name: &str) -> Option<&'static str> {
     let other = if name.contains("ziplist") {
         name.replace("ziplist", "listpack")
@@ -227,7 +227,7 @@ impl Keyspace {
 mod tests {
     use super::*;
 
-    /// Regression: only the given name of a renamed setting got the value.
+    /// Regression: setting a value did not change it under the setting's alias.
     #[test]
     fn renamed_setting_has_one_value() {
         let mut space = Keyspace::default();

@@ -291,7 +291,7 @@ pub enum Read<'a> {
     GetAcl { path: &'a str },
     /// The number of nodes below this one.
     GetAllChildrenNumber { path: &'a str },
-    /// The ephemeral nodes of the own session whose paths begin with `prefix`.
+    /// This session's ephemeral nodes whose paths begin with `prefix`.
     GetEphemerals { prefix: &'a str },
     /// Several of `GetData` and `GetChildren`, each with its own result.
     Multi(Vec<Read<'a>>),
@@ -424,7 +424,7 @@ pub struct RequestHeader {
 impl<'a> Request<'a> {
     /// Decodes a frame without its length. `None` if it is too short for a header: then the connection is closed.
     ///
-    /// The error is the one to reply: [`Code::Unimplemented`], after which the connection is closed, or
+    /// The error is the code to send to the client: [`Code::Unimplemented`], after which the connection is closed, or
     /// [`Code::MarshallingError`].
     pub fn decode(frame: &'a [u8]) -> Option<(RequestHeader, Result<Request<'a>, Code>)> {
         let from = &mut &*frame;

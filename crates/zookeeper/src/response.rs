@@ -82,7 +82,7 @@ impl Jute<'_> for Stat {
 pub enum Response<'t> {
     /// No record: `ping`, `auth`, `setWatches`, `removeWatches`, `closeSession` and others.
     Empty,
-    /// `create` without a Stat; the other operations that create nodes with one.
+    /// Operations that create a node. All but `create` return a Stat.
     Created { path: Arc<str>, stat: Option<Stat> },
     /// `delete`.
     Deleted,
@@ -94,7 +94,7 @@ pub enum Response<'t> {
     Data { data: Option<Cow<'t, [u8]>>, stat: Stat },
     /// `getACL`.
     Acl { acl: Vec<Acl>, stat: Stat },
-    /// `getChildren`; with a Stat `getChildren2`.
+    /// `getChildren`, or `getChildren2` if there is a Stat.
     Children { names: Children, stat: Option<Stat> },
     /// `sync`.
     Path(String),
@@ -304,7 +304,7 @@ impl Reply<'_> {
         });
     }
 
-    /// Decodes a reply to the operation `op`, from a frame without its length, with its xid.
+    /// Decodes a reply to the operation `op` from a frame without its length prefix. Returns the xid and the reply.
     pub fn decode(op: i32, frame: &[u8]) -> Option<(i32, Reply<'static>)> {
         let from = &mut &*frame;
         let xid = i32::read(from)?;

@@ -7,8 +7,7 @@ use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
 
-/// The maximum result of [`words`]: 128 MB of memory, and some ten milliseconds during which the member applies nothing
-/// else.
+/// The maximum result of [`words`]: it takes 128 MB of memory, and blocks the apply loop for tens of milliseconds.
 pub(crate) const WORDS_MAX: usize = 1 << 24;
 /// The maximum number of pairs of bytes at level 1.
 const PAIRS_MAX_1: usize = 1 << 24;
@@ -97,7 +96,7 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
 /// Hyyrö in "Bit-parallel LCS-length computation revisited".
 fn compare(one: &[u8], other: &[u8]) -> (Vec<u8>, Vec<Match>) {
     let width = other.len().div_ceil(64);
-    // Where `other` has each byte, for those in `one`.
+    // For each byte value in `one`, a bitmap of its positions in `other`.
     let mut places = vec![Vec::new(); 256];
     for byte in one {
         places[usize::from(*byte)].resize(width, 0_u64);

@@ -36,7 +36,7 @@ struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    /// `types_for` is set if the option TYPE is allowed.
+    /// Parses the options. TYPE is accepted only if `types_for` gives the rules to validate it with.
     fn read(args: Args<'a>, types_for: Option<Rules>) -> Result<Self, Error> {
         let mut options = ScanArgs { count: 10, pattern: None, type_name: None };
         let (pairs, rest) = args.as_chunks::<2>();

@@ -191,9 +191,9 @@ pub(super) fn unread(view: &View<'_>, read: &ReadArgs<'_>, key: &[u8], text: &[u
     known.next().map_or(0, |next| stream.count() - stream.count_before(next))
 }
 
-/// Adds the option COUNT to an XREADGROUP for new entries. Returns its arguments, the position of the count, the number
-/// of entries that it requests from each stream, and the highest number of new entries in a stream. `None` if it reads
-/// pending entries, or one stream twice.
+/// Adds the option COUNT to an XREADGROUP for new entries. Returns the new arguments, the index of the count among
+/// them, and two numbers: the entries requested per stream, and the most unread entries in any stream. Returns `None`
+/// if the command reads pending entries or names a stream twice.
 pub(crate) fn counted_read(
     view: &View<'_>,
     args: Args<'_>,
@@ -201,7 +201,7 @@ pub(crate) fn counted_read(
     let read = ReadArgs::read(args).ok()?;
     let ids = &args[read.ids_at..];
     ids.iter().all(|id| id == ">").then_some(())?;
-    // The parts of the reply are combined by the names of the streams.
+    // Partial replies are merged by stream name, so the names must be distinct.
     let is_repeated = |(at, key)| read.keys[..at].contains(key);
     (!read.keys.iter().enumerate().any(is_repeated)).then_some(())?;
     let unread = read.keys.iter().map(|key| unread(view, &read, key, b">")).max()?;

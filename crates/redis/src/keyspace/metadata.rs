@@ -11,7 +11,7 @@ pub(crate) const SCRIPTS: usize = DATABASES;
 /// The number of places for databases.
 pub(crate) const PLACES: usize = DATABASES + 1;
 
-/// The offset of the time of day is stored as a setting, because releases that do not know it preserve settings.
+/// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
 /// The checksum of the written records is stored in the same way.
 const SUM: &str = "quorate-sum";
@@ -77,7 +77,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Release 0.2.0 does not know this value, but then it is 0. No setting has an empty name.
+        // Release 0.2.0 does not know this value, but it stays 0 at feature level 1. It is stored under the empty name,
+        // which no setting has.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);

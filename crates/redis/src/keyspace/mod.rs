@@ -534,7 +534,7 @@ impl Keyspace {
     /// expires early or late because of them. After an outage, during which the cluster's clock stood still, the keys'
     /// clock advances by the missed time, but by at most `outage_ms_max`.
     pub fn set_time_of_day(&mut self, unix_ms: u64, outage_ms_max: u64) {
-        // A shorter time is no outage: the clocks of members may differ by this much.
+        // A shorter gap does not count as an outage: the clocks of members may differ by this much.
         const OUTAGE_MS_MIN: u64 = 1000;
         const UNIX_MS_MAX: u64 = 1 << 53;
         if self.rules < Rules::Level2 {

@@ -221,7 +221,7 @@ mod tests {
                 .map(|name| space.view(0, 5000, 5000, 0).has_existed_since(name.as_bytes(), seen))
         };
         execute(&mut space, 1000, "set k before px 100");
-        // The key has expired. Its removal later on is no change.
+        // The key has expired. Removing it later does not count as a change.
         let mut seen = space.view(0, 1200, 1200, 0).newest();
         execute(&mut space, 1300, "set third 1");
         execute(&mut space, 1300, "flushall");

@@ -63,12 +63,12 @@ pub(crate) use program::Programs;
 const SPENT: &str = "the script takes too many steps";
 /// The maximum length of a script in bytes. Compiling may take quadratic time.
 const SOURCE_BYTES_MAX: usize = 128 * 1024;
-/// The maximum number of stored scripts. Beyond it, and beyond [`STORE_BYTES_MAX`], others are forgotten.
+/// The maximum number of stored scripts. Scripts are evicted when this limit or [`STORE_BYTES_MAX`] is exceeded.
 const SCRIPTS_MAX: usize = 10_000;
 /// The maximum memory of all stored scripts together.
 const STORE_BYTES_MAX: usize = 32 << 20;
-/// The name of a sorted set with the checksums of the scripts that only EVAL has stored, in the order in which they
-/// were stored. The set is stored next to the scripts, whose checksums cannot equal this name.
+/// The name of a sorted set that lists the checksums of scripts stored by EVAL but not by SCRIPT LOAD, oldest first.
+/// The set is stored next to the scripts, whose checksums cannot equal this name.
 const EVALUATED: &[u8] = b"evaluated";
 
 /// The prelude, compiled once.

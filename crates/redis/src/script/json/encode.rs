@@ -32,7 +32,7 @@ struct Encoder<'a> {
 impl Encoder<'_> {
     fn put(&mut self, value: &Value, depth: i64) -> Result<()> {
         let bytes = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
-        // A table may contain the same table many times.
+        // Charge for every value: a small table can produce huge output by referencing another table many times.
         if !self.budget.take_slow(10 + bytes as u64 / 20, 5)
             || !self.budget.has_room(self.out.len())
         {
