@@ -68,7 +68,7 @@ enum CheckVerb {
     },
 }
 
-/// Flags for the time after the check.
+/// Flags for the cleanup after the check.
 #[derive(Args, Clone, Copy, Debug)]
 struct After {
     /// Compact the history of the written keys
@@ -399,7 +399,7 @@ impl Writer<'_> {
         self.left.set(left);
         if let Some(rate) = self.load.rate {
             let step = Duration::from_secs(1) / rate;
-            // At most one write per client may be late; others are skipped.
+            // After a stall, catch up by at most one write per client, and skip the other missed slots.
             let late = now().checked_sub(step * self.load.clients as u32).unwrap_or(self.start);
             let turn = self.turn.get().max(late);
             self.turn.set(turn + step);

@@ -185,8 +185,8 @@ fn unabbreviated(command: &Command, word: OsString) -> OsString {
 
 /// Moves flags from before the command to after it: in etcdctl `--rev=1 get k` reads at revision 1.
 ///
-/// As in etcdctl, a flag that only the command has takes the next word as its value unless it contains a `=`, even if
-/// it is a switch: in `--prefix get k`, `get` is the value of `--prefix`.
+/// As in etcdctl, a non-global flag without `=` takes the next word as its value, even if the flag is boolean: in
+/// `--prefix get k`, `get` is the value of `--prefix`.
 pub(crate) fn verb_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     let mut words = arguments.into_iter().peekable();
     let mut result: Vec<OsString> = words.by_ref().take(1).collect();
@@ -352,7 +352,7 @@ fn warn_of_unknown(flags: &[&Arg], variables: &[(String, String)]) {
 
 /// Describes an invalid command line in etcdctl's words, with a suggestion if there is one.
 ///
-/// Requests for help are no errors, and must have been handled before.
+/// Help requests are not errors; the caller must handle them first.
 pub(crate) fn usage(error: &clap::Error) -> Error {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),

@@ -17,7 +17,7 @@ const STRING_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Largest line in a reply, in bytes; only errors are long.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
-/// A server may be busy with another command for this long. A higher `--command-timeout` applies instead.
+/// The timeout for replies, unless `--command-timeout` is longer. The server may be busy with another command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum nesting of arrays; no reply has more.

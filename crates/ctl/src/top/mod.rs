@@ -63,7 +63,7 @@ pub(crate) async fn run(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut canvas = screen::Canvas::new(is_screen, out)?;
     let mut keys = is_screen.then(Keys::new);
-    // The first update has no rates. It is only shown on a screen, where the second one follows.
+    // The first update has no rates, so it is shown only on a terminal, where the next update replaces it.
     let mut is_shown = is_screen;
     loop {
         let state = tokio::select! {
@@ -139,7 +139,7 @@ impl<'a> Top<'a> {
     fn assume_members(&mut self, clients: Vec<(String, Client)>) {
         for (number, (endpoint, client)) in (0..).zip(clients) {
             let known = self.endpoints.iter().find(|(_, known)| **known == endpoint);
-            // A number in place of the id of a member that does not answer.
+            // The id of an unreachable member is unknown, so its position serves as a placeholder.
             let id = known.map_or(number, |(id, _)| *id);
             let member = Member { id, ..Member::default() };
             self.members.insert(id, Watched { member, endpoint, client, last: None });

@@ -34,7 +34,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Compares `wanted` with the store. Of the keys that begin with `prune`, those that are not wanted are deleted.
+    /// Compares `wanted` with the store. Keys with the prefix `prune` are deleted unless they are in `wanted`.
     pub(super) async fn new(
         client: &Client,
         wanted: &BTreeMap<Bytes, Bytes>,
