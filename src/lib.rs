@@ -35,7 +35,7 @@
 //!                  member  Member::propose              queue the command
 //!  raft thread             Proposer::run                combine all queued commands into one entry
 //!                  raft    Node::write → openraft       (a follower sends them to the leader: Node::forward)
-//!                            ├─ LogStore → wal          write and flush the own log
+//!                            ├─ LogStore → wal          write and flush the local log
 //!                            └─ Network                 replicate to the other members
 //!                          … committed: flushed by a majority, this member included …
 //!                          StateMachine::apply

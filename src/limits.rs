@@ -90,8 +90,8 @@ pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection between members.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The maximum size of data that has yet to be written to the storage. Then applying pauses, and soon proposing as
-/// well.
+/// The maximum number of bytes waiting to be written to the storage. At this limit applying pauses, and soon proposing
+/// does too.
 pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The time in which the next frame of a snapshot must arrive. The sender adds the transmission time of the frame.
@@ -192,7 +192,8 @@ const _: () = assert!(PROPOSAL_BYTES_MAX + REDIS_REQUEST_BYTES_MAX < LOG_RECORD_
 /// The maximum number of Redis commands that a client can write in one log entry. Others wait.
 pub const REDIS_PIPELINE_MAX: usize = 1024;
 
-/// The maximum size of unread replies per Redis client. Then its next command waits until it has read some of them.
+/// The maximum size of unread replies per Redis client. At this limit, the next command waits until the client has read
+/// some of them.
 pub const REDIS_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Like [`REDIS_OUTPUT_BYTES_MAX`], for unauthenticated clients.

@@ -74,7 +74,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Logs the release and where the member is.
+/// Logs the release, the data directory and the URLs of the member.
 fn log_start(config: &Config) {
     let urls = |urls: &[Url]| urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     tracing::info!(
@@ -119,7 +119,8 @@ fn arm_failpoints() {}
 /// A search path without any program.
 const NO_PROGRAMS: &str = "/nonexistent";
 
-/// Replaces the process by itself with an empty search path, unless it already has one. The process id stays the same.
+/// Re-executes the process with a `PATH` that contains no programs, unless that is already the case. The process id
+/// stays the same.
 ///
 /// sled runs the program `sync` whenever it opens a database, which also happens under load. That flushes all file
 /// systems of the machine and can take many seconds. Quorate's storage syncs sled's files itself, and nothing else in

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 
 /// Notifies one connection that the member is stopping.
 ///
-/// It keeps the receiver that `stopped` returns until it is dropped, because the server waits for connections with one.
+/// Holds the receiver that `stopped` returns for as long as the connection lives: the server waits until all receivers
+/// are dropped.
 pub(crate) struct Shutdown(MaybeDone<BoxFuture<'static, watch::Receiver<bool>>>);
 
 impl Shutdown {

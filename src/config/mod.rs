@@ -122,8 +122,8 @@ pub struct Config {
     pub initial_advertise_peer_urls: Vec<Url>,
     /// `--initial-cluster`, by default this member alone.
     pub initial_cluster: InitialCluster,
-    /// Whether `--initial-cluster` says which member this is. The advertised URLs alone do not, because the member's id
-    /// also depends on the cluster's token.
+    /// Whether `--initial-cluster` was given, so that the flags identify this member. The advertised URLs are not
+    /// enough, because the member's id also depends on the cluster's token.
     pub is_member_given: bool,
     /// How a member without data finds the initial cluster, if not by `--initial-cluster`.
     pub discovery: Option<Discovery>,
@@ -199,7 +199,7 @@ pub enum ClusterState {
 }
 
 impl ClusterState {
-    /// `value` is valid: the flag accepts no others.
+    /// Converts the flag's value, which the parser has already validated.
     fn from_flag(value: &str) -> ClusterState {
         if value == "existing" { ClusterState::Existing } else { ClusterState::New }
     }

@@ -13,7 +13,8 @@ use crate::state::{Caller, Credential};
 pub struct Client {
     worker: Arc<Worker>,
     caller: Caller,
-    /// The [network](client_network) of the client, if its API provides it. Networks take turns at password checks.
+    /// The [network](client_network) of the client, if its API provides it. Password checks are scheduled round-robin
+    /// by network.
     network: Option<IpAddr>,
 }
 

@@ -74,12 +74,14 @@ impl Member {
         loop {
             let compact_revision = self.revisions().compact;
             let size = state.size_bytes();
-            // The storage returns the space of compacted revisions late, and notices only later that it is free.
+            // Reclaim before the quota is reached: the storage frees the space of compacted revisions lazily, and its
+            // reported size lags even further.
             if size > quota - quota / 8 && compact_revision > reclaimed_revision {
                 reclaimed_revision = compact_revision;
                 self.defragment_in_background(compact_revision);
             }
-            // Removed DynamoDB items take up space until the next flushes, which must not refuse writes.
+            // Removed DynamoDB items take up space until the next flushes. That space must not cause writes to be
+            // refused.
             let dynamodb = state.dynamodb_bytes();
             dynamodb_max = dynamodb_max.max(dynamodb);
             if size > quota && dynamodb_max - dynamodb >= size - quota {
@@ -101,7 +103,8 @@ impl Member {
             if !self.check_quota() || is_waiting || is_raised {
                 continue;
             }
-            // The size may include records that were removed a moment ago, but the alarm stays.
+            // The alarm does not clear itself, so get the exact size first: the estimate may include records that were
+            // just removed.
             if let Err(error) = self.defragment().await {
                 tracing::warn!(%error, "cannot determine the used space");
             }
@@ -129,8 +132,8 @@ impl Member {
         is_over
     }
 
-    /// Returns the space of deleted and compacted data to the file system. If a compaction takes long, its space
-    /// follows when it has finished.
+    /// Returns the space of deleted and compacted data to the file system. If a running compaction takes too long, its
+    /// space is returned in the background once it has finished.
     ///
     /// # Errors
     /// If the storage fails.
@@ -178,7 +181,7 @@ impl Member {
         if self.node.replica().space_low() { Err(RequestError::NoSpace.into()) } else { Ok(()) }
     }
 
-    /// Pauses between two batches, for clients' writes and until the storage has written most of its backlog.
+    /// Pauses between two batches to let client writes through, and until the storage has written most of its backlog.
     pub(super) async fn pause_maintenance(&self) {
         let until = clock::now() + MAINTENANCE_PAUSE_MAX;
         loop {

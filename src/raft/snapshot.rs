@@ -39,11 +39,11 @@ use crate::{clock, limits, tasks};
 /// The size of a snapshot frame.
 const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
 
-/// The size of data that the sender of a snapshot reads at a time while it sends the previous data. Smaller reads are
-/// expensive, because each starts a new scan and discards what the storage has read ahead.
+/// The size of the chunks that the sender reads. It reads the next chunk while it sends the previous one. Smaller reads
+/// are expensive, because each starts a new scan and discards what the storage has read ahead.
 const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// The maximum size of received snapshot data that has yet to be written. Then no more frames are read.
+/// The receiver stops reading frames while more than this many bytes of the snapshot are waiting to be written.
 const SNAPSHOT_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// What openraft handles as a snapshot.
@@ -191,7 +191,7 @@ pub(crate) async fn install(
     replica.observer.snapshot_installed(revision);
     fail::fail_point!("snapshot_after_install");
     tracing::info!(index = at.map(|at| at.index), "applied snapshot");
-    // Not left to the handler of the leader's call, which is dropped if the connection breaks during the installation.
+    // Delete in a separate task: the RPC handler is dropped if the leader's connection breaks during the installation.
     tasks::spawn("delete-replaced-state", delete_replaced_state(Arc::clone(replica)));
     Ok(())
 }

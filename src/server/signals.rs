@@ -31,7 +31,7 @@ const REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
 /// The signals that stop the member.
 const STOPPING: [Number; 3] = [Number::TERM, Number::INT, Number::HUP];
 
-/// Whether [`Signals`] does not handle the signals yet.
+/// True until [`Signals`] has installed its handlers.
 static IS_STARTING: AtomicBool = AtomicBool::new(true);
 
 /// Blocks all signals until [`unblock`]. They stay pending even if the process replaces itself with `exec`.
@@ -52,8 +52,8 @@ pub fn unblock() {
     SigSet::all().thread_unblock().ok();
 }
 
-/// Makes the first process of a container stop while it still waits for other members. The kernel does not deliver
-/// signals without a handler to it.
+/// Lets signals stop a member that runs as PID 1 of a container while it is still waiting for other members. The kernel
+/// delivers a signal to PID 1 only if it has a handler.
 pub(super) fn stop_first_process() {
     if std::process::id() != 1 {
         return;
@@ -86,8 +86,9 @@ impl Signals {
         Ok(Signals { terminate, interrupt, hang_up })
     }
 
-    /// For a member that is starting. A signal ends it at once, even if a slow disk delays the start, so there are no
-    /// handlers. The exception is a takeover from etcd, which removes its files if it is interrupted.
+    /// The handlers to use during startup. Normally there are none, so that a signal ends the process at once, even if
+    /// a slow disk delays the start. The exception is a takeover from etcd, which removes its files if it is
+    /// interrupted.
     pub(super) fn during_start(takes_over: bool) -> io::Result<Option<Signals>> {
         takes_over.then(Signals::new).transpose()
     }

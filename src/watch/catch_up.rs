@@ -36,7 +36,7 @@ pub trait HistorySource: Send + Sync + 'static {
 /// The result of reading a [`HistorySource`].
 #[derive(Debug)]
 pub enum HistoryRead {
-    /// All events from the requested revision to below `next`.
+    /// All events from the requested revision up to, but not including, `next`.
     Chunk {
         /// The events, in revision order.
         events: Vec<Event>,
@@ -226,7 +226,7 @@ impl Inner {
     }
 
     /// Delivers the events of `batches` to the watchers in `slots`. The batches must contain all events from the lowest
-    /// `next` of these watchers to below `end`.
+    /// `next` of these watchers up to, but not including, `end`.
     fn distribute(&mut self, batches: &[Arc<Batch>], slots: &[u32], end: i64) {
         let found = self.find(batches, slots, end);
         for (slot, events) in slots.iter().copied().zip(found) {

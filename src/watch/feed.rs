@@ -220,8 +220,7 @@ impl Feed {
         self.window.lock().first
     }
 
-    /// About `bytes_max` of events with revisions from `from` to below `end`; `None` if the window no longer has all of
-    /// them.
+    /// About `bytes_max` of events with revisions in `from..end`; `None` if the window no longer has all of them.
     pub(super) fn recent(&self, from: i64, end: i64, bytes_max: usize) -> Option<Recent> {
         let window = self.window.lock();
         if from < window.first {

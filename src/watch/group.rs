@@ -10,7 +10,7 @@ use crate::state::KeyRange;
 pub enum Keys {
     /// A single key.
     One(Box<[u8]>),
-    /// The keys from `start` to below `end`, or all from `start` on.
+    /// The keys in `start..end`, or all from `start` on.
     Span {
         /// The first key.
         start: Box<[u8]>,

@@ -53,7 +53,7 @@ fn compare(a: Range<'_>, b: Range<'_>) -> Ordering {
 }
 
 impl IntervalTree {
-    /// The slots of the range from `start` to below `end`, which is added if necessary. The caller must add a slot.
+    /// The slots of the range `start..end`, which is added if necessary. The caller must add a slot.
     pub(super) fn insert(&mut self, start: &[u8], end: Option<&[u8]>) -> &mut Vec<u32> {
         if let Some(at) = self.find((start, end)) {
             return &mut self.nodes[at as usize].slots;

@@ -148,9 +148,9 @@ impl Session {
         reply
     }
 
-    /// Repeats a `call` that has failed with WRONGTYPE. Returns its reply, and whether it has to continue waiting
-    /// because no key has the awaited type. As in Redis, the call fails if a key has that type, for example because the
-    /// destination of BLMOVE has another one.
+    /// Repeats a `call` that has failed with WRONGTYPE. Returns its reply, and whether to keep waiting because no key
+    /// has the expected type. As in Redis, the error is returned if a key does have that type, for example when only
+    /// the destination of BLMOVE has the wrong type.
     async fn retry_with_types(&mut self, call: &Call, keys: &[Data]) -> (Option<Reply>, bool) {
         let awaited = match call.spec.name {
             "xread" => "stream",

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
-//! - `requests`: what is neither a write nor a plain read. `auth`, `sasl`, `jaas`: identities of clients.
+//! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
 //! - `server`: what connections share.
 //! - `status`: the state of the member for monitoring. `words`: the four-letter words. `admin`: the same over HTTP.
 
@@ -71,8 +71,8 @@ pub(crate) async fn serve(
         Err(end) => Err(end),
     };
     if let Err(End::TooLong(_) | End::Malformed | End::Disconnected) = ended {
-        // Sends the replies to earlier requests, as far as they fit into the socket's buffer. The client may read
-        // nothing until it has sent everything.
+        // Sends the replies to earlier requests, as far as they fit into the socket's buffer. Waiting could deadlock:
+        // the client might not read until it has sent everything.
         let _sent = connection.send().now_or_never();
     }
     match ended {

@@ -12,6 +12,6 @@ pub(crate) struct LocalDynamoDbState {
     pub(super) totals: Mutex<Totals>,
     /// Whether a task removes expired items or continues unfinished work.
     pub(super) is_maintaining: AtomicBool,
-    /// Number of checks so far while items had a time to live.
+    /// The number of checks that ran while at least one item had a TTL.
     pub(super) checks: AtomicU32,
 }

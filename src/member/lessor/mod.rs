@@ -1,7 +1,7 @@
 //! The lessor: renews leases on keep-alives and expires them. Only the leader's lessor, which etcd calls the *primary*,
 //! does either.
 //!
-//! The log contains the time of each lease's grant and last renewal. If the latter is at most one second ago, the
+//! The log contains the time of each lease's grant and last renewal. If the last renewal is at most one second old, the
 //! leader answers a keep-alive from memory. Otherwise it writes the renewal to the log, together with all others that
 //! are waiting, and answers once that entry is applied. One such entry is in flight at a time. So no renewal that was
 //! answered is lost with the leader: its successor extends every lease by that second.
@@ -47,8 +47,8 @@ mod table;
 use keep_alives::{KeepAliveResults, QueuedKeepAlive};
 use table::{KeepAliveOutcome, LeaseTable};
 
-/// While there are leases, the leader writes an entry with a timestamp at least at this interval, so that the clock of
-/// the next leader is not further behind.
+/// While there are leases, the leader writes an entry with a timestamp at least this often, which bounds how far the
+/// next leader's clock can lag.
 const LEASE_STAMP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Under load, renewals of leases are collected for this time into a single entry.
@@ -70,7 +70,7 @@ const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
 /// The number of leases that are looked up under one lock, so that keep-alives and the raft thread wait only briefly.
 const SORTED_PER_LOCK: usize = 1000;
 
-/// The TTL that other members receive for a lease that is about to be removed. They retry until it is.
+/// The TTL that other members receive for a lease that is about to be removed. They retry until the lease is gone.
 const TTL_EXPIRING: i64 = -1;
 
 /// The epoch of the lessor's groups. Proposers never use it, so they ignore the outcomes of these groups.
@@ -159,7 +159,7 @@ impl Inner {
         if self.waiting.len() + self.deferred.keep_alives.len() < LEASE_RENEWALS_WAITING_MAX {
             self.waiting.push(QueuedKeepAlive { id, deadline, worker, sender });
         } else {
-            // The receiver is still held here.
+            // Cannot fail: the receiver is still in scope.
             sender.send(Err(Error::TooManyRequests)).ok();
         }
         receiver
@@ -224,7 +224,7 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let waited = inner.waiting.len();
         let now_ms = node.clock_ms();
-        // Must follow the reading of the clock: a clock that was set back is no longer confirmed.
+        // Check this after reading the clock: a clock that was set back is no longer confirmed.
         let is_current = node.replica().clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
             if is_current { inner.renew_now(id, worker, now_ms) } else { None }
@@ -414,7 +414,7 @@ impl Lessor {
             };
             match wake_at {
                 None => woken.await,
-                // The queue is checked in both cases.
+                // The queue is checked after a wakeup and after a timeout alike.
                 Some(at) => drop(tokio::time::timeout_at(at.into(), woken).await),
             }
             loop {

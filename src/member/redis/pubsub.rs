@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::clock;
 
-/// The maximum size of queued pub/sub messages per subscriber. Then the client is disconnected.
+/// The maximum size of queued pub/sub messages per subscriber. A subscriber that exceeds it is disconnected.
 const REDIS_PUBSUB_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a connection is subscribed to.

@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 
 use super::event_queue::{ConnectionStatus, EventQueue};
 
-/// The maximum number of queued notices of a thread that is too busy to distribute them. Beyond it they are dropped,
-/// and the watches are compared with the tree instead.
+/// The maximum number of notices queued for a busy thread. On overflow they are all dropped, and the watches are
+/// compared with the tree instead.
 const NOTICES_MAX: usize = 100_000;
 
 const MOVED: ConnectionStatus =
@@ -35,7 +35,7 @@ pub struct Registration {
     pub epoch: i32,
     /// The negotiated timeout in milliseconds.
     pub timeout_ms: i32,
-    /// The identities of the client, which decide on the events that it receives.
+    /// The client's identities, which determine the events that it may receive.
     pub ids: Vec<Id>,
     /// Whether it receives all events, because of `skipACL`.
     pub sees_all: bool,
@@ -161,7 +161,7 @@ impl Connections {
         if self.open.load(Relaxed) == 0 {
             return;
         }
-        // While the table is in use, all notices count as relevant.
+        // If the table is locked, queue all notices unfiltered instead of waiting.
         let concerning: Vec<Notice> = match self.table.try_lock() {
             Some(table) => notices.iter().filter(|it| table.is_concerned_by(it)).cloned().collect(),
             None => notices.to_vec(),
@@ -273,8 +273,9 @@ impl Connections {
         }
     }
 
-    /// Closes the connections whose sessions may soon expire elsewhere, because this member has had no leader for
-    /// `silence`. That is after a third of the session's timeout, so that the client has time to find another member.
+    /// Closes connections whose sessions may soon expire elsewhere. `silence` is how long this member has had no
+    /// leader. A connection is closed after a third of its session timeout, so that the client has time to find another
+    /// member.
     pub(super) fn close_without_leader(&self, silence: Duration) {
         if self.open.load(Relaxed) == 0 {
             return;

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use quorate_zookeeper::Event;
 use tokio::sync::Notify;
 
-/// The maximum size of queued events of a connection. Then it is closed, and the client restores its watches.
+/// The maximum size of queued events of a connection. On overflow the connection is closed, and the client restores its
+/// watches.
 const EVENTS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Whether a connection can continue.

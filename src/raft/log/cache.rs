@@ -261,7 +261,7 @@ impl LogCache {
             };
         }
         let at = self.leaders.partition_point(|leader| leader.index < id.index);
-        // An entry that is not in the log yet is no contradiction.
+        // An entry that is not in the log yet is not a contradiction.
         self.leaders.get(at).is_none_or(|leader| leader.leader_id == id.leader_id)
     }
 

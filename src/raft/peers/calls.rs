@@ -74,7 +74,8 @@ impl Peers {
         Ok(client.lease_time_to_live(request).await?.into_inner())
     }
 
-    /// Queries what `target` knows about this member, which has the base snapshot `base`, and how a new member starts.
+    /// Queries `target` for what it knows about this member, and for the plan to bootstrap a new member. `base` is this
+    /// member's base snapshot.
     pub(crate) async fn standing(
         &self,
         target: u64,
@@ -224,8 +225,7 @@ impl Peers {
                     || status.code() == Code::FailedPrecondition
                     || was_never_sent(&status) =>
             {
-                // The leader reports that it has not appended the group, it has refused this member, or it was not
-                // reached.
+                // The group is certainly not in the log: the leader said so, refused this member, or was never reached.
                 Err(WriteError::NotAppended)
             }
             Err(_) => Err(WriteError::Unknown),

@@ -68,7 +68,8 @@ pub(super) struct Report {
 pub(super) async fn of(member: &Arc<Member>) -> Report {
     let latency = member.read_latency(READ_TIMEOUT).await;
     let reporter = Arc::clone(member);
-    // Counting many open files takes milliseconds, and requests of other members are handled on the raft thread.
+    // Use a blocking thread: peer requests are handled on the raft thread, and counting many open files takes
+    // milliseconds.
     let metrics = tasks::spawn_blocking(move || {
         let metrics = reporter.node().peers().metrics();
         selected(&metrics.render(&gauges(&reporter, metrics)))

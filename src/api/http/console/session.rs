@@ -37,7 +37,8 @@ struct Refusal {
     message: String,
 }
 
-/// Whether a request comes from a page of this member, from a user's address bar, or from a program that is no browser.
+/// Whether a request comes from a page of this member, from a user's address bar, or from a program other than a
+/// browser.
 pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     if let Some(site) = field(FETCH_SITE) {
