@@ -308,7 +308,7 @@ impl RangePlan {
             self.count += 1;
             ControlFlow::Continue(())
         };
-        if self.query.count_only || !self.query.filter.passes(version) {
+        if self.query.count_only || !self.query.filter.passes(&version) {
             return ControlFlow::Continue(());
         }
         match self.query.order {
@@ -316,10 +316,10 @@ impl RangePlan {
                 self.more = true;
                 return full;
             }
-            Order::Key { .. } => self.push(entry.key(), version, Some(entry)),
+            Order::Key { .. } => self.push(entry.key(), &version, Some(entry)),
             Order::By { .. } if self.items.len() == self.query.items_max => return full,
             Order::By { .. } => {
-                self.items.push(SortItem { key: entry.key().into(), version: *version });
+                self.items.push(SortItem { key: entry.key().into(), version });
             }
         }
         ControlFlow::Continue(())

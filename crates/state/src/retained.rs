@@ -130,7 +130,7 @@ impl RetainedRecords {
         let newest = index.get(pair.key).and_then(|entry| entry.version_at(self.kept_revision));
         Some(
             newest.is_some_and(|newest| {
-                newest.revision() == revision && self.is_latest_retained(newest)
+                newest.revision() == revision && self.is_latest_retained(&newest)
             }),
         )
     }
@@ -142,13 +142,10 @@ impl RetainedRecords {
     }
 
     /// The versions of a key whose records are retained.
-    pub(super) fn retained_versions<'e>(
-        &self,
-        entry: &'e Entry,
-    ) -> impl Iterator<Item = &'e KeyVersion> {
+    pub(super) fn retained_versions(&self, entry: &Entry) -> impl Iterator<Item = KeyVersion> {
         let newest =
             entry.version_at(self.kept_revision).filter(|newest| self.is_latest_retained(newest));
-        let newest = newest.map(KeyVersion::revision);
+        let newest = newest.as_ref().map(KeyVersion::revision);
         let compact_revision = self.compact_revision;
         entry.versions().filter(move |version| {
             version.main > compact_revision || Some(version.revision()) == newest

@@ -192,9 +192,9 @@ impl CompareScan {
             };
             self.found = true;
             let passed = if needs_pair(compare) {
-                passes(entry, version)
+                passes(entry, &version)
             } else {
-                Ok(holds_for(compare, &pair_without_value(version)))
+                Ok(holds_for(compare, &pair_without_value(&version)))
             };
             if let Ok(true) = passed {
                 return ControlFlow::Continue(());

@@ -294,7 +294,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         read_with(self.view(), key, |revision| self.record(revision))
     }
 
-    fn live(&self, key: &[u8]) -> Option<&KeyVersion> {
+    fn live(&self, key: &[u8]) -> Option<KeyVersion> {
         self.state.index.get(key)?.live_at(i64::MAX)
     }
 

@@ -1,6 +1,7 @@
 //! A key in the index: its latest version, its older ones, and possibly its cached pair.
 //!
-//! The entry of a key that was written once takes 80 bytes besides the key itself.
+//! The entry of a key that was written once takes 80 bytes besides the key itself. Deleting a key adds nothing: the
+//! tombstone takes the place of the cached pair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,19 +34,27 @@ impl KeyVersion {
     }
 }
 
-/// A key and its versions.
+/// A key and its versions: `older`, then `last`, then the tombstone in `tail`, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
     key: Box<[u8]>,
-    latest: KeyVersion,
-    /// The encoded pair of `latest`, if it is cached.
-    kv: Option<Box<[u8]>>,
     older: Option<Box<Older>>,
-    /// Whether `kv` was read since the clock hand last passed.
-    read: AtomicBool,
+    last: KeyVersion,
+    tail: Tail,
 }
 
-/// The versions before the latest, oldest first.
+/// What an entry has in addition to its `last` version.
+#[derive(Debug, Default)]
+enum Tail {
+    #[default]
+    Empty,
+    /// The encoded pair of that version, and whether it was read since the clock hand last passed.
+    Cached { kv: Box<[u8]>, is_read: AtomicBool },
+    /// The deletion that follows that version, which is a write.
+    Tombstone { main: i64, sub: u32, len: u32 },
+}
+
+/// The versions before `last`, oldest first.
 #[derive(Debug, Default)]
 struct Older {
     versions: Vec<KeyVersion>,
@@ -61,78 +70,105 @@ impl Entry {
         &self.key
     }
 
-    pub(crate) fn latest(&self) -> &KeyVersion {
-        &self.latest
+    pub(crate) fn latest(&self) -> KeyVersion {
+        self.tombstone().unwrap_or(self.last)
+    }
+
+    fn tombstone(&self) -> Option<KeyVersion> {
+        let Tail::Tombstone { main, sub, len } = self.tail else { return None };
+        Some(KeyVersion { main, sub, len, ..KeyVersion::default() })
     }
 
     /// All versions, oldest first.
-    pub(crate) fn versions(&self) -> impl Iterator<Item = &KeyVersion> {
+    pub(crate) fn versions(&self) -> impl Iterator<Item = KeyVersion> {
         let older = self.older.as_ref().map_or(&[][..], |older| &older.versions);
-        older.iter().chain(std::iter::once(&self.latest))
+        older.iter().copied().chain([self.last]).chain(self.tombstone())
     }
 
     /// The latest version at or before revision `main`, which may be a tombstone.
-    pub(crate) fn version_at(&self, main: i64) -> Option<&KeyVersion> {
-        if self.latest.main <= main {
-            return Some(&self.latest);
+    pub(crate) fn version_at(&self, main: i64) -> Option<KeyVersion> {
+        if self.last.main <= main {
+            let tombstone = self.tombstone().filter(|tombstone| tombstone.main <= main);
+            return tombstone.or(Some(self.last));
         }
         let older = &self.older.as_ref()?.versions;
         let after = older.partition_point(|version| version.main <= main);
-        after.checked_sub(1).map(|at| &older[at])
+        after.checked_sub(1).map(|at| older[at])
     }
 
     /// The version at revision `main`, if the key is live there.
-    pub(crate) fn live_at(&self, main: i64) -> Option<&KeyVersion> {
-        self.version_at(main).filter(|version| version.is_live())
+    pub(crate) fn live_at(&self, main: i64) -> Option<KeyVersion> {
+        self.version_at(main).filter(KeyVersion::is_live)
     }
 
     /// The encoded pair of the latest version, if it is cached. Marks it as read, which delays its eviction.
     pub(crate) fn cached(&self) -> Option<&[u8]> {
-        let kv = self.kv.as_deref()?;
+        let Tail::Cached { kv, is_read } = &self.tail else { return None };
         // An unconditional store would make readers of a hot key compete for its cache line.
-        if !self.read.load(Ordering::Relaxed) {
-            self.read.store(true, Ordering::Relaxed);
+        if !is_read.load(Ordering::Relaxed) {
+            is_read.store(true, Ordering::Relaxed);
         }
         Some(kv)
     }
 
     /// Whether the pair of the latest version is cached.
     pub(crate) fn is_cached(&self) -> bool {
-        self.kv.is_some()
+        matches!(self.tail, Tail::Cached { .. })
     }
 
     pub(super) fn cached_len(&self) -> usize {
-        self.kv.as_ref().map_or(0, |kv| kv.len())
+        if let Tail::Cached { kv, .. } = &self.tail { kv.len() } else { 0 }
     }
 
-    /// Caches `kv`, and returns the pair that was cached before.
-    pub(super) fn set_cached(&mut self, kv: Option<Box<[u8]>>) -> Option<Box<[u8]>> {
-        *self.read.get_mut() = false;
-        std::mem::replace(&mut self.kv, kv)
+    /// Caches `kv`, the pair of the latest version. The key must be live.
+    pub(super) fn cache(&mut self, kv: Box<[u8]>) {
+        assert!(self.latest().is_live(), "only a live key has a pair");
+        self.tail = Tail::Cached { kv, is_read: AtomicBool::new(false) };
+    }
+
+    /// Removes the cached pair and returns it.
+    pub(super) fn take_cached(&mut self) -> Option<Box<[u8]>> {
+        match std::mem::take(&mut self.tail) {
+            Tail::Cached { kv, .. } => Some(kv),
+            other => {
+                self.tail = other;
+                None
+            }
+        }
     }
 
     /// Clears the mark that [`Entry::cached`] sets. Returns whether it was set.
     pub(super) fn take_read_mark(&mut self) -> bool {
-        std::mem::take(self.read.get_mut())
+        let Tail::Cached { is_read, .. } = &mut self.tail else { return false };
+        std::mem::take(is_read.get_mut())
     }
 
-    /// Adds `version` as the latest one.
+    /// Adds `version` as the latest one, and drops the cached pair.
     pub(super) fn push(&mut self, version: KeyVersion) {
-        if self.latest.main != 0 {
-            assert!(self.latest.revision() < version.revision(), "versions of a key are in order");
-            let older = self.older.get_or_insert_default();
-            if older.versions.is_empty() {
-                // Most keys never have more than one older version.
-                older.versions.reserve_exact(1);
-            }
-            older.versions.push(self.latest);
+        let latest = self.latest();
+        assert!(latest.revision() < version.revision(), "versions of a key are in order");
+        if latest.is_live() && !version.is_live() {
+            let KeyVersion { main, sub, len, .. } = version;
+            self.tail = Tail::Tombstone { main, sub, len };
+            return;
         }
-        self.latest = version;
+        if self.last.main != 0 {
+            let tombstone = self.tombstone();
+            let versions = &mut self.older.get_or_insert_default().versions;
+            if versions.is_empty() {
+                // Most keys never have more older versions than these.
+                versions.reserve_exact(1 + usize::from(tombstone.is_some()));
+            }
+            versions.push(self.last);
+            versions.extend(tombstone);
+        }
+        self.last = version;
+        self.tail = Tail::Empty;
     }
 
     /// Whether a compaction could remove versions.
     pub(super) fn has_garbage(&self) -> bool {
-        self.older.is_some() || !self.latest.is_live()
+        self.older.is_some() || !self.latest().is_live()
     }
 
     /// Removes up to `versions_max` versions that cannot be read at revision `main` or later, oldest first, and passes
@@ -150,7 +186,7 @@ impl Entry {
         if let Some(older) = &mut self.older {
             let versions = &mut older.versions;
             let mut garbage = versions.len();
-            if self.latest.main > main {
+            if self.last.main > main {
                 let visible = versions.partition_point(|version| version.main <= main);
                 let kept = visible > 0 && !is_removable(&versions[visible - 1]);
                 garbage = visible - usize::from(kept);
@@ -167,13 +203,22 @@ impl Entry {
                 versions.shrink_to_fit();
             }
         }
-        if self.latest.main > main || !is_removable(&self.latest) {
+        if let Some(tombstone) = self.tombstone().filter(|tombstone| tombstone.main <= main) {
+            if budget == 0 {
+                return Compacted::Partial;
+            }
+            budget -= 1;
+            dropped(&self.last);
+            self.last = tombstone;
+            self.tail = Tail::Empty;
+        }
+        if !is_removable(&self.last) {
             return Compacted::Done;
         }
         if budget == 0 {
             return Compacted::Partial;
         }
-        dropped(&self.latest);
+        dropped(&self.last);
         Compacted::Removed
     }
 }
@@ -210,6 +255,19 @@ mod tests {
     #[test]
     fn entry_is_small() {
         assert_eq!(size_of::<Entry>(), 80);
+    }
+
+    #[test]
+    fn deletion_allocates_nothing() {
+        let mut entry = entry(&[(2, 1)]);
+        entry.cache(Box::from(&b"pair"[..]));
+        entry.push(KeyVersion { main: 4, sub: 7, len: 9, ..KeyVersion::default() });
+        assert!(entry.older.is_none() && entry.take_cached().is_none());
+        assert_eq!(entry.latest(), KeyVersion { main: 4, sub: 7, len: 9, ..KeyVersion::default() });
+        assert_eq!(entry.versions().map(|version| version.main).collect::<Vec<_>>(), [2, 4]);
+        assert_eq!([1, 3, 4].map(|main| entry.live_at(main).is_some()), [false, true, false]);
+        assert_eq!(compact(&mut entry, 3, 9), (Compacted::Done, vec![]));
+        assert!(entry.has_garbage());
     }
 
     #[test]

@@ -145,11 +145,14 @@ impl Index {
     ) -> (R, Option<Box<[u8]>>) {
         let cached_bytes = &mut self.cached_bytes;
         self.tree.upsert(key, |entry| {
-            let written = change(entry.latest());
+            let written = change(&entry.latest());
             *cached_bytes -= entry.cached_len();
             *cached_bytes += written.cached.as_ref().map_or(0, |kv| kv.len());
+            let before = entry.take_cached();
             entry.push(written.version);
-            let before = entry.set_cached(written.cached);
+            if let Some(kv) = written.cached {
+                entry.cache(kv);
+            }
             (written.output, before)
         })
     }
@@ -162,7 +165,7 @@ impl Index {
             latest.is_live() && latest.revision() == revision && entry.cached_len() == 0
         };
         if kv.len() <= self.cached_bytes_max && self.get(key).filter(is_wanted).is_some() {
-            self.tree.update(key, |entry| drop(entry.set_cached(Some(kv.into()))));
+            self.tree.update(key, |entry| entry.cache(kv.into()));
             self.cached_bytes += kv.len();
         }
     }
@@ -184,8 +187,7 @@ impl Index {
                         return Sweep::Stop;
                     }
                     if !entry.take_read_mark() {
-                        *cached_bytes -= entry.cached_len();
-                        entry.set_cached(None);
+                        *cached_bytes -= entry.take_cached().map_or(0, |kv| kv.len());
                     }
                     Sweep::Keep
                 },
