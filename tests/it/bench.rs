@@ -36,10 +36,6 @@ impl Backend for Nothing {
         Ok(())
     }
 
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        self.commit(batch)
-    }
-
     fn checkpoint(&self) -> Result<(), StorageError> {
         Ok(())
     }

@@ -53,10 +53,6 @@ impl Backend for Map {
         Ok(())
     }
 
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        self.commit(batch)
-    }
-
     fn checkpoint(&self) -> Result<(), StorageError> {
         Ok(())
     }

@@ -2,7 +2,8 @@
 //!
 //! [`State::apply`] executes the commands of one log entry in order. A command either takes full effect or is refused,
 //! and every member computes the same result. The changes of an entry are committed to the storage in one batch
-//! together with the entry's position, so that after a crash the log continues exactly where the data ends.
+//! together with the entry's position, so that after a crash the log continues exactly where the data ends. Only very
+//! large deletions take several batches, which a start undoes unless the last one is stored.
 //!
 //! ```text
 //!            commands ──▶ apply ──▶ responses, events        the only writer
@@ -18,6 +19,7 @@
 //! | `check` | validation that needs only the request |
 //! | `revision`, `key_range` | basic types |
 //! | `schema`, `records`, `open` | layout of the storage; long records in chunks; loading at a start |
+//! | `partial` | large deletions, whose records are committed in several batches |
 //! | `mvcc` | the key index and the encoding of a change |
 //! | `write`, `txn`, `txn_read` | the write transaction; compares and branches of a Txn; Txns that only read |
 //! | `range`, `encoded_kvs`, `creation` | reads in bounded steps; the first and the last created key |
@@ -60,6 +62,7 @@ mod model_store;
 mod model_sums;
 mod mvcc;
 mod open;
+mod partial;
 mod pins;
 pub mod range;
 mod records;

@@ -1,7 +1,8 @@
 //! Opening a state: the index is rebuilt from the records.
 //!
 //! A single scan finds the versions of every key and the keys of every lease, and caches pairs until the memory limit
-//! is reached. Nothing has to be repaired after a crash, because everything else is derived from what was committed.
+//! is reached. After a crash, only a partly stored entry has to be undone; everything else is derived from what was
+//! committed.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,6 +18,7 @@ use super::model_store::ModelStore;
 use super::mvcc::entry::KeyVersion;
 use super::mvcc::index::{Index, IndexWrite};
 use super::mvcc::record::{self, Pair};
+use super::partial;
 use super::pins::Pins;
 use super::records;
 use super::redis::Redis;
@@ -42,6 +44,7 @@ impl<B: Backend> State<B> {
         let revision = progress.map_or(REVISION_FRESH, |progress| progress.revision);
         let (requested, finished) = compact;
         let compaction = Compaction::new(requested, finished, revision)?;
+        partial::roll_back(&*backend, revision)?;
         let mut leases = Leases::read(&*backend)?;
         let index = load_index(&*backend, options, revision, compaction.requested, &mut leases)?;
         let cluster = read_cluster(&*backend)?;

@@ -128,11 +128,9 @@ impl RetainedRecords {
         let (_, kv) = record::split(value)?;
         let pair = record::Pair::decode(kv)?;
         let newest = index.get(pair.key).and_then(|entry| entry.version_at(self.kept_revision));
-        Some(
-            newest.is_some_and(|newest| {
-                newest.revision() == revision && self.is_latest_retained(&newest)
-            }),
-        )
+        Some(newest.is_some_and(|newest| {
+            newest.revision() == revision && self.is_latest_retained(&newest)
+        }))
     }
 
     /// Whether the latest version at `kept_revision` is retained. As in etcd, a tombstone is retained only at exactly

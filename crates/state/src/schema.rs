@@ -10,6 +10,7 @@
 //! mformat                                 →  the number of this layout  (1 byte)
 //! mmember/ <id: 8 bytes BE>               →  encoded quorate.command.PublishMember
 //! mmembership                             →  raft's membership, opaque to the state
+//! mpartial                                →  nothing; exists while an entry is partly stored, see `partial`
 //! mposition                               →  index, term, leader, clock, revision (u64 BE each)
 //! mredis                                  →  metadata of Redis's keys
 //! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `renewals`
@@ -18,7 +19,7 @@
 //! d <slot> <sub>, l <slot> <sub>          →  a record of DynamoDB's tables or of ZooKeeper's tree
 //! ```
 //! Records are in revision order, so that history is a scan. All changes of a log entry are committed in one batch
-//! together with `mposition`.
+//! together with `mposition`, except for the records of large deletions.
 
 use std::io;
 
@@ -35,6 +36,7 @@ pub(crate) type StoredPair = (Bytes, Bytes);
 pub(super) const FORMAT_NUMBER: u8 = 1;
 pub(super) const FORMAT: &[u8] = b"mformat";
 pub(super) const POSITION: &[u8] = b"mposition";
+pub(super) const PARTIAL: &[u8] = b"mpartial";
 pub(super) const MEMBERSHIP: &[u8] = b"mmembership";
 pub(super) const COMPACT: &[u8] = b"mcompact";
 pub(super) const CLUSTER: &[u8] = b"mcluster";

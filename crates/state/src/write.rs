@@ -12,9 +12,11 @@ use super::State;
 use super::error::RequestError;
 use super::event::{Event, EventKind};
 use super::key_range::KeyRange;
+use super::level;
 use super::mvcc::entry::KeyVersion;
 use super::mvcc::index::{IndexWrite, Traversal};
 use super::mvcc::record::{self, Pair, Record};
+use super::partial::{self, PART_RECORDS};
 use super::range::RESPONSE_BYTES_MAX;
 use super::range::{RangePlan, SizeLimit, View, read_with};
 use super::records;
@@ -30,12 +32,6 @@ const DELETE_BATCH_KEYS: usize = 1000;
 
 /// A transaction that changes more keys than this has no events: they would take several times the memory of the keys.
 const EVENTS_MAX: usize = 20_000;
-
-/// When this many records of a log entry are pending, a deletion commits them, although the entry is not complete.
-///
-/// Without this limit, deleting a million keys takes several times their memory. Such an entry is applied on a thread
-/// that may block.
-const PART_RECORDS: usize = 50_000;
 
 /// The writes of one log entry until they are committed.
 #[derive(Debug, Default)]
@@ -247,10 +243,11 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     fn delete_key(&mut self, key: &[u8]) {
         self.write_tombstone(key);
         self.state.leases.detach(key);
-        if self.pending.records.writes.len() >= PART_RECORDS {
+        // Earlier releases cannot open a storage that contains a part of an entry.
+        if self.pending.records.writes.len() >= PART_RECORDS && self.state.level() >= level::V0_3 {
             let part = records::in_chunks(std::mem::take(&mut self.pending.records));
             // After a failure, the commit of the whole entry fails, too.
-            drop(self.state.backend.commit_part(part));
+            drop(partial::commit(&*self.state.backend, part, &mut self.pending.metadata));
         }
     }
 
@@ -399,7 +396,6 @@ mod tests {
     use quorate_proto::quorate::command::command::Body;
     use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
     use quorate_storage::memory::Memory;
-    use quorate_storage::sled::{SledBackend, SledOptions};
 
     /// Regression: a Txn or a deletion could collect the whole store many times, on every member.
     #[test]
@@ -434,39 +430,6 @@ mod tests {
         let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
         let deleted = txn.delete_range(&delete).unwrap();
         assert_eq!((deleted.deleted, deleted.prev_kvs.len(), deleted.omitted_bytes), (3, 2, pair));
-    }
-
-    /// Regression: a deletion took several times the memory of the keys, because all its records were kept until the
-    /// end.
-    #[test]
-    fn large_deletion_is_committed_in_parts() {
-        const KEYS: usize = 2 * PART_RECORDS + 10;
-        let dir = tempfile::tempdir().unwrap();
-        let open = || {
-            let backend = SledBackend::open(dir.path(), SledOptions::default()).unwrap();
-            State::open(Arc::new(backend), Options { value_cache_bytes: 1 << 20 }).unwrap()
-        };
-        let mut state = open();
-        let put = |number: usize| {
-            let key = format!("{number:07}").into();
-            Command::from(Body::Put(PutRequest { key, ..Default::default() }))
-        };
-        let puts: Vec<Command> = (0..KEYS).map(put).collect();
-        let delete = DeleteRangeRequest { key: "0".into(), range_end: "9".into(), prev_kv: false };
-        let at = |index| Position { index, term: 1, leader: 1 };
-        state.apply(at(1), 1, &puts).unwrap();
-        let applied = state.apply(at(2), 1, [&Body::DeleteRange(delete).into()]).unwrap();
-        let deleted = DeleteRangeResult { deleted: KEYS as i64, ..Default::default() };
-        assert_eq!(applied[0].outcome, Ok(Response::Operation(OpResult::DeleteRange(deleted))));
-        assert!(applied[0].events_omitted && applied[0].events.is_empty());
-        let last = Revision { main: state.revision(), sub: KEYS as u32 - 1 };
-        for _ in 0..2 {
-            assert_eq!(state.index.count(KeyRange::Span { start: b"", end: None }), 0);
-            let record = records::read(&**state.backend(), last).unwrap();
-            assert_eq!(record::split(&record).unwrap().0, EventKind::Delete);
-            drop(state);
-            state = open();
-        }
     }
 
     /// Regression: until an entry was applied, each member kept everything that the entry's Txns had read, even if no

@@ -100,13 +100,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Never waits for the disk. After a crash the store opens with an exact prefix of the commits.
     fn commit(&self, batch: Batch) -> Result<(), StorageError>;
 
-    /// Like [`Backend::commit`], for one part of a commit that would take too much memory at once. More parts may
-    /// follow, and the last one goes to [`Backend::commit`]; nothing else may be committed in between. After a crash
-    /// the store has all parts or none.
-    ///
-    /// Waits until the previous part is written, so that at most two parts are in memory. Call it where blocking is
-    /// allowed.
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError>;
+    /// Blocks until earlier commits have left the write queue, so that a caller with many large commits does not
+    /// accumulate them in memory. Call it where blocking is allowed.
+    fn wait_applied(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 
     /// Blocks until every commit that returned before the call survives a power loss.
     ///
@@ -164,8 +162,8 @@ impl Backend for Box<dyn Backend> {
         (**self).commit(batch)
     }
 
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        (**self).commit_part(batch)
+    fn wait_applied(&self) -> Result<(), StorageError> {
+        (**self).wait_applied()
     }
 
     fn checkpoint(&self) -> Result<(), StorageError> {

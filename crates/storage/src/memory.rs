@@ -73,11 +73,6 @@ impl Backend for Memory {
         Ok(())
     }
 
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        // Nothing survives a crash.
-        self.commit(batch)
-    }
-
     fn checkpoint(&self) -> Result<(), StorageError> {
         Ok(())
     }

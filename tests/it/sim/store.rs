@@ -33,8 +33,6 @@ struct Written {
     durable: BTreeMap<Bytes, Bytes>,
     /// Commits since the last checkpoint. A crash may lose the last ones of them.
     unwritten: Vec<Batch>,
-    /// The beginning of the next commit.
-    parts: Batch,
 }
 
 impl Written {
@@ -206,20 +204,13 @@ impl Backend for SimBackend {
 
     fn commit(&self, batch: Batch) -> Result<(), StorageError> {
         let mut disk = self.volume.disk.lock();
-        let mut whole = std::mem::take(&mut disk.parts);
-        whole.writes.extend_from_slice(&batch.writes);
         if self.volume.counts.load(Ordering::Relaxed) {
-            self.checks.committed(self.member, &whole);
+            self.checks.committed(self.member, &batch);
         }
-        disk.unwritten.push(whole);
+        disk.unwritten.push(batch.clone());
         if disk.unwritten.len() > UNWRITTEN_MAX {
             disk.write(UNWRITTEN_MAX / 2);
         }
-        self.volume.now.commit(batch)
-    }
-
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        self.volume.disk.lock().parts.writes.extend_from_slice(&batch.writes);
         self.volume.now.commit(batch)
     }
 

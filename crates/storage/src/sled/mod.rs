@@ -370,8 +370,8 @@ impl Backend for SledBackend {
         self.shared.queue.push(batch)
     }
 
-    fn commit_part(&self, batch: Batch) -> Result<(), StorageError> {
-        self.shared.queue.push_part(batch)
+    fn wait_applied(&self) -> Result<(), StorageError> {
+        self.shared.queue.wait_applied()
     }
 
     fn checkpoint(&self) -> Result<(), StorageError> {

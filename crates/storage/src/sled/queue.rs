@@ -41,8 +41,6 @@ pub(super) struct Commit {
     pub(super) seq: u64,
     /// The writes of the commit.
     pub(super) batch: Batch,
-    /// Whether this is a part of a commit that continues with the next one; see `Backend::commit_part`.
-    pub(super) is_part: bool,
     /// Its share of the backlog.
     pub(super) size: BatchSize,
 }
@@ -105,9 +103,11 @@ struct State {
     awaited_seq: u64,
     /// A checkpoint waits until this commit is durable.
     checkpoint_seq: u64,
-    /// The number of `reclaim` calls, the last commit before the newest call, and the number of completed calls.
+    /// The number of `reclaim` calls so far.
     reclaims_requested: u64,
+    /// The last commit before the newest `reclaim` call.
     reclaim_seq: u64,
+    /// The number of completed `reclaim` calls.
     reclaims_done: u64,
     stop: bool,
     failure: Option<(String, io::ErrorKind, String)>,
@@ -172,16 +172,6 @@ impl Queue {
 
     /// Appends `batch` to the queue and makes it visible to readers.
     pub(super) fn push(&self, batch: Batch) -> Result<(), StorageError> {
-        self.append(batch, false)
-    }
-
-    /// Like [`Queue::push`], for a part of a commit. Blocks until everything before it is applied.
-    pub(super) fn push_part(&self, batch: Batch) -> Result<(), StorageError> {
-        self.wait_applied()?;
-        self.append(batch, true)
-    }
-
-    fn append(&self, batch: Batch, is_part: bool) -> Result<(), StorageError> {
         let size = BatchSize::of(&batch);
         let mut state = self.state.lock();
         check(&state)?;
@@ -195,7 +185,7 @@ impl Queue {
         state.bytes += size.bytes;
         let wake = state.commits.is_empty()
             || (bytes_before < GROUP_BYTES_WAKE && state.bytes >= GROUP_BYTES_WAKE);
-        state.commits.push_back(Commit { seq, batch, is_part, size });
+        state.commits.push_back(Commit { seq, batch, size });
         drop(state);
         if wake {
             self.work.notify_one();
@@ -262,12 +252,11 @@ impl Queue {
 
     /// For the writer: blocks until there is something to do.
     ///
-    /// `flush_at` is the latest time for the next flush, `None` if there is nothing to flush. While `is_torn`, only a
-    /// part of a commit is applied, and must not be flushed.
-    pub(super) fn next(&self, flush_at: Option<Instant>, is_torn: bool) -> Work {
+    /// `flush_at` is the latest time for the next flush, `None` if there is nothing to flush.
+    pub(super) fn next(&self, flush_at: Option<Instant>) -> Work {
         let mut state = self.state.lock();
         loop {
-            if state.is_reclaim_due() && !is_torn {
+            if state.is_reclaim_due() {
                 return Work::Reclaim(state.reclaims_requested);
             }
             if !state.commits.is_empty() {
@@ -280,10 +269,10 @@ impl Queue {
             if state.stop {
                 return Work::Stop;
             }
-            if state.is_urgent() && !is_torn {
+            if state.is_urgent() {
                 return Work::Flush;
             }
-            match flush_at.filter(|_| !is_torn) {
+            match flush_at {
                 None => self.work.wait(&mut state),
                 Some(at) => {
                     if self.work.wait_until(&mut state, at).timed_out() {
@@ -416,7 +405,7 @@ mod tests {
             batch.put("pair", vec![0; GROUP_BYTES_MAX / 3]);
             queue.push(batch).unwrap();
         }
-        let Work::Apply(group) = queue.next(None, false) else { panic!("commits are queued") };
+        let Work::Apply(group) = queue.next(None) else { panic!("commits are queued") };
         assert_eq!(group.len(), 2);
     }
 

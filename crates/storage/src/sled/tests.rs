@@ -145,13 +145,7 @@ fn crash_child() {
     loop {
         for _ in 0..500 {
             count += 1;
-            let mut batch = numbered(count);
-            if count.is_multiple_of(5) {
-                let rest = batch.writes.split_off(1);
-                store.commit_part(batch).unwrap();
-                batch = Batch { writes: rest };
-            }
-            store.commit(batch).unwrap();
+            store.commit(numbered(count)).unwrap();
         }
         store.checkpoint().unwrap();
         writeln!(std::io::stdout(), "checkpoint {count}").unwrap();
@@ -186,26 +180,6 @@ fn kill_leaves_an_exact_prefix() {
         let count = open_and_count(dir.path()).unwrap();
         assert!(count >= last_checkpoint, "{count} is behind the checkpoint {last_checkpoint}");
     }
-}
-
-/// A member may stop while it applies an entry with millions of deletions.
-#[test]
-fn close_does_not_write_a_part_of_a_commit() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = SledBackend::open(dir.path(), eager()).unwrap();
-    (1..=10).for_each(|n| store.commit(numbered(n)).unwrap());
-    store.checkpoint().unwrap();
-    for n in 11..=2_000 {
-        let mut part = numbered(n);
-        part.writes.pop();
-        store.commit_part(part).unwrap();
-        assert_eq!(store.get(&key(n)).unwrap().unwrap(), value(n));
-    }
-    drop(store);
-    // This process still holds the lock of the original.
-    let copied = tempfile::tempdir().unwrap();
-    copy(dir.path(), copied.path());
-    assert_eq!(open_and_count(copied.path()).unwrap(), 10);
 }
 
 /// Creates or extends a closed store with the numbered `commits`.

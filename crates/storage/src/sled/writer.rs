@@ -83,8 +83,6 @@ pub(super) struct Writer {
     database_dir: PathBuf,
     options: SledOptions,
     applied_seq: u64,
-    /// Whether the last applied commit is only a part. Nothing may be flushed until the rest is applied, too.
-    is_torn: bool,
     packer: Packer,
     /// Removals since holes were punched.
     removals: usize,
@@ -124,7 +122,6 @@ impl Writer {
             database_dir: dir.join(DATABASE),
             options,
             applied_seq: seq,
-            is_torn: false,
             packer: Packer::new(),
             removals: 0,
             budget: None,
@@ -154,7 +151,7 @@ impl Writer {
         // Sets the budget for the first flush.
         self.punch_holes().map_err(|error| self.failed("open", error))?;
         loop {
-            match self.shared.queue.next(self.flush_at(), self.is_torn) {
+            match self.shared.queue.next(self.flush_at()) {
                 Work::Apply(mut commits) => {
                     while !commits.is_empty() {
                         let rest = commits.split_off(self.affordable(&commits));
@@ -170,12 +167,6 @@ impl Writer {
                 Work::Reclaim(number) => {
                     self.reclaim()?;
                     self.shared.queue.mark_reclaimed(number);
-                }
-                Work::Stop if self.is_torn => {
-                    // Closing sled would flush the incomplete commit. The write-ahead log still has the whole entry.
-                    self.shared.handles.leak();
-                    mem::forget(self.database.take());
-                    return Ok(());
                 }
                 Work::Stop => {
                     self.flush()?;
@@ -204,7 +195,6 @@ impl Writer {
         let mut bytes = 0;
         for commit in commits {
             self.applied_seq = commit.seq;
-            self.is_torn = commit.is_part;
             for (key, value) in commit.batch.writes {
                 if segments::is_append_only(&key) {
                     append_only.push(&key, value)?;
@@ -280,9 +270,6 @@ impl Writer {
     }
 
     fn flush_due(&self) -> bool {
-        if self.is_torn {
-            return false;
-        }
         let written = &self.unflushed;
         let options = &self.options;
         let is_full = |times: usize| {
