@@ -69,7 +69,6 @@ impl Member {
         }
         let state = &self.node.replica().state;
         let mut before = 0;
-        let mut dynamodb_max = 0;
         let mut reclaimed_revision = 0;
         loop {
             let compact_revision = self.revisions().compact;
@@ -80,20 +79,8 @@ impl Member {
                 reclaimed_revision = compact_revision;
                 self.defragment_in_background(compact_revision);
             }
-            // Removed DynamoDB items take up space until the next flushes. That space must not cause writes to be
-            // refused.
-            let dynamodb = state.dynamodb_bytes();
-            dynamodb_max = dynamodb_max.max(dynamodb);
-            if size > quota && dynamodb_max - dynamodb >= size - quota {
-                let backend = state.backend();
-                if let Err(error) = run_blocking(move || backend.reclaim()).await {
-                    tracing::warn!(%error, "cannot reclaim the space of removed items");
-                }
-                dynamodb_max = 0;
-            } else {
-                let left = quota.saturating_sub(size);
-                tokio::time::sleep(quota_check_interval(left, size > before)).await;
-            }
+            let left = quota.saturating_sub(size);
+            tokio::time::sleep(quota_check_interval(left, size > before)).await;
             before = size;
             let alarms = self.node.replica().state.read_async().await.alarms().to_vec();
             // The alarm may be disarmed while a defragmentation runs. Until that has finished, writes are refused

@@ -40,7 +40,6 @@ pub struct StateLock {
     state: RwLock<Store>,
     backend: Mutex<Arc<Box<dyn Backend>>>,
     revision: AtomicI64,
-    dynamodb_bytes: AtomicU64,
     zookeeper_bytes: AtomicU64,
     is_busy: AtomicBool,
     /// Number of writers on the raft thread that have waited for [`LOCK_TIMEOUT`].
@@ -140,7 +139,6 @@ impl StateLock {
         StateLock {
             backend: Mutex::new(Arc::clone(state.backend())),
             revision: AtomicI64::new(state.revision()),
-            dynamodb_bytes: AtomicU64::new(state.dynamodb_stored_bytes()),
             zookeeper_bytes: AtomicU64::new(state.zookeeper_stored_bytes()),
             state: RwLock::new(state),
             is_busy: AtomicBool::new(false),
@@ -253,16 +251,9 @@ impl StateLock {
     /// The size of the database as etcd's clients see it, to which `--quota-backend-bytes` applies: the storage without
     /// Redis's keys and DynamoDB's tables, which have limits of their own. Never waits.
     ///
-    /// ZooKeeper's records have files of their own, so their length is added. DynamoDB's share files with etcd's, which
-    /// are compressed. So the result is too low if the tables compress well, but tables never use up the quota.
+    /// The storage does not count the records of other data models, so those of ZooKeeper are added here.
     pub fn size_bytes(&self) -> u64 {
-        let database_bytes = self.backend().size_bytes().saturating_sub(self.dynamodb_bytes());
-        database_bytes + self.zookeeper_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The stored size of DynamoDB's tables. Never waits.
-    pub fn dynamodb_bytes(&self) -> u64 {
-        self.dynamodb_bytes.load(Ordering::Relaxed)
+        self.backend().size_bytes() + self.zookeeper_bytes.load(Ordering::Relaxed)
     }
 
     /// The current storage. Never waits.
@@ -301,7 +292,6 @@ impl StateLock {
     /// Publishes the new revision and size after an entry was applied, before the lock is released.
     pub(super) fn applied(&self, state: &Store) {
         self.revision.store(state.revision(), Ordering::Release);
-        self.dynamodb_bytes.store(state.dynamodb_stored_bytes(), Ordering::Relaxed);
         self.zookeeper_bytes.store(state.zookeeper_stored_bytes(), Ordering::Relaxed);
         if self.is_busy() {
             *self.summary.lock() = None;
@@ -313,7 +303,6 @@ impl StateLock {
         let mut current = self.state.write();
         *self.backend.lock() = Arc::clone(state.backend());
         self.revision.store(state.revision(), Ordering::Release);
-        self.dynamodb_bytes.store(state.dynamodb_stored_bytes(), Ordering::Relaxed);
         self.zookeeper_bytes.store(state.zookeeper_stored_bytes(), Ordering::Relaxed);
         state.redis(0, 0, 0).record_like(&current.redis(0, 0, 0));
         let old = std::mem::replace(&mut *current, state);

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use quorate::pb::etcdserverpb::alarm_request::AlarmAction;
 use quorate::pb::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, RangeRequest, StatusRequest,
+    AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, PutRequest, RangeRequest,
+    StatusRequest,
 };
 use quorate_zookeeper::Code as ZooKeeperCode;
+use serde_json::json;
 use tonic::Code;
 
 use crate::support::client::{channel, kv, maintenance, put};
+use crate::support::dynamodb;
 use crate::support::redis::Redis;
 use crate::support::server::{Server, program_under_test};
 use crate::support::zookeeper::{ZooKeeper, address, create, delete, set_data};
@@ -138,6 +141,31 @@ async fn keys_of_redis_do_not_use_up_the_quota() {
     assert!(status.db_size < VALUE as i64, "{} bytes count", status.db_size);
     assert!(status.errors.is_empty(), "{:?}", status.errors);
     kv(channel(server.endpoint(), DEADLINE)).put(put("x", "y")).await.expect("there is room");
+}
+
+/// Regression: the uncompressed size of DynamoDB's items was subtracted from the size of the compressed files, so
+/// etcd's keys could exceed the quota by as much.
+#[tokio::test]
+async fn items_of_dynamodb_do_not_change_the_size() {
+    let flags = ["--quorate-dynamodb-urls=http://127.0.0.1:0"];
+    let server = Server::start_alone_with(&program_under_test(), &flags);
+    let mut value = vec![0; VALUE];
+    fastrand::Rng::with_seed(1).fill(&mut value);
+    let request = PutRequest { value: value.into(), ..put("large", "") };
+    kv(channel(server.endpoint(), DEADLINE)).put(request).await.unwrap();
+    let address = dynamodb::address(&server).await;
+    let call = async |operation, parameters| {
+        dynamodb::call_any(|_| address.clone(), operation, &parameters).await.unwrap();
+    };
+    call("CreateTable", dynamodb::table("items")).await;
+    for id in 0..10 {
+        let item = json!({"id": {"S": id.to_string()}, "text": {"S": "x".repeat(300_000)}});
+        call("PutItem", json!({"TableName": "items", "Item": item})).await;
+    }
+    let mut operator = maintenance(channel(server.endpoint(), DEADLINE));
+    operator.defragment(DefragmentRequest {}).await.unwrap();
+    let size = operator.status(StatusRequest {}).await.unwrap().into_inner().db_size;
+    assert!((VALUE..2 * VALUE).contains(&(size as usize)), "{size} bytes count");
 }
 
 /// Regression: without space, a ZooKeeper client could not delete znodes while it also tried to create some.

@@ -30,18 +30,13 @@ pub fn read_changes<B: Backend>(
     backend: &B,
     page: &ChangePage,
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
-    page.slots().map(|slot| model_store::record::<Tables, B>(backend, slot)).collect()
+    model_store::records_in::<Tables, B>(backend, page.slots())
 }
 
 impl<B: Backend> State<B> {
     /// DynamoDB's tables.
     pub fn dynamodb(&self) -> &Tables {
         &self.dynamodb.model
-    }
-
-    /// The size of the stored records of DynamoDB's tables and streams.
-    pub fn dynamodb_stored_bytes(&self) -> u64 {
-        self.dynamodb.stored_bytes
     }
 
     /// Checks whether `caller` has the permissions for `accesses`.
@@ -293,8 +288,8 @@ mod tests {
         assert!(read(&copied, "Scan", scan).contains("\"Count\":2"));
         // The deleted item and its tombstone are still in the storage.
         let again = State::open(memory, OPTIONS).unwrap();
-        assert!(state.dynamodb_stored_bytes() > 5000);
-        assert_eq!(again.dynamodb_stored_bytes(), state.dynamodb_stored_bytes());
+        assert!(state.dynamodb.stored_bytes > 5000);
+        assert_eq!(again.dynamodb.stored_bytes, state.dynamodb.stored_bytes);
         assert_eq!(stream(&again), after);
         assert!(read(&again, "Scan", scan).contains("\"Count\":1"));
     }

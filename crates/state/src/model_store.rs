@@ -18,7 +18,6 @@ use super::import::MODELS_LEVEL;
 use super::model_sums::ModelSums;
 use super::pins::{Pin, Pins};
 use super::records;
-use super::revision::Revision;
 use super::schema::{self, damaged};
 use crate::State;
 use crate::level::Level;
@@ -209,14 +208,14 @@ impl<M: StoredModel> ModelStore<M> {
     }
 }
 
-/// The record of a model at `slot`; `None` if it was removed. The state does not have to be locked.
-pub(super) fn record<M: StoredModel, B: Backend>(
+/// The records of a model in `slots`, which are in order; `None` for one that was removed. The state does not have to
+/// be locked.
+pub(super) fn records_in<M: StoredModel, B: Backend>(
     backend: &B,
-    slot: Slot,
-) -> Result<Option<Bytes>, StorageError> {
-    let at = schema::model_key(M::PREFIX, slot);
-    let revision = Revision { main: slot.main.cast_signed(), sub: slot.sub };
-    records::get_at(backend, at, revision)
+    slots: impl Iterator<Item = Slot>,
+) -> Result<Vec<Option<Bytes>>, StorageError> {
+    let keys: Vec<_> = slots.map(|slot| schema::model_key(M::PREFIX, slot)).collect();
+    records::get_all(backend, &keys)
 }
 
 /// All data models as they were at one moment, for a backup.

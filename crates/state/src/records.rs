@@ -27,6 +27,8 @@ const IS_CHUNKED: u8 = 0x80;
 const RESERVED_BYTES_MAX: usize = 64 * 1024;
 /// The size of kind and length, before the first chunk.
 const LONG_HEAD_BYTES: usize = 5;
+/// A scan for several records starts again at the next one after this many bytes of other records.
+const SKIPPED_BYTES_MAX: usize = 64 * 1024;
 /// The length of a chunk's key.
 const CHUNK_KEY_BYTES: usize = RECORD_KEY_BYTES + 4;
 
@@ -185,15 +187,7 @@ pub(super) fn get<B: Backend>(
     backend: &B,
     revision: Revision,
 ) -> Result<Option<Bytes>, StorageError> {
-    get_at(backend, schema::record_key(revision), revision)
-}
-
-/// The record at the storage key `at`, which contains `revision`.
-pub(super) fn get_at<B: Backend>(
-    backend: &B,
-    at: [u8; RECORD_KEY_BYTES],
-    revision: Revision,
-) -> Result<Option<Bytes>, StorageError> {
+    let at = schema::record_key(revision);
     let Some(entry) = backend.get(&at)? else { return Ok(None) };
     let malformed = || damaged(format!("the record at revision {} is malformed", revision.main));
     let mut long = match PartialRecord::begin(revision, &entry).ok_or_else(malformed)? {
@@ -213,6 +207,58 @@ pub(super) fn get_at<B: Backend>(
     })?;
     // A compaction may have removed the chunks, or the first of them, since the head was read.
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
+}
+
+/// The records at the storage keys `wanted`, which are in order; `None` for one that does not exist or is being
+/// removed. Records that are close to each other are read by one scan.
+pub(super) fn get_all<B: Backend>(
+    backend: &B,
+    wanted: &[[u8; RECORD_KEY_BYTES]],
+) -> Result<Vec<Option<Bytes>>, StorageError> {
+    let mut found = vec![None; wanted.len()];
+    let Some(last) = wanted.last() else { return Ok(found) };
+    let end = [&last[..], &[u8::MAX; 5]].concat();
+    let mut malformed = None;
+    let mut next = 0;
+    while let Some(start) = wanted.get(next) {
+        next = wanted.len();
+        let mut partial: Option<PartialRecord> = None;
+        let mut skipped_bytes = 0;
+        backend.scan(start, &end, &mut |key, entry| {
+            let head = key.get(..RECORD_KEY_BYTES).unwrap_or(key);
+            let at = match wanted.binary_search_by(|wanted| wanted[..].cmp(head)) {
+                Ok(at) => at,
+                Err(following) if skipped_bytes >= SKIPPED_BYTES_MAX => {
+                    next = following;
+                    return ControlFlow::Break(());
+                }
+                Err(_) => {
+                    skipped_bytes += key.len() + entry.len();
+                    return ControlFlow::Continue(());
+                }
+            };
+            skipped_bytes = 0;
+            match RecordKey::of(key) {
+                Some(RecordKey::Head(revision)) => match PartialRecord::begin(revision, entry) {
+                    Some(Ok(value)) => found[at] = Some(Bytes::copy_from_slice(value)),
+                    Some(Err(begun)) => partial = Some(begun),
+                    None => malformed = Some(key.to_vec()),
+                },
+                Some(RecordKey::Chunk(revision, number)) => {
+                    let is_last = |long: &mut PartialRecord| {
+                        long.take(revision, number, entry) && long.is_whole()
+                    };
+                    found[at] = partial.take_if(is_last).map(|long| long.value.freeze());
+                }
+                None => malformed = Some(key.to_vec()),
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    match malformed {
+        Some(key) => Err(damaged(format!("the record at key {key:02x?} is malformed"))),
+        None => Ok(found),
+    }
 }
 
 /// The record at `revision`, which must exist.
@@ -268,6 +314,28 @@ mod tests {
             assert_eq!(read(&store, Revision::first(main)).unwrap(), value);
         }
         assert_eq!(get(&store, Revision::first(99)).unwrap(), None);
+    }
+
+    #[test]
+    fn several_records_are_read_like_single_ones() {
+        let store = filled();
+        let mut batch = Batch::default();
+        for (main, length) in (10..).zip([70_000, 3, 70_000, 70_000, 2000, 600]) {
+            let (at, value) = record(main, length);
+            put(&mut batch, at, value);
+        }
+        // These two are being removed.
+        batch.remove(schema::record_key(Revision::first(12)).to_vec());
+        batch.remove(chunk_key(&schema::record_key(Revision::first(14)), 2));
+        store.commit(batch).unwrap();
+        for step in 1..8 {
+            for first in 1..=step {
+                let revisions = || (first..18).step_by(step as usize).map(Revision::first);
+                let keys: Vec<_> = revisions().map(schema::record_key).collect();
+                let single: Vec<_> = revisions().map(|at| get(&store, at).unwrap()).collect();
+                assert!(get_all(&store, &keys).unwrap() == single, "from {first} by {step}");
+            }
+        }
     }
 
     #[test]

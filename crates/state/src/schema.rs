@@ -57,14 +57,14 @@ const RENEWALS_END: &[u8] = b"mrenew0";
 pub(super) const RECORD_PREFIX: u8 = b'r';
 /// The first key after the records.
 pub(super) const RECORDS_END: &[u8] = b"s";
-/// The first byte of the keys of Redis's records.
-pub(super) const REDIS_PREFIX: u8 = quorate_storage::APPEND_ONLY_PREFIXES[0];
-/// The first byte of the keys of DynamoDB's records.
-pub(super) const DYNAMODB_PREFIX: u8 = b'd';
-/// The first byte of the keys of ZooKeeper's records.
-pub(super) const ZOOKEEPER_PREFIX: u8 = quorate_storage::APPEND_ONLY_PREFIXES[1];
 /// The first bytes of the record keys of all data models besides etcd's keys.
-const MODEL_PREFIXES: &[u8] = &[DYNAMODB_PREFIX, REDIS_PREFIX, ZOOKEEPER_PREFIX];
+const MODEL_PREFIXES: &[u8] = &quorate_storage::APPEND_ONLY_PREFIXES;
+/// The first byte of the keys of DynamoDB's records.
+pub(super) const DYNAMODB_PREFIX: u8 = MODEL_PREFIXES[0];
+/// The first byte of the keys of Redis's records.
+pub(super) const REDIS_PREFIX: u8 = MODEL_PREFIXES[1];
+/// The first byte of the keys of ZooKeeper's records.
+pub(super) const ZOOKEEPER_PREFIX: u8 = MODEL_PREFIXES[2];
 /// For each data model, the key of its metadata.
 const MODEL_METADATA: &[&[u8]] = &[DYNAMODB, REDIS, ZOOKEEPER];
 /// The length of a record's key.

@@ -24,12 +24,14 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-/// The first bytes of append-only keys. Every new key with one of these bytes sorts after all keys with the same first
-/// byte that ever existed. No other keys sort between the two prefixes.
+/// The prefixes of append-only keys, in order. Their pairs are cheap to write and remove, and are meant to be read by
+/// scans, not one by one.
 ///
-/// 12 or 16 bytes follow; their first bit is zero, and the last four of 16 are not all zero. Such pairs are cheap to
-/// write and remove, but they are meant to be read by long scans, not one by one.
-pub const APPEND_ONLY_PREFIXES: [u8; 2] = [b'k', b'l'];
+/// - A key consists of the prefix and 12 or 16 more bytes. The first two bits of these are zero; the last four bytes of
+///   a longer key are not all zero.
+/// - A new key must sort after every key that was ever written with its prefix.
+/// - No other keys may sort between the first prefix and the last.
+pub const APPEND_ONLY_PREFIXES: [u8; 3] = [b'd', b'k', b'l'];
 
 /// Writes that become visible and durable together.
 #[derive(Debug, Default, Clone)]
@@ -131,8 +133,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Bytes in use on disk (in memory for a backend without a disk), including commits that are still to be written.
     /// Pairs with append-only keys do not count: their owner limits them itself.
     ///
-    /// Cheap. Free space within files does not count. Until many records have changed, the result may include some that
-    /// were removed since.
+    /// Cheap, but approximate: removed records count until the files are measured again, which happens whenever many
+    /// records have changed. Free space within files does not count.
     fn size_bytes(&self) -> u64;
 
     /// Returns the space of removed data to the file system, after which [`Backend::size_bytes`] is exact.

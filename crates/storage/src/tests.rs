@@ -140,9 +140,9 @@ fn append_only_pairs_do_not_count_towards_the_size() {
     });
 }
 
-/// An append-only key. Every third one has the second prefix; keys with the same prefix sort by `number`.
+/// An append-only key. The prefixes take turns; keys with the same prefix sort by `number`.
 pub(super) fn append_only_key(number: u64) -> Vec<u8> {
-    let prefix = APPEND_ONLY_PREFIXES[usize::from(number.is_multiple_of(3))];
+    let prefix = APPEND_ONLY_PREFIXES[number as usize % APPEND_ONLY_PREFIXES.len()];
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
 }
 

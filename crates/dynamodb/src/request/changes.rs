@@ -157,7 +157,7 @@ pub struct ChangePage {
 }
 
 impl ChangePage {
-    /// The slots of the records.
+    /// The slots of the records, in ascending order.
     pub fn slots(&self) -> impl Iterator<Item = Slot> {
         self.slots.iter().map(|main| Slot { main: *main, sub: 0 })
     }

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::pack::leaf_lookups;
 use super::usage::disk_bytes;
-use super::{SledBackend, SledOptions};
+use super::{SledBackend, SledOptions, segments};
 use crate::tests::{append_only_key, seed};
-use crate::{APPEND_ONLY_PREFIXES, Backend, Batch, StorageError};
+use crate::{Backend, Batch, StorageError};
 
 /// Number of live revisions.
 const LIVE: u64 = 3_000;
@@ -94,7 +94,7 @@ fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
     store.scan(b"r", b"s", &mut visit)?;
     assert_eq!(expected.next(), None, "the last commits are missing");
     let mut pairs = Vec::new();
-    store.scan(&[APPEND_ONLY_PREFIXES[0]], &[APPEND_ONLY_PREFIXES[1] + 1], &mut |key, value| {
+    store.scan(segments::FIRST, segments::END, &mut |key, value| {
         pairs.push((key.to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     })?;
@@ -544,18 +544,14 @@ fn append_only_pairs_are_migrated_from_sled() {
         let store = SledBackend::open(dir.path(), eager()).unwrap();
         let mut found = Vec::new();
         store
-            .scan(&[APPEND_ONLY_PREFIXES[0]], &[APPEND_ONLY_PREFIXES[1] + 1], &mut |key, value| {
+            .scan(segments::FIRST, segments::END, &mut |key, value| {
                 found.push((key.to_vec(), value.to_vec()));
                 ControlFlow::Continue(())
             })
             .unwrap();
         assert!(found == append_only_pairs(1..=9_000));
         assert_eq!(
-            store
-                .shared
-                .handles
-                .with(|it| Ok(it.range([APPEND_ONLY_PREFIXES[0]]..).count()))
-                .unwrap(),
+            store.shared.handles.with(|it| Ok(it.range(segments::FIRST..).count())).unwrap(),
             0
         );
     }

@@ -1,5 +1,6 @@
 //! Append-only keys as numbers.
 
+use std::cmp::Ordering;
 use std::io;
 use std::ops::Deref;
 
@@ -8,9 +9,13 @@ use crate::APPEND_ONLY_PREFIXES;
 /// The lower bound of all append-only keys.
 pub(crate) const FIRST: &[u8] = &[APPEND_ONLY_PREFIXES[0]];
 /// The upper bound (exclusive) of all append-only keys.
-pub(crate) const END: &[u8] = &[APPEND_ONLY_PREFIXES[1] + 1];
-/// The bit of an id that tells the prefixes apart.
-const PREFIX_BIT: u32 = u128::BITS - 1;
+pub(crate) const END: &[u8] = &[APPEND_ONLY_PREFIXES[APPEND_ONLY_PREFIXES.len() - 1] + 1];
+/// The position of the two highest bits of an id, which encode its prefix.
+const PREFIX_SHIFT: u32 = u128::BITS - 2;
+/// The other bits.
+const REST_MASK: u128 = (1 << PREFIX_SHIFT) - 1;
+/// The code of each prefix. Ids are stored in files, so these must not change. Plus one, modulo 4, they are in order.
+const PREFIX_CODES: [u128; APPEND_ONLY_PREFIXES.len()] = [0b11, 0b00, 0b10];
 
 /// Whether pairs with this key are stored in segments.
 pub(crate) fn is_append_only(key: &[u8]) -> bool {
@@ -22,10 +27,23 @@ pub(crate) fn may_contain(start: &[u8], end: &[u8]) -> bool {
     start.max(FIRST) < end.min(END)
 }
 
-/// A key as a number: the bytes after its first one. The highest bit is set for the second prefix. Ids have the same
+/// A key as a number: the bytes after its prefix, with the code of the prefix in the highest bits. Ids have the same
 /// order as their keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Id(pub(super) u128);
+
+impl Ord for Id {
+    fn cmp(&self, other: &Id) -> Ordering {
+        let rank = |id: &Id| id.0.wrapping_add(1 << PREFIX_SHIFT);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for Id {
+    fn partial_cmp(&self, other: &Id) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Id {
     /// The id of `key`; see [`APPEND_ONLY_PREFIXES`] for its form.
@@ -40,25 +58,32 @@ impl Id {
         }
     }
 
-    /// The id of `key` if it has one; otherwise the highest id whose key sorts before `key`.
+    /// The id of `key` if it has one. Otherwise an id at which a scan can start: no key from `key` on has a lower one.
     pub(super) fn floor(key: &[u8]) -> Id {
-        let mut id = [0; 16];
-        let rest = key.get(1..).unwrap_or_default();
-        let len = rest.len().min(id.len());
-        id[..len].copy_from_slice(&rest[..len]);
-        let has_second_prefix = key.first() >= Some(&APPEND_ONLY_PREFIXES[1]);
-        let below_prefix = u128::from_be_bytes(id).min(!(1 << PREFIX_BIT));
-        Id(u128::from(has_second_prefix) << PREFIX_BIT | below_prefix)
+        let (first, rest) = key.split_first().unwrap_or((&0, &[]));
+        let Some(at) = APPEND_ONLY_PREFIXES.iter().rposition(|prefix| prefix <= first) else {
+            return Id(PREFIX_CODES[0] << PREFIX_SHIFT);
+        };
+        let mut bytes = [0; 16];
+        let len = rest.len().min(bytes.len());
+        bytes[..len].copy_from_slice(&rest[..len]);
+        let rest = match APPEND_ONLY_PREFIXES[at] == *first {
+            true => u128::from_be_bytes(bytes).min(REST_MASK),
+            false => REST_MASK,
+        };
+        Id(PREFIX_CODES[at] << PREFIX_SHIFT | rest)
     }
 
     /// The first byte of the key.
     pub(super) fn prefix(self) -> u8 {
-        APPEND_ONLY_PREFIXES[(self.0 >> PREFIX_BIT) as usize]
+        let at = PREFIX_CODES.iter().position(|code| *code == self.0 >> PREFIX_SHIFT);
+        // The fourth code occurs only in damaged files, and sorts after the second.
+        APPEND_ONLY_PREFIXES[at.unwrap_or(1)]
     }
 
     pub(super) fn key(self) -> Key {
         let mut bytes = [self.prefix(); 17];
-        bytes[1..].copy_from_slice(&(self.0 & !(1 << PREFIX_BIT)).to_be_bytes());
+        bytes[1..].copy_from_slice(&(self.0 & REST_MASK).to_be_bytes());
         Key { bytes, len: if self.0 as u32 == 0 { 13 } else { 17 } }
     }
 }
@@ -101,7 +126,7 @@ mod tests {
                 key(prefix, 1, 0, Some(300)),
                 key(prefix, 1, 7, None),
                 key(prefix, 256, 0, None),
-                key(prefix, i64::MAX as u64, 0, None),
+                key(prefix, (1 << 62) - 1, 0, None),
             ]
         });
         let keys = keys.concat();
@@ -110,7 +135,22 @@ mod tests {
         assert!(ids.is_sorted());
         assert!(ids.iter().zip(&keys).all(|(id, key)| *id.key() == **key));
         Id::from_key(&key(b'k', 1, 0, Some(0))).unwrap_err();
-        Id::from_key(&key(b'k', 1 << 63, 0, None)).unwrap_err();
+        Id::from_key(&key(b'k', 1 << 62, 0, None)).unwrap_err();
+        Id::from_key(&key(b'e', 1, 0, None)).unwrap_err();
         Id::from_key(b"key").unwrap_err();
+    }
+
+    #[test]
+    fn stored_ids_keep_their_meaning() {
+        let prefixes =
+            [0b00, 0b10, 0b11].map(|code: u128| Id(code << 126 | 5 << 64).key().to_vec());
+        let key = |prefix: u8| [&[prefix][..], &5_u64.to_be_bytes(), &[0; 4]].concat();
+        assert_eq!(prefixes, [b'k', b'l', b'd'].map(key));
+    }
+
+    #[test]
+    fn scan_from_between_two_prefixes_reaches_the_second() {
+        assert!((Id::floor(b"d\x3f")..Id::floor(b"k")).contains(&Id::floor(b"e")));
+        assert_eq!(Id::floor(b""), Id::floor(b"d"));
     }
 }

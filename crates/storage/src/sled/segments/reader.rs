@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use parking_lot::RwLock;
 
-use super::id::{FIRST, Id};
+use super::id::Id;
 use super::segment::{Block, Segment};
 
 /// Processes one pair; breaks to end a scan.
@@ -26,7 +26,7 @@ impl Segments {
         end: &[u8],
         visit: &mut Visit<'_>,
     ) -> io::Result<ControlFlow<()>> {
-        let mut from = Id::floor(start.max(FIRST));
+        let mut from = Id::floor(start);
         let mut buffer = Vec::new();
         // The writer may merge segments between two blocks, so each block is looked up again.
         while let Some((block, after)) = self.block_from(from) {
