@@ -105,7 +105,7 @@ impl TokenCache {
             entries.cleaned_at = Some(now);
         }
         // Tokens above the limit are not tracked, so they expire one TTL after they were issued.
-        if entries.tokens.len() < TOKENS_MAX {
+        if entries.tokens.len() < TOKENS_MAX || entries.tokens.contains_key(token) {
             entries
                 .tokens
                 .insert(token.into(), CachedToken { user: user.clone(), auth_revision, last: now });
@@ -230,5 +230,20 @@ mod tests {
         let signed_token =
             SignedToken::decode(issue("alice", 5_000, 1, b"hash").as_bytes()).unwrap();
         assert!(tokens.is_fresh(&signed_token, 15_000) && !tokens.is_fresh(&signed_token, 15_001));
+    }
+
+    /// Regression: in a full cache, a token stayed stale after a change of users, and expired although it was in use.
+    #[test]
+    fn full_cache_updates_its_tokens() {
+        let tokens = TokenCache::new(Duration::from_secs(10));
+        let now = clock::now();
+        let alice = Caller::User { name: "alice".into(), credential: Credential::Password(1) };
+        for number in 0..=TOKENS_MAX {
+            tokens.insert(&number.to_be_bytes(), alice.clone(), 3, now);
+        }
+        assert_eq!(tokens.lookup(&TOKENS_MAX.to_be_bytes(), 3, now), TokenLookup::Unknown);
+        let first = 0_usize.to_be_bytes();
+        tokens.insert(&first, alice.clone(), 4, now);
+        assert_eq!(tokens.lookup(&first, 4, now), TokenLookup::User(alice));
     }
 }
