@@ -17,6 +17,10 @@ use parking_lot::Mutex;
 use super::event::Batch;
 use crate::state::Event;
 
+/// The maximum size of the window while there are no watchers. It then only serves a new watcher that starts at the
+/// revision of a recent read.
+const UNWATCHED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
+
 /// An update for a hub. Updates arrive in the order in which they were published.
 #[derive(Debug)]
 pub enum FeedUpdate {
@@ -138,7 +142,11 @@ impl Feed {
             window.next = last + 1;
             window.bytes += batch.bytes();
             window.batches.push_back(Arc::clone(&batch));
-            while window.bytes > self.bytes_max {
+            let bytes_max = match window.active.contains(&true) {
+                true => self.bytes_max,
+                false => self.bytes_max.min(UNWATCHED_WINDOW_BYTES_MAX),
+            };
+            while window.bytes > bytes_max {
                 let Some(oldest) = window.batches.pop_front() else { break };
                 window.bytes -= oldest.bytes();
                 window.first = oldest.last().expect("a batch is never empty") + 1;

@@ -11,8 +11,13 @@ use openraft::EntryPayload;
 
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// The maximum size of log entries in memory in a single-node cluster, where no other member needs them.
-const LOG_CACHE_SINGLE_MEMBER_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The size of the newest entries that are kept regardless of their number. Followers that keep up need no older ones,
+/// and others get them from the log's files, usually from the page cache.
+const RECENT_BYTES: usize = 1024 * 1024;
+
+/// The number of newest entries that are kept beyond [`RECENT_BYTES`] if there are other members, so that large entries
+/// in flight are not read from disk.
+const RECENT_ENTRIES: usize = 32;
 
 /// Memory per entry in addition to its proposal.
 const ENTRY_BYTES: usize = 128;
@@ -102,16 +107,18 @@ impl LogCache {
         Ok(membership)
     }
 
-    /// The current maximum size. It is small if there are no other members that may need entries.
-    fn bytes_limit(&self) -> usize {
-        let members = self.memberships.last().map(|last| last.membership().nodes().count());
-        let alone = members == Some(1);
-        if alone { LOG_CACHE_SINGLE_MEMBER_BYTES_MAX.min(self.bytes_max) } else { self.bytes_max }
+    /// Whether the oldest entry in memory should be evicted.
+    fn is_too_large(&self) -> bool {
+        let is_sole_member =
+            || self.memberships.last().is_some_and(|last| last.membership().nodes().count() == 1);
+        self.bytes > self.bytes_max
+            || self.bytes > RECENT_BYTES
+                && (self.entries.len() > RECENT_ENTRIES || is_sole_member())
     }
 
     /// Removes the oldest entries from memory while the cache is too large, but none from `durable_next` on.
     pub(super) fn evict(&mut self, durable_next: u64) {
-        while self.bytes > self.bytes_limit() {
+        while self.is_too_large() {
             let Some(entry) = self.entries.front() else { return };
             if entry.log_id.index >= durable_next {
                 return;

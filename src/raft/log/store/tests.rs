@@ -183,6 +183,20 @@ async fn uncached_entries_are_read_from_disk() {
     }
 }
 
+/// Regression: every member kept 16 MiB of small entries that no follower needed.
+#[tokio::test]
+async fn cache_keeps_few_small_entries_and_more_bytes_of_large_ones() {
+    for (bytes, count, cached) in [(10_000, 300, 90..110), (100_000, 50, 32..33)] {
+        let mut store = open(&SimDisk::new(), 16 * 1024 * 1024);
+        append(&mut store, (0..count).map(|index| entry(1, index, bytes)).collect()).await;
+        let mut cache = store.inner.cache.lock();
+        cache.evict(0);
+        assert_eq!(cache.first_cached(), 0, "entries that are not durable stay");
+        cache.evict(count);
+        assert!(cached.contains(&(count - cache.first_cached())), "of {bytes} bytes");
+    }
+}
+
 /// A limited read returns a prefix of about 1 MiB, a single entry if that is larger, and nothing if the first entry is
 /// missing.
 #[tokio::test]
