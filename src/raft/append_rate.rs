@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// A new voter may lack as many entries as the leader appends in this time.
+/// A new voter may lag by as many entries as the leader appends within this window.
 const RATE_WINDOW: Duration = Duration::from_millis(200);
 
 /// The leader's last log index at recent instants, oldest first.

@@ -1,9 +1,9 @@
 //! Makes the state durable at intervals (a checkpoint) and purges log that is no longer needed.
 //!
 //! The log is purged up to the last checkpoint, except for its newest part, from which slightly slower followers can
-//! continue. openraft does not purge entries that it is currently sending. So a follower that keeps acknowledging, but
-//! is too slow, would retain the log forever. Once the log is twice as long as intended, the stream to such a follower
-//! is closed, and it gets a snapshot. A nearly full disk retains no more of the log than necessary.
+//! continue. openraft does not purge entries that it is currently sending. So a slow follower that keeps acknowledging
+//! would pin the log forever. Once the log is twice as long as intended, the stream to such a follower is closed, and
+//! it gets a snapshot. On a nearly full disk, no more log is retained than necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::types::TypeConfig;
 use crate::clock;
 use crate::limits;
 
-/// The maximum time between checkpoints of a state that changes.
+/// The maximum time between checkpoints while the state is changing.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Node {
@@ -55,9 +55,9 @@ impl Node {
         }
     }
 
-    /// Purges all of the log that the state contains and every member has. An old segment can then serve as the next
-    /// one, for which a nearly full disk has no space. The disks of the others are probably as full, so a member that
-    /// lags behind must not need a snapshot because of this.
+    /// Purges all entries that are checkpointed and that every member has. This frees an old segment for reuse when the
+    /// disk has no space for a new one. The other members' disks are probably just as full, so the purge must not force
+    /// a lagging member to receive a snapshot.
     async fn purge_for_space(&self) -> Result<(), Fatal<TypeConfig>> {
         let Some(target) = self.replica.log.purge_index_keeping(0, 0) else { return Ok(()) };
         let upto = self.unpinned_index(target).min(self.replica.checkpointed_index());
@@ -65,7 +65,7 @@ impl Node {
         if upto > 0 { self.raft.trigger().purge_log(upto).await } else { Ok(()) }
     }
 
-    /// The last entry that all members have acknowledged. Followers do not know it: they return the largest index.
+    /// The last entry that all members have acknowledged. Only the leader knows it; followers return `u64::MAX`.
     fn acknowledged_by_all(&self) -> u64 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -74,7 +74,7 @@ impl Node {
         matched.min().unwrap_or(u64::MAX)
     }
 
-    /// Purges the log as far as the retention limits demand. Returns false if some of that must stay for now.
+    /// Purges the log down to the retention limits. Returns false if some of the excess must be kept for now.
     async fn purge_log_if_due(&self) -> Result<bool, Fatal<TypeConfig>> {
         let log = &self.replica.log;
         let bytes = log.retained_bytes();

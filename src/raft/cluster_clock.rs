@@ -1,16 +1,16 @@
 //! The cluster clock, which all members share. Leases and expiry depend on it.
 //!
-//! It started as the wall clock of the first leader and advances by monotonic time only. So a wall clock that jumps has
-//! no effect, and time during which no member runs does not count.
+//! It starts at the first leader's wall-clock time and advances by monotonic time only. So wall-clock jumps have no
+//! effect, and time during which no member runs does not count.
 //!
 //! A leader puts a timestamp into its entries. A follower sets its copy of the clock whenever it applies one, so that
 //! it follows the leader's rate and never runs ahead of it. A new leader continues from the last timestamp plus the
 //! time since it applied that entry.
 //!
-//! The copies differ: the earlier a member applied the last timestamp, the further ahead it is. So a later leader may
-//! be ahead of a new one and break its promises, for example that a lease is still alive. They are safe once the leader
-//! has applied an entry with its own timestamp ([`ClusterClock::is_confirmed`]): every later leader has applied that
-//! entry, too, and not earlier.
+//! The copies differ: the earlier a member applied the last timestamp, the further ahead its copy is. So a future
+//! leader's clock may be ahead of a newly elected leader's, and break that leader's promises, for example that a lease
+//! is still alive. Promises are safe once the leader has applied an entry with its own timestamp
+//! ([`ClusterClock::is_confirmed`]): every later leader applies that entry too, and no sooner than this leader did.
 //!
 //! **Invariants:**
 //! - A leader creates no timestamps before it has applied an entry of its own term, and thereby all earlier ones.
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use crate::state::Position;
 
-/// Smaller differences do not count as a suspension, because the two clocks are read one after the other.
+/// Shorter gaps do not count as a suspension: the two clocks that measure it are not read at the same instant.
 const SUSPENSION_MIN: Duration = Duration::from_millis(50);
 
 /// This member's copy of the cluster clock.
@@ -33,10 +33,9 @@ const SUSPENSION_MIN: Duration = Duration::from_millis(50);
 pub struct ClusterClock {
     member_id: u64,
     reading: Mutex<Option<Reading>>,
-    /// The term of the last entry of this member that was applied since the start; 0 if there is none.
+    /// The term of the last entry that this member wrote as leader and has applied since startup; 0 if there is none.
     own_term: AtomicU64,
-    /// The term of the last entry with a timestamp that was applied since the start, if it was this member's; otherwise
-    /// 0.
+    /// The term of the last timestamped entry applied since startup, if this member wrote it; otherwise 0.
     confirmed_term: AtomicU64,
     /// When an entry with this member's timestamp was last applied.
     confirmed_at: Mutex<Option<Instant>>,
@@ -95,20 +94,20 @@ impl ClusterClock {
         Some(reading.get_or_insert_with(|| Reading { at: now, clock_ms: wall_ms() }).read(now))
     }
 
-    /// Every entry up to `at` was applied.
+    /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id {
             self.own_term.store(at.term, Ordering::Release);
         }
     }
 
-    /// Whether no later leader's clock can be ahead of this member's, which leads in `term`.
+    /// Whether this member, as the leader of `term`, can be sure that no later leader's clock is ahead of its own.
     pub(crate) fn is_confirmed(&self, term: u64) -> bool {
         self.confirmed_term.load(Ordering::Acquire) == term
     }
 
-    /// Must be called before [`ClusterClock::is_confirmed`], with the total time `slept` that this machine was
-    /// suspended. The clock did not advance during a suspension, and there may be another leader. So the clock has to
+    /// Must be called before [`ClusterClock::is_confirmed`], with `slept`, the total time that this machine has been
+    /// suspended. The clock stops during a suspension, and another leader may be elected meanwhile. So the clock has to
     /// be confirmed again by an entry with a later timestamp.
     pub(crate) fn update_suspended(&self, slept: Duration, now: Instant) {
         let mut suspension = self.suspension.lock();
@@ -135,8 +134,8 @@ impl ClusterClock {
         {
             let suspension = self.suspension.lock();
             let is_confirmed = is_own && state_ms > suspension.clock_ms;
-            // Before the clock is changed: a reader of a clock that was set back must see that it is not confirmed any
-            // more.
+            // Store this before changing the clock: a reader that sees the clock set back must also see that it is no
+            // longer confirmed.
             self.confirmed_term.store(if is_confirmed { at.term } else { 0 }, Ordering::Release);
         }
         if is_own {
@@ -238,7 +237,8 @@ mod tests {
         assert_eq!(clock.read(later(start, 10)), 705);
     }
 
-    /// Regression, seed 9812: a returning leader was ahead of the leader whose promises it had to keep.
+    /// Regression, seed 9812: a re-elected leader's clock was ahead of its predecessor's, whose promises it had to
+    /// keep.
     #[test]
     fn clock_is_confirmed_by_own_timestamp() {
         let start = crate::clock::now();

@@ -1,8 +1,8 @@
 //! Raises the cluster's feature level once every member supports the next one; see [`crate::level`].
 //!
 //! Members report the levels that they support with every call and in the response to each append stream. So the check
-//! is based on the releases that are running now. If a member returns to an older release just before the entry is
-//! written, it stops at that entry.
+//! is based on the releases that are running now. If a member is rolled back to an older release just before the entry
+//! is written, it stops at that entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::pb::quorate::command::{Command, Group, Proposal, RaiseLevel};
 /// The interval at which the leader checks whether the feature level can be raised.
 const LEVEL_POLL: Duration = Duration::from_millis(250);
 
-/// The same in a cluster without data, where the level is raised immediately.
+/// The polling interval in a cluster without data, where the level is raised immediately.
 const LEVEL_POLL_NEW: Duration = Duration::from_millis(5);
 
 impl Node {
@@ -67,8 +67,8 @@ impl Node {
     /// The highest level that all members support. It is 0 if a member is unreachable, because that member may return
     /// with an older release.
     ///
-    /// A new cluster needs an incarnation id before it stores data. So there an unreachable member counts with what it
-    /// reported last, and a minority that has not reported yet is ignored.
+    /// A new cluster needs an incarnation id before it stores data. So in a new cluster, the last level that an
+    /// unreachable member reported is used, and a minority that has not reported yet is ignored.
     fn level_supported_by_all(&self, is_new: bool) -> Level {
         let peers = self.peers();
         let version = peers.version();
@@ -92,10 +92,10 @@ impl Node {
         let release = level::release_of(level).to_owned();
         let raise = RaiseLevel { level: level.0, release, incarnation: fastrand::u64(1..) };
         let command = Command::from(Body::RaiseLevel(raise));
-        // No caller waits for the result, and no process run uses epoch 0.
+        // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group { origin: self.member_id(), commands: vec![command], ..Group::default() };
         let proposal = Proposal { time_unix_ms, groups: vec![group] };
-        // At least level 1: the first release cannot decode such an entry and stops.
+        // Encode for at least level 1, so that the first release fails to decode the entry and stops.
         let needed = self.level().max(level::V0_2);
         let Some(leader) = self.leader_term() else { return };
         let written = self.write_at(needed, leader, &proposal);

@@ -1,9 +1,9 @@
 //! Sends a leader's heartbeats.
 //!
-//! openraft has one setting for the interval of heartbeats and for the time in which a follower must respond. But
-//! `--heartbeat-interval` is often close to the round trip, as etcd recommends, and then no response would count: the
-//! leader would lose its lease, and the followers would elect another one. So openraft gets the longer time, and its
-//! timer is off while this member leads.
+//! openraft uses one setting for both the heartbeat interval and the heartbeat response timeout. But
+//! `--heartbeat-interval` is often close to the round-trip time, as etcd recommends, so every response would be too
+//! late: the leader would lose its lease, and the followers would elect another one. So openraft is configured with the
+//! longer timeout, and its timer is off while this member leads.
 
 use std::sync::Arc;
 
@@ -12,10 +12,11 @@ use openraft::ServerState;
 use super::node::Node;
 
 impl Node {
-    /// While this member leads others, sends them a heartbeat per `--heartbeat-interval`. Runs until the node ends.
+    /// While this member leads and has followers, sends a heartbeat every `--heartbeat-interval`. Runs until the node
+    /// stops.
     ///
-    /// The first one follows the election at once, because the leader cannot confirm its majority before. There is at
-    /// most one heartbeat in flight per follower; the next one is sent when it is acknowledged.
+    /// The first heartbeat is sent right after the election, because the leader cannot confirm its majority without
+    /// one. There is at most one heartbeat in flight per follower; the next one waits for its acknowledgement.
     pub(super) async fn send_heartbeats(self: Arc<Self>) {
         let mut metrics = self.raft().server_metrics();
         loop {

@@ -76,8 +76,8 @@ impl Node {
         self.has_majority(timeout)
     }
 
-    /// Whether a majority has responded to one of the last three heartbeats of this leader. Unlike
-    /// [`Node::has_leader`], this notices an outage early.
+    /// Whether a majority has responded to one of this leader's last three heartbeats. This detects an outage sooner
+    /// than [`Node::has_leader`].
     pub fn has_recent_majority(&self) -> bool {
         self.has_majority(self.options.heartbeat_interval * 3)
     }

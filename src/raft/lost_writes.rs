@@ -2,7 +2,8 @@
 //!
 //! Only the leader to which a write was sent may append it, in the same term. Entries of later leaders follow all
 //! entries of that leader. So once this member has applied an entry of a later leader, the write is either applied or
-//! lost. After a snapshot, it is unknown which: the snapshot may contain the write, but not its outcome.
+//! lost. If a snapshot was installed meanwhile, there is no way to tell: the snapshot may contain the write, but not
+//! its outcome.
 
 use crate::state::Position;
 use crate::tasks::watch;

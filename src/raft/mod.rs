@@ -129,21 +129,20 @@ pub struct GroupId {
 ///
 /// Called on the raft thread, or on the thread that applies a long entry or installs a snapshot. Must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// Whether requests of this member await the outcomes of a group. Otherwise the outcomes lack what only a client
-    /// reads.
+    /// Whether requests on this member await the outcomes of a group. If not, the outcomes omit the data that only a
+    /// client would read.
     fn awaits(&self, group: GroupId) -> bool;
     /// A group was applied. `outcomes` has one element per command.
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>);
-    /// The events of one entry, in order. Follows the outcomes of the entry's commands.
+    /// The events of one entry, in order. Called after the outcomes of the entry's commands are reported.
     fn changed(&self, events: Vec<Event>);
     /// One entry changed too many keys to list its events. The history has them, up to `revision`.
     fn events_omitted(&self, revision: i64);
-    /// Notifications about Redis keys that one entry changed. Precedes the outcomes of the entry's commands.
+    /// Notifications about Redis keys that one entry changed. Called before its outcomes are reported.
     fn redis_notices(&self, notices: Vec<quorate_redis::Notice>);
     /// What one entry changed in ZooKeeper's tree. The state is locked: readers see the change only afterwards.
     fn zookeeper_notices(&self, notices: Vec<quorate_zookeeper::Notice>);
-    /// `took` is the time that one entry took to apply, without the wait for the state's lock. `applied` has the
-    /// results.
+    /// Reports how long one entry took to apply, excluding the wait for the state's lock. `applied` has the results.
     fn took(&self, commands: &Proposal, applied: &[Applied], took: Duration);
     /// A snapshot replaces the state, which is still locked.
     fn state_replaced(&self);

@@ -78,8 +78,8 @@ pub struct Node {
     pub(super) membership_change: tokio::sync::Mutex<AppendRate>,
     member_id: u64,
     /// Set if this member restarts as the sole voter. If its disk was restored from an old copy, there may be other
-    /// voters that it does not know. So it waits before it campaigns: a leader sends heartbeats, and members without a
-    /// leader contact all others.
+    /// voters that it does not know. So it delays its campaign to give them time to call: a leader sends heartbeats,
+    /// and members without a leader contact all others.
     pub(super) delays_campaign: bool,
     pub(super) purge_point: Arc<PurgePoint>,
     pub(super) options: NodeOptions,
@@ -322,7 +322,8 @@ impl Node {
         to: LeaderTerm,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A request to a silent leader may still reach it, so the caller has to wait and retry instead.
+        // A request sent to a silent leader might still arrive, leaving its outcome unknown. So do not send it; the
+        // caller waits and retries.
         let leader = self.leader().filter(|leader| *leader == to.member && !self.is_leader());
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
         let version = self.peers.version();

@@ -43,9 +43,9 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
     let election_timeout_max = election * 6 / 10;
     let config = Config {
         cluster_name: "quorate".to_owned(),
-        // The time in which a follower must acknowledge a heartbeat. `heartbeats.rs` has the interval.
+        // The timeout for a follower to acknowledge a heartbeat. The actual interval is set in `heartbeats.rs`.
         heartbeat_interval: election / 4,
-        // openraft refuses a minimum that is not above the time for a heartbeat.
+        // openraft requires this minimum to be greater than `heartbeat_interval`.
         election_timeout_min: (election * 3 / 8).max(2),
         election_timeout_max,
         enable_pre_vote: Some(true),

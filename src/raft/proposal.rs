@@ -1,4 +1,4 @@
-//! The payload of a log entry: a proposal, preceded by the feature level that it requires, from level 1 on.
+//! The payload of a log entry: a proposal. From level 1 on, it is prefixed with the feature level that it requires.
 //!
 //! ```text
 //! level 0             <Proposal>
@@ -43,7 +43,7 @@ pub fn encode(level: Level, proposal: &Proposal) -> Bytes {
 }
 
 /// Decodes the proposal of entry `index` for a release that supports levels up to `known`. `level_after` returns the
-/// cluster's level after a `RaiseLevel` command, which stays the same if a downgrade was enabled in the meantime.
+/// cluster's level after a `RaiseLevel` command; the level is unchanged if a downgrade was enabled in the meantime.
 ///
 /// # Errors
 /// If the entry is malformed, requires a higher level than `known`, or raises the cluster to one.

@@ -12,8 +12,8 @@
 //! 3. Otherwise the leader confirms itself with a round of heartbeats.
 //!
 //! **Invariant:** each voter looks up its vote after the read began. The leader reads the vote and the committed index
-//! from openraft, which alone knows what is committed. Followers use the vote that they saved last: it is updated
-//! before any response mentions a later one.
+//! from openraft, which alone knows what is committed. Followers use their last saved vote, which is safe because a
+//! newer vote is saved before any response mentions it.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -90,8 +90,8 @@ impl Node {
         let hedge_delay = round.hedge_delay(self.election_timeout() / 4);
         if leadership.is_leader {
             let confirmed = self.confirmed_read_index(&round.members, hedge_delay);
-            // Send heartbeats only after twice the delay, when the other voters have had as much time as the preferred
-            // ones.
+            // Wait twice the hedge delay before sending heartbeats, so that the other voters get as much time as the
+            // preferred ones.
             return first_index(confirmed, 2 * hedge_delay, self.heartbeat_read_index(timeout))
                 .await;
         }

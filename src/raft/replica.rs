@@ -163,7 +163,7 @@ impl Replica {
     /// Updates what this member knows of the cluster from the current state.
     fn sync_with_state(&self) {
         let state = self.state.read();
-        // An empty state has no version. The one from the data directory stays.
+        // An empty state has no version, so keep the one from the data directory.
         if state.applied().is_some() {
             self.peers.version().set_cluster_version(state.cluster_version());
         }
@@ -210,7 +210,7 @@ impl Replica {
         self.checkpointed.load(Ordering::Acquire)
     }
 
-    /// True while there is no disk space for another log segment, or little for the state.
+    /// True while there is no disk space for another log segment, or little space is left for the state.
     pub fn space_low(&self) -> bool {
         self.log.space_low()
     }

@@ -62,7 +62,7 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
 /// The gRPC service `Peer` of one member.
 ///
 /// It is served before the member takes part in the cluster: members of a new cluster find out from each other that it
-/// is new, and restarting members find out what they may have lost. Other calls than `Standing` and `Recall` are
+/// is new, and restarting members find out what they may have lost. Calls other than `Standing` and `Recall` are
 /// refused until [`PeerService::set_node`].
 pub struct PeerService {
     peers: Arc<Peers>,
@@ -90,7 +90,7 @@ impl PeerService {
         &self.bootstrap_status
     }
 
-    /// Provides the log, from which restarting members are answered.
+    /// Provides the log that is used to answer restarting members.
     ///
     /// # Panics
     /// If it is called twice.
@@ -113,7 +113,7 @@ impl PeerService {
         self.running(self.peers.check(request.metadata())?)
     }
 
-    /// The same for a call that only a leader makes.
+    /// Like [`PeerService::check`], for a call that only a leader makes.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(u64, &Running), Status> {
         self.running(self.peers.check_leader(request.metadata())?)
     }
@@ -168,7 +168,7 @@ impl Peer for PeerService {
             Ok(result) => Ok(wire::append_result_to_pb(&result)),
             Err(fatal) => Err(Status::unavailable(fatal.to_string())),
         });
-        // Follows the responses to earlier requests, and reports to the leader why the stream ends.
+        // Sent after the responses to earlier requests, to report to the leader why the stream ends.
         let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
         let mut response: Response<Self::AppendStream> =
             Response::new(Box::pin(responses.chain(end)));
@@ -442,7 +442,7 @@ impl AppendRequests {
             Ok(message) => message?,
             Err(status) => {
                 self.peers.metrics_of(self.sender).received_failures.inc();
-                // Network errors have a source or another code.
+                // Tell decoding errors from network errors, which have a source or a different code.
                 let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
                 if is_undecodable && status.source().is_none() {
                     self.refuse(status.message());

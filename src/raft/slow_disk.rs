@@ -2,7 +2,7 @@
 //!
 //! Its followers acknowledge entries, so Raft would keep it as the leader. But it applies only entries that are in its
 //! own log, so no client gets a response. An etcd leader sends no heartbeats while it waits for its disk, and thereby
-//! loses its leadership. Here, the leader transfers its leadership to another voter after the same time.
+//! loses its leadership. Here, the leader transfers its leadership to another voter after an equally long stall.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ use crate::clock;
 #[derive(Debug)]
 struct Progress {
     durable: Option<u64>,
-    /// Since when the log has not advanced although there were entries to write.
+    /// When the log stopped advancing although there were entries to write.
     since: Instant,
 }
 

@@ -239,7 +239,7 @@ pub(crate) fn send_snapshot(
     let header = SnapshotFrame { body: Some(Body::Header(header)) };
     let frames = FrameStream { ready: VecDeque::from([header]), next_chunk: Some(reader.read()) };
     let frames = stream::unfold(frames, move |frames| {
-        // Logged only now, because a receiver that cannot be reached is tried again every second.
+        // Log only once the stream is polled, because an unreachable receiver is retried every second.
         if let Some(revision) = to_log.take() {
             tracing::info!(revision, "sending database snapshot");
         }
@@ -434,7 +434,7 @@ async fn blocking<T: Send + 'static>(
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => {
             tracing::error!(%error, "cannot receive the database snapshot");
-            // Makes the leader pause. After other errors it retries at once.
+            // `ResourceExhausted` makes the leader pause. After other errors it retries at once.
             let is_full = error.source.kind() == io::ErrorKind::StorageFull;
             let code = if is_full { Code::ResourceExhausted } else { Code::Internal };
             Err(Status::new(code, error.to_string()))

@@ -53,7 +53,7 @@ impl SoleMember {
         self.term_at_start.store(term, Ordering::Release);
     }
 
-    /// Sets the membership that openraft recovered at start, unless the log has reported one, which is newer.
+    /// Sets the membership that openraft recovered at start, unless the log has already reported a newer one.
     pub(super) fn membership_recovered(&self, stored: &StoredMembership) {
         if !self.membership.lock().is_known {
             self.membership_changed(stored);
@@ -73,7 +73,7 @@ impl SoleMember {
             has_one_member && voters.len() == 1 && voters.contains(&self.member_id);
     }
 
-    /// This member is about to save `vote`. After a vote for another member, that one may commit writes.
+    /// This member is about to save `vote`. If the vote is for another member, that member may then commit writes.
     pub(super) fn voted(&self, vote: &Vote) {
         let own = Some(vote.leader_id.term).filter(|_| vote.leader_id.node_id == self.member_id);
         let mut membership = self.membership.lock();

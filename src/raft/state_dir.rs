@@ -72,7 +72,7 @@ impl StateDir for SledStateDir {
 
     fn free_bytes(&self) -> u64 {
         let dir = self.data_dir.lock().current_state_dir();
-        // If the space is unknown, writing fails when there is none.
+        // If the free space is unknown, assume that there is enough. Writes still fail if there is not.
         rustix::fs::statvfs(&dir)
             .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }

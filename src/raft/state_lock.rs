@@ -5,8 +5,8 @@
 //! read lock for long. Heartbeats, votes and read confirmations continue in both cases: code on the raft thread takes
 //! the lock with [`StateLock::read_async`] and [`StateLock::write_async`], or uses the [`StateSummary`].
 //!
-//! Reads of clients can take long and overlap, so a writer on the raft thread might never find the lock free. Once it
-//! has waited for a while, clients wait for it before they start to read; see [`StateLock::read_for_client`].
+//! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. Once the
+//! writer has waited for a while, new client reads wait for it; see [`StateLock::read_for_client`].
 //!
 //! | thread | lock the state with |
 //! |---|---|
@@ -30,8 +30,8 @@ use super::membership::member_list::list_members;
 use crate::pb::etcdserverpb::{AlarmMember, Member};
 use crate::storage::Backend;
 
-/// How long the raft thread blocks on a taken lock, which is usually released within microseconds. After that, other
-/// tasks run for the same time before the next attempt.
+/// How long the raft thread blocks on a contended lock, which is usually released within microseconds. On timeout, it
+/// lets other tasks run for equally long before it tries again.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The state and its lock. Write-locked only to apply entries, to install a snapshot and for bounded steps of
@@ -223,12 +223,12 @@ impl StateLock {
         }
     }
 
-    /// Whether a client can lock the state for reading without keeping a writer from it.
+    /// Whether a client can take the read lock without starving a writer.
     pub fn is_readable(&self) -> bool {
         !self.is_busy() && self.starved_writers.load(Ordering::Acquire) == 0
     }
 
-    /// Waits until [`StateLock::is_readable`]. The caller must not hold a lock, for which the writer would wait.
+    /// Waits until [`StateLock::is_readable`]. The caller must not hold the lock, because the writer would wait for it.
     pub async fn wait_readable(&self) {
         while !self.is_readable() {
             let idle = self.idle.notified();
@@ -261,8 +261,8 @@ impl StateLock {
         Arc::clone(&self.backend.lock())
     }
 
-    /// Returns `of_summary` of the summary while the state is busy, otherwise `of_state` of the state itself. Never
-    /// waits for an expensive entry.
+    /// Calls `of_summary` with the summary while the state is busy, and otherwise `of_state` with the state itself.
+    /// Never waits for an expensive entry.
     pub fn summarize<T>(
         &self,
         of_summary: impl Fn(&StateSummary) -> T,
@@ -371,7 +371,7 @@ mod tests {
         assert_eq!(what_is_read(), "state");
     }
 
-    /// Regression: clients whose reads overlapped kept every entry from being applied.
+    /// Regression: overlapping client reads prevented any entry from being applied.
     #[test]
     fn reads_wait_for_a_starved_writer() {
         let lock = empty();

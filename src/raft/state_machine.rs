@@ -130,8 +130,8 @@ fn apply_commands(
             events.append(&mut applied.events);
         }
     }
-    // Before the results: a client that is blocked on a key is served before the client that added the element
-    // continues.
+    // Deliver notices before results, so that a client blocked on a key is served before the client that added the
+    // element continues.
     if !notices.is_empty() {
         replica.observer.redis_notices(notices);
     }
@@ -148,7 +148,7 @@ fn apply_commands(
     Ok(())
 }
 
-/// The commands of `proposal`, each with whether a client of this member awaits its result.
+/// The commands of `proposal`, each paired with whether a client of this member awaits its result.
 fn commands_of<'p>(
     replica: &Replica,
     proposal: &'p Proposal,

@@ -2,8 +2,8 @@
 //!
 //! The receiver of a snapshot continues with the entries after it. If they were purged because the transfer took too
 //! long, the member would need another snapshot, and would never catch up while writes continue. So the entries are
-//! pinned during the transfer and afterwards, as long as the member keeps gaining on the leader. etcd waits for 30 s,
-//! no matter whether that is enough.
+//! pinned during the transfer and afterwards, as long as the member keeps gaining on the leader. etcd waits a fixed 30
+//! s, whether or not that is enough.
 //!
 //! **Invariant:** an unreachable member does not pin the log for long. The pin starts when the receiver takes the first
 //! frame, and ends when the call fails or the member stops gaining. So a dead member never fills the leader's disk.
@@ -52,7 +52,7 @@ struct CatchUp {
 impl CatchUp {
     /// Records that the member lacks `behind` entries at `now`. Returns false if it has made no progress for too long.
     fn is_gaining(&mut self, behind: u64, now: Instant) -> bool {
-        // Progress means at least a tenth less, so that the member catches up in finite time.
+        // Progress means that the gap has shrunk by at least a tenth, so that the member catches up in finite time.
         if behind < self.behind - self.behind / 10 {
             self.behind = behind;
             self.since = now;

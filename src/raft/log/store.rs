@@ -29,11 +29,11 @@ use crate::wal::{self, Callback, Kind, Op, Record, StateBacklog, Wal, WalError};
 /// The maximum size of log entries in memory. Older ones are read from disk.
 const LOG_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The same right after a start.
+/// The maximum size of the cache while the log is replayed at startup.
 const LOG_CACHE_START_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Called for each membership that is appended, and for the one in effect after a truncation, before Raft can act on
-/// it. If the log contains no membership after a truncation, this is the default one.
+/// it. If a truncation leaves no membership in the log, the hook receives the default membership.
 pub(crate) type MembershipHook = Box<dyn Fn(&StoredMembership) + Send + Sync>;
 
 /// Called for each vote before it is written, and so before another member can act on it.
@@ -135,8 +135,8 @@ impl LogStore {
         self.inner.cache.lock().vote
     }
 
-    /// Whether this member has voted, or has entries of a leader. A copy of a disk may be from the moment between the
-    /// two.
+    /// Whether this member has voted, or has entries from a leader. Both are checked because a disk may have been
+    /// copied after one and before the other.
     pub(crate) fn has_seen_term(&self) -> bool {
         let cache = self.inner.cache.lock();
         let voted = cache.vote.map_or(0, |vote| vote.leader_id.term);
@@ -180,8 +180,8 @@ impl LogStore {
         self.marker_term().is_some_and(|term| term > 0)
     }
 
-    /// The cluster continues with this log alone, no matter what other members have. Becomes durable with the next
-    /// vote.
+    /// Marks this log as the one that the cluster continues from, whatever other members have. The mark becomes durable
+    /// with the next vote.
     pub(crate) fn set_forced_new_cluster(&self) {
         self.inner.cache.lock().min_log_id = Some(marker(0));
     }
@@ -230,8 +230,8 @@ impl LogStore {
         self.inner.cache.lock().membership()
     }
 
-    /// Adopts the `membership` of a state that contains every entry up to `applied`. After a snapshot, that membership
-    /// was never in this log.
+    /// Adopts the `membership` of a state that contains every entry up to `applied`. If the state came from a snapshot,
+    /// that membership was never in this log.
     pub(crate) fn adopt_membership(&self, membership: &StoredMembership, applied: Option<LogId>) {
         if membership.nodes().next().is_some() {
             self.inner.cache.lock().adopt_membership(membership.clone(), applied);
@@ -259,8 +259,8 @@ impl LogStore {
         self.inner.cache.lock().conflicting_log_id(claimed)
     }
 
-    /// Whether the log of a leader that sends `request` contains the last entry that is committed here. Assumes that
-    /// the request contradicts nothing.
+    /// Whether the leader that sent `request` has the last entry that is committed here. Assumes that the request does
+    /// not conflict with the committed log.
     pub(crate) fn is_committed_at_leader(
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -296,7 +296,7 @@ impl LogStore {
     }
 
     /// The index up to which to purge the log so that it keeps at most `entries` entries and about `bytes` bytes.
-    /// `None` if it is not longer than that.
+    /// `None` if the log is already within both limits.
     pub fn purge_index_keeping(&self, entries: u64, bytes: u64) -> Option<u64> {
         let from = self.inner.wal.index_keeping(bytes);
         let cache = self.inner.cache.lock();
@@ -407,8 +407,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read_entries(start..end, LOG_READ_BYTES_MAX).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
-            // `start` was purged or never existed. openraft would send the other entries as if they followed `start -
-            // 1`. It treats an empty result as "not yet" and tries again.
+            // `start` was purged or never existed, and openraft would send the remaining entries as if they followed
+            // `start - 1`. Return nothing instead, which openraft treats as "not yet" and retries.
             entries.clear();
         }
         Ok(entries)
@@ -584,7 +584,7 @@ fn decode(index: u64, bytes: Bytes) -> Result<Entry, WalError> {
     Ok(entry)
 }
 
-/// Length-delimited, because the encoding of a default message is empty otherwise.
+/// Length-delimited, because a default message would otherwise encode to zero bytes.
 fn encode_vote(vote: &Vote, min_log_id: Option<LogId>, had_force_flag: bool) -> Bytes {
     let pb::Vote { term, candidate, committed } = codec::vote_to_pb(vote);
     let min_log_id = min_log_id.as_ref().map(codec::log_id_to_pb);

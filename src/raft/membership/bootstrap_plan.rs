@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use crate::level::Level;
 use crate::pb::quorate::peer as pb;
 
-/// Identifies existing data with which a cluster starts: a restored backup, or the data of an etcd member. Members may
-/// have different ones. The greatest is used.
+/// Identifies existing data with which a cluster starts: a restored backup, or the data of an etcd member. If members
+/// have different base snapshots, the greatest in this type's ordering is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BaseSnapshot {
     /// Term of the last log entry that the data includes.
@@ -87,8 +87,9 @@ impl BootstrapStatus {
         self.0.lock().callers.clone()
     }
 
-    /// Makes the decision to start with `base`, or without data, visible to other members. Returns false if there was a
-    /// request from a member that is not among `callers`, because its response did not contain the decision.
+    /// Makes the decision to start with `base`, or without data, visible to other members. Returns false if a member
+    /// outside `callers` has sent a request meanwhile, because the response to that member did not contain the
+    /// decision.
     pub(in crate::raft) fn decide(
         &self,
         base: Option<BaseSnapshot>,

@@ -49,7 +49,7 @@ struct MembershipView {
     recent_entries: u64,
 }
 
-/// A new voter may always lack this many entries, because they may be in flight.
+/// A new voter may always lag by this many entries, because they may still be in flight.
 const IN_FLIGHT_ENTRIES_MAX: u64 = 10;
 
 /// The result of planning a change.
@@ -69,7 +69,7 @@ struct NextStep {
 }
 
 impl MembershipView {
-    /// Whether `id` is a voter for clients: that includes members that will be promoted.
+    /// Whether clients see `id` as a voter. This includes pending voters, which are still to be promoted.
     fn is_voter(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.nodes.get(&id).is_some_and(|node| node.votes_when_ready)
     }
@@ -78,15 +78,15 @@ impl MembershipView {
         self.nodes.keys().copied().filter(|id| self.is_voter(*id)).collect()
     }
 
-    /// Whether a majority of `voters` has ever run. `others` is the number of further voters, which count as if they
-    /// had run.
+    /// Whether a majority of `voters` has ever started. `others` is the number of additional voters, which count as
+    /// started.
     fn are_started(&self, voters: &BTreeSet<u64>, others: usize) -> bool {
         let started = voters.intersection(&self.started).count() + others;
         started > (voters.len() + others) / 2
     }
 
-    /// etcd's checks for the protection of the majority, in etcd's order. Without `is_strict`, only the promotion of
-    /// learners is checked.
+    /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, only the promotion of learners is
+    /// checked.
     fn check(&self, change: &Change, me: u64, is_strict: bool) -> Result<(), ChangeRefusal> {
         if let Change::Promote(id) = change
             && self.nodes.contains_key(id)
@@ -103,7 +103,7 @@ impl MembershipView {
             Change::Add(AddMember { replaces: 1.., .. } | AddMember { is_learner: true, .. }) => {}
             Change::Add(_) => {
                 let started = voters.intersection(&self.started).count();
-                // A single member may always get a second one.
+                // A single-member cluster may always add a second member.
                 if 2 * started <= voters.len() + 1 && (started, voters.len()) != (1, 1) {
                     return Err(ChangeRefusal::NotEnoughStarted);
                 }
@@ -224,8 +224,8 @@ impl MembershipView {
         Ok(Plan { step, added: Some(added) })
     }
 
-    /// Whether `id` runs, and would not delay writes as a voter. This depends on the number of missing entries. In
-    /// etcd, it depends on the length of the log, a tenth of which may be missing.
+    /// Whether `id` is running and would not delay writes as a voter. The criterion is the number of entries that it
+    /// lacks. etcd instead lets it lack a tenth of the log, however long that is.
     fn can_vote(&self, id: u64) -> bool {
         let missing = self.matched.get(&id).map(|matched| self.last.saturating_sub(*matched));
         let missing_max = self.recent_entries.max(IN_FLIGHT_ENTRIES_MAX);
@@ -326,7 +326,7 @@ impl Node {
         }
     }
 
-    /// Makes a change that was planned for the membership `seen`. Writes one entry, or two if the voters change.
+    /// Applies a change that was planned for the membership `seen`. Writes one entry, or two if the voters change.
     async fn apply_step(&self, seen: &StoredMembership, step: Step) -> Result<(), StepError> {
         tracing::debug!(%step, "changing the membership");
         let last_membership_log_id = *seen.log_id();
@@ -349,15 +349,15 @@ impl Node {
         }
     }
 
-    /// Makes `change` if this member leads.
+    /// Performs `change` if this member leads.
     ///
     /// # Errors
-    /// See [`ChangeRefusal`]. Except for `Unknown`, nothing has changed.
+    /// See [`ChangeRefusal`]. The membership is unchanged after every error except `Unknown`.
     pub async fn change_members(&self, change: &Change) -> Result<ChangeReply, ChangeRefusal> {
         let mut append_rate = self.membership_change.lock().await;
         let started_at = clock::now();
         loop {
-            // A new cluster first has to raise its feature level, and a new leader needs responses of the other
+            // A new cluster first has to raise its feature level, and a new leader needs responses from the other
             // members.
             let is_early =
                 clock::now().saturating_duration_since(started_at) < self.election_timeout();
@@ -368,8 +368,8 @@ impl Node {
         }
     }
 
-    /// Makes `change`, or returns `None` if it has to be tried again. With `is_early`, this includes refusals for
-    /// reasons that may pass.
+    /// Performs `change`, or returns `None` if it must be retried. With `is_early`, transient refusals also return
+    /// `None`.
     async fn try_change(
         &self,
         change: &Change,
@@ -475,7 +475,7 @@ impl Node {
         }
     }
 
-    /// Makes the next step, if there is one. Returns true if there is more to do later.
+    /// Performs the next step, if there is one. Returns true if there is more to do later.
     async fn maintain_membership_once(&self) -> bool {
         let mut append_rate = self.membership_change.lock().await;
         let seen = self.membership();
@@ -585,7 +585,7 @@ mod tests {
     }
 
     /// Regression: without the strict check, a learner that had never run was promoted, and the cluster had no
-    /// majority. In etcd, this still happens with a learner that has failed since.
+    /// majority. In etcd, this still happens with a learner that started and later failed.
     #[test]
     fn learner_is_promoted_only_if_it_can_vote() {
         let unready: [&dyn Fn(&mut MembershipView); 3] =
@@ -628,7 +628,8 @@ mod tests {
         assert!(!is_ready(&|view| view.matched.extend([(2, 950)])));
     }
 
-    /// Regression: a thousandth of a long log is more than a new voter can receive before the waiting writes time out.
+    /// Regression: a lag of a thousandth of a long log is more than a new voter can catch up on before waiting writes
+    /// time out.
     #[test]
     fn readiness_depends_on_missing_entries() {
         let mut all = view(&[1], &[2]);

@@ -1,9 +1,9 @@
 //! Decides whether a member without data is new or has lost its data, and how its cluster starts.
 //!
 //! A member that lost its data has forgotten its votes and the entries that it acknowledged. If it ran again with the
-//! same id, it could help to elect a leader without acknowledged entries. So it first queries the other members. etcd
-//! does that as well, but trusts the response of any single member. Here, a member with a log confirms with a majority
-//! that its own data is current, before it reports another member as new.
+//! same id, it could help to elect a leader that lacks acknowledged entries. So it first queries the other members.
+//! etcd does that as well, but trusts the response of any single member. Here, a member with a log confirms with a
+//! majority that its own data is current, before it reports another member as new.
 //!
 //! Members of a new cluster have no log and respond that they are blank. If some members are silent, a majority of such
 //! responses suffices after a timeout, because a new cluster may start without a minority.
@@ -36,13 +36,13 @@ use crate::raft::node::Node;
 use crate::raft::peers::{Peers, failure_reason};
 
 /// The time, in election timeouts, for which blank members wait for a member that does not respond. Then they start the
-/// cluster without it. The time is long, because this member may be the only one that still has its data.
+/// cluster without it. The time is long, because the silent member may be the only one that still has data.
 const HANGING_ELECTION_TIMEOUTS: u32 = 5;
 
-/// The same for a member with newer data than this one, which may already have made it the state of the cluster.
+/// The wait for a silent member that has newer data than this one, and may already have made it the cluster's state.
 const NEWER_DATA_ELECTION_TIMEOUTS: u32 = 60;
 
-/// The same for a member whose host refuses connections, so that it is not running.
+/// The wait for a member whose host refuses connections, which shows that the member is not running.
 const DOWN_ELECTION_TIMEOUTS: u32 = 2;
 
 /// The result of a round of requests.
@@ -58,7 +58,7 @@ enum Finding {
 /// What another member knows about this one, and how a new member starts.
 type Answer = (Standing, BootstrapPlan);
 
-/// What a member without a log has to start with.
+/// The data that a member without a log can start from.
 #[derive(Debug, Clone, Copy)]
 pub struct InitialData {
     /// Its imported data, if any.
@@ -67,9 +67,9 @@ pub struct InitialData {
     pub is_forced: bool,
 }
 
-/// Determines how this member starts. It has no data except perhaps its [`InitialData`], and its cluster consists of
-/// itself and `others`. Returns `None` if the member has run before, or if the cluster continues without its base
-/// snapshot. Repeats its requests until the result is certain, and publishes the result in `bootstrap_status`.
+/// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
+/// consists of itself and `others`. Returns `None` if the member has run before, or if the cluster continues without
+/// its base snapshot. Repeats its requests until the result is certain, and publishes the result in `bootstrap_status`.
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
@@ -313,8 +313,8 @@ fn is_refused(status: &Status) -> bool {
 /// Whether `log` belongs to a cluster that has not started. Such a log contains no entry of a leader, but may contain
 /// the initial membership or the end of a base snapshot.
 ///
-/// Votes are ignored. The first members of a new cluster vote before the others have started. If they were not blank
-/// any more, both sides would wait for each other.
+/// Votes are ignored. The first members of a new cluster vote before the others have started. If voting made them
+/// non-blank, the early and the late members would wait for each other.
 pub(in crate::raft) fn is_blank(log: &LogStore) -> bool {
     log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
 }
@@ -340,7 +340,7 @@ impl Node {
         state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
     }
 
-    /// Whether this member applies everything that was committed at the time of the call within `timeout`.
+    /// Whether this member manages, within `timeout`, to apply everything that was committed before the call.
     pub(in crate::raft) async fn is_up_to_date(&self, timeout: Duration) -> bool {
         let Some(index) = self.read_index(timeout / 2).await else { return false };
         let mut applied = self.replica().applied();

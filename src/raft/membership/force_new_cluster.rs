@@ -4,9 +4,9 @@
 //! writes a membership that contains only itself. The other members count as removed: if one returns, it is refused and
 //! cannot take its old place.
 //!
-//! The flag is easily left in a configuration file. So a member refuses to start, instead of removing the others, if
-//! its cluster works without it or has newer entries, or if the last start used the flag, too. Otherwise, it would
-//! remove the others if it were the first member to start after a power failure.
+//! The flag is easily left behind in a configuration file. So the member refuses to start, rather than remove the
+//! others, if its cluster works without it or has newer entries, or if its last start also used the flag. Without that
+//! last check, the first member to start after a power failure would remove the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::raft::types::{Entry, LogId, Vote};
 use crate::state::Position;
 use crate::{clock, limits};
 
-/// The time, in election timeouts, that running members without a leader get to elect one. This member may have been
+/// How many election timeouts to wait for running members without a leader to elect one. This member may have been
 /// their leader until it was restarted.
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
@@ -75,8 +75,8 @@ enum PeerStatus {
     HasLeader,
 }
 
-/// Lets `log` continue where `state` ends. The state is ahead after a restore, and after a crash while a snapshot of
-/// the leader was installed. Usually Raft does this when it starts.
+/// Advances `log` to where `state` ends. The state is ahead after a restore, and after a crash during the installation
+/// of a leader's snapshot. Usually Raft does this when it starts.
 async fn skip_to_state(log: &LogStore, state: &Store) -> Result<(), StartError> {
     let Some(Position { index, term, leader }) = state.applied() else { return Ok(()) };
     if log.last_index().is_some_and(|last| last >= index) {

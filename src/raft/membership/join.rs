@@ -69,8 +69,8 @@ pub async fn find_cluster(
     }
 }
 
-/// Looks once for a new member in the running cluster that has the peer URLs of the member `name`, but another id than
-/// `initial`. If there is one, this member was replaced after it had lost its data. Its flags still describe a new
+/// Looks once for a new member in the running cluster that has the peer URLs of the member `name`, but a different id
+/// from `initial`. If there is one, this member was replaced after it had lost its data. Its flags still describe a new
 /// cluster, as those of a Kubernetes StatefulSet always do.
 pub async fn find_replacement(
     connector: &dyn Connector,
@@ -121,7 +121,7 @@ async fn newest_members(
     }
 }
 
-/// The peer URLs that are `listed` for other members than `name`.
+/// The peer URLs that are `listed` for members other than `name`.
 fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) -> Vec<&'a str> {
     let others = listed.iter().filter(|(other, _)| *other != name);
     others.flat_map(|(_, urls)| urls).map(String::as_str).collect()
@@ -170,7 +170,7 @@ async fn request_members(
     let asked = client.members(MembersRequest {});
     let reply = match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, asked).await {
         Ok(Ok(reply)) => reply.into_inner(),
-        // Network errors have a source.
+        // Without a source, the error came from the member: network errors have one.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
             return Err(NoMembership::NoLeader);
         }

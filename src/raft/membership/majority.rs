@@ -6,7 +6,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::raft::node::Node;
 
-/// An election usually ends within this many election timeouts. Without a leader for longer, something is wrong.
+/// An election usually ends within this many election timeouts. A longer time without a leader means that something is
+/// wrong.
 const ELECTION_TIMEOUTS: u32 = 2;
 
 impl Node {

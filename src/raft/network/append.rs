@@ -20,8 +20,8 @@ use crate::pb::quorate::peer::{AppendRequest, AppendResponse};
 use crate::raft::peers::{Peers, wire};
 use crate::raft::types::TypeConfig;
 
-/// The timeout for a follower to acknowledge entries, in addition to their transmission time. Then the stream is
-/// closed, so that a follower that hangs cannot prevent the purging of the log.
+/// How long a follower may take to acknowledge entries, in addition to their transmission time. On timeout the stream
+/// is closed, so that a hung follower cannot prevent the log from being purged.
 const APPEND_ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of unacknowledged appends per follower. Others are queued in openraft.
@@ -42,7 +42,8 @@ struct InFlightAppend {
     /// When it was sent or, if later, when it became the oldest one in flight.
     since: Instant,
     bytes: usize,
-    /// An empty append with no other in flight. It waits for no disk, so it measures the round-trip time.
+    /// An empty append sent while no other is in flight. It does not wait for the disk, so it measures the round-trip
+    /// time.
     is_probe: bool,
 }
 
@@ -52,7 +53,7 @@ impl InFlightAppends {
         self.0.push_back(InFlightAppend { since: now, bytes, is_probe });
     }
 
-    /// Removes the oldest append. The time of the next one starts only now, because it was queued behind the oldest.
+    /// Removes the oldest append. The timeout of the next one starts only now, because it was queued behind the oldest.
     fn acknowledged(&mut self, now: Instant) -> Option<InFlightAppend> {
         let oldest = self.0.pop_front();
         if let Some(next) = self.0.front_mut() {
@@ -144,8 +145,8 @@ impl SendWindow {
     }
 }
 
-/// The window as used by the reader of the responses. Dropping it ends the requests, because no acknowledgement will
-/// return permits any more. Otherwise hyper, which continues to poll the requests, would keep the stream and its
+/// The response reader's handle on the window. Dropping it ends the request stream, because no acknowledgement will
+/// return permits any more. Otherwise hyper, which keeps polling the request stream, would keep the call and its
 /// connection open.
 struct WindowCloser(Arc<SendWindow>);
 
@@ -280,7 +281,7 @@ mod tests {
         assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
     }
 
-    /// Appends with entries wait for the follower's disk, and appends behind others wait for those.
+    /// Appends with entries wait for the follower's disk, and queued appends wait for the ones ahead of them.
     #[test]
     fn round_trip_is_measured_by_lone_heartbeats() {
         let now = clock::now();

@@ -21,7 +21,7 @@ use crate::raft::peers::{CONFLICTING_HISTORY, wire};
 use crate::raft::snapshot::{Snapshot, SnapshotData, send_snapshot};
 use crate::raft::types::{TypeConfig, Vote};
 
-/// The timeout for a receiver to verify and open a complete snapshot. Then the sender starts again.
+/// How long a receiver may take to verify and open a complete snapshot. On timeout, the sender starts over.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The delay before the next snapshot after this member has canceled a transfer. Longer than
@@ -122,7 +122,7 @@ fn frame_timeout(frame: &SnapshotFrame) -> Duration {
     }
 }
 
-/// Completes once `deadline` has passed. It may be moved while this waits.
+/// Completes once `deadline` has passed. The deadline may be moved during the wait.
 async fn deadline_passed(deadline: &Mutex<Instant>) {
     loop {
         let until = *deadline.lock();

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The maximum size of small writes to another member that are sent together.
+/// The maximum total size of the small writes that are coalesced into one.
 const PEER_COALESCED_BYTES_MAX: usize = 16 * 1024;
 
 /// A stream that buffers small writes until a poll of the connection adds no more.

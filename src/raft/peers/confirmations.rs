@@ -40,8 +40,8 @@ pub(crate) struct ConfirmedRound {
 }
 
 impl ConfirmedRound {
-    /// How long the next round waits for the same members before it sends requests to the others: at least
-    /// [`HEDGE_DELAY_MIN`], otherwise at most `limit`.
+    /// How long the next round waits for the same members before it sends requests to the others. Capped at `limit`,
+    /// but never less than [`HEDGE_DELAY_MIN`].
     pub(crate) fn hedge_delay(&self, limit: Duration) -> Duration {
         (2 * self.round_trip).min(limit).max(HEDGE_DELAY_MIN)
     }

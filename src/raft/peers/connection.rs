@@ -26,10 +26,10 @@ use crate::tls::{self, Reloadable, Socket};
 /// The timeout for connecting to another member.
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How much data the kernel accepts before it has been sent.
+/// The maximum amount of unsent data that the kernel buffers.
 ///
 /// HTTP/2 pings wait behind this data. With the kernel's default, a snapshot over a link of less than 450 KiB/s delayed
-/// them beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and was never complete.
+/// them beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer never completed.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Why there is no connection to a member.
@@ -211,8 +211,8 @@ mod tests {
     use std::net::TcpListener;
     use tokio::net::TcpSocket;
 
-    /// Regression: a killed member could not restart, because its port belonged to a connection of its peer with
-    /// itself.
+    /// Regression: a killed member could not restart, because a peer's socket had connected to itself on the member's
+    /// port.
     #[tokio::test]
     async fn self_connection_frees_port() {
         let itself = TcpSocket::new_v4().unwrap();

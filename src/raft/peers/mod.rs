@@ -63,9 +63,9 @@ const PEER_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const CLUSTER_ID: &str = "quorate-cluster-id";
 pub(crate) const FROM: &str = "quorate-from";
 pub(crate) const TO: &str = "quorate-to";
-/// Metadata key of the status of a proposal that certainly reached no log.
+/// Status metadata key that marks a proposal as certainly not appended to any log.
 pub(crate) const NOT_APPENDED: &str = "quorate-not-appended";
-/// Metadata key of the status of a refused snapshot or append that contradicts what the receiver has committed.
+/// Status metadata key that marks a snapshot or append as refused because it contradicts the receiver's committed log.
 pub(crate) const CONFLICTING_HISTORY: &str = "quorate-conflicting-history";
 
 /// The other members, and connections for calls that openraft does not make.
@@ -86,8 +86,8 @@ pub struct Peers {
     logged_problems: Mutex<BTreeMap<(u64, &'static str), Instant>>,
 }
 
-/// The connections for votes to one member, by URL. They outlive an election: if connecting takes longer than a vote
-/// may take, a later vote finds the connection established.
+/// The connections for votes to one member, by URL. They outlive an election: if connecting takes longer than the vote
+/// timeout, a later vote request finds the connection ready.
 #[derive(Default)]
 struct VoteChannels {
     by_url: BTreeMap<String, VoteChannel>,
@@ -380,7 +380,7 @@ impl Peers {
         self.check_call(metadata, false)
     }
 
-    /// The same for a call that only a leader makes.
+    /// Like [`Peers::check`], for a call that only a leader makes.
     pub(crate) fn check_leader(&self, metadata: &MetadataMap) -> Result<u64, tonic::Status> {
         self.check_call(metadata, true)
     }
@@ -487,8 +487,8 @@ mod tests {
         channel.call(Request::default()).await.is_ok()
     }
 
-    /// Regression: each vote used a new connection. If connecting took longer than a vote may take, the cluster never
-    /// had a leader.
+    /// Regression: each vote used a new connection. If connecting took longer than the vote timeout, the cluster never
+    /// elected a leader.
     #[tokio::test(start_paused = true)]
     async fn votes_share_connection() {
         let (peers, network) = peers(&["http://a"]);
@@ -505,7 +505,7 @@ mod tests {
         assert_eq!(connections_after_vote().1, 2, "the old connection is silent");
     }
 
-    /// Regression: with two networks, of which the first was down, no leader was elected.
+    /// Regression: no leader was elected if members had URLs on two networks and the first network was down.
     #[tokio::test(start_paused = true)]
     async fn unanswered_vote_changes_url() {
         let (peers, network) = peers(&["http://silent", "http://dead", "http://a"]);
@@ -525,7 +525,8 @@ mod tests {
         assert_eq!(network.0.lock().len(), 3);
     }
 
-    /// Regression: a message that arrived after the first failed call made a dead member active until the next start.
+    /// Regression: a message that arrived after the first failed call marked a dead member as active until the next
+    /// start.
     #[test]
     fn dead_member_is_not_active() {
         let (peers, _) = peers(&["http://dead"]);

@@ -1,15 +1,15 @@
 //! Which members cannot be reached.
 //!
-//! Callers that can do without a member skip it for a while after a failed call. The state does not depend on calls by
-//! openraft: a follower makes none, except to campaign.
+//! Callers that can do without a member skip it for a while after a failed call. This tracking cannot rely on
+//! openraft's calls: a follower makes none, except to campaign.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a member is skipped after a failed call, unless it calls this one. Longer than a leader needs to notice
-/// that appends are not acknowledged, so that it skips a silent member continuously.
+/// How long a member is skipped after a failed call, unless it calls this one. This is longer than a leader takes to
+/// notice unacknowledged appends, so the leader skips a silent member without gaps.
 const SKIP_TIME: Duration = Duration::from_secs(5);
 
 /// The members whose last call failed, with the time until which they are skipped.

@@ -1,8 +1,8 @@
 //! Detects that the disk of a sole voter is older than its cluster.
 //!
 //! A sole voter commits every membership change itself, so its log contains every member that the cluster ever had. If
-//! an unknown member calls, or a member has committed other entries, the disk was restored from an old copy, and the
-//! cluster has since elected leaders that this log does not know. This member would elect itself again, acknowledge
+//! an unknown member calls, or a member has committed conflicting entries, the disk was restored from an old copy, and
+//! the cluster has since elected leaders that this log does not know. This member would elect itself again, acknowledge
 //! writes that the others overwrite, and serve reads from the old copy.
 //!
 //! **Invariant:** such a call is refused before Raft sees it, and the member stops. Its log records the reason, so that
@@ -62,8 +62,8 @@ impl StaleDisk {
         Err(Status::new(Code::FailedPrecondition, text))
     }
 
-    /// `member` has committed another entry than this member at the same index. A learner of a sole voter cannot do
-    /// that, so it has been promoted since.
+    /// Records that `member` has committed a different entry than this member at the same index. A learner of a sole
+    /// voter cannot do that, so `member` must have been promoted since.
     pub(crate) fn report_conflict(&self, member: u64) {
         let is_learner = |log: &LogStore| {
             let membership = log.membership().unwrap_or_default();

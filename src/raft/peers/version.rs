@@ -33,7 +33,7 @@ pub struct PeerVersion {
     /// The highest feature level that this release supports.
     supported: Level,
     cluster_version: RwLock<ClusterVersion>,
-    /// The highest level that each other member last reported to support.
+    /// The highest supported level that each other member last reported.
     others: Mutex<BTreeMap<u64, Level>>,
     /// The last refusal of each member that was logged, and when.
     logged: Mutex<BTreeMap<u64, (String, Instant)>>,
@@ -167,7 +167,7 @@ fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
     metadata.get(key)?.to_str().ok()
 }
 
-/// The first release sends no levels.
+/// Parses the level under `key`. Defaults to 0, because the first release sends no levels.
 fn number(metadata: &MetadataMap, key: &str) -> Level {
     text(metadata, key).and_then(|text| text.parse().ok()).map_or(Level(0), Level)
 }

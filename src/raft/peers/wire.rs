@@ -13,8 +13,8 @@ use crate::pb::quorate::peer as pb;
 use crate::raft::codec::{self, CodecError};
 use crate::raft::types::{LogId, TypeConfig, Vote};
 
-/// Limit for terms and indexes, which no cluster reaches. A saved term never decreases, so the greatest possible one
-/// would prevent all further elections.
+/// An upper bound for terms and indexes that no real cluster reaches. A saved term never decreases, so accepting the
+/// largest possible term would prevent all further elections.
 const NUMBER_LIMIT: u64 = 1 << 62;
 
 /// Validates a term or an index.
@@ -285,7 +285,7 @@ mod tests {
         }
     }
 
-    /// A damaged entry would differ from that of the other members forever.
+    /// A damaged entry would make this member's log differ from the others' forever.
     #[test]
     fn damaged_entry_is_refused() {
         let log_id = Some(pb::LogId { term: 5, leader: LEADER, index: 0 });
@@ -315,8 +315,8 @@ mod tests {
         assert!(vote_request_from_pb(asked(false), LEADER + 1).is_err());
     }
 
-    /// Regression: a forged vote of the last possible term was saved and sent to all members. No later term existed, so
-    /// no leader could be elected any more, even after restarts.
+    /// Regression: a forged vote with the largest possible term was saved and sent to all members. No later term
+    /// existed, so no leader could be elected any more, even after restarts.
     #[test]
     fn huge_terms_and_indexes_are_refused() {
         let asked = |term, index| pb::VoteRequest {

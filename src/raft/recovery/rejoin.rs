@@ -39,7 +39,7 @@ use crate::raft::recovery::regression::Conflict;
 use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
 use crate::raft::{Store, codec};
 
-/// The delay before a restarting member repeats requests without a response.
+/// The delay before a restarting member retries unanswered requests.
 const REJOIN_RETRY: Duration = Duration::from_millis(20);
 
 /// The maximum number of terms that [`skip_terms`] skips. Large enough that two starts from the same copy hardly ever
@@ -72,8 +72,8 @@ pub async fn rejoin_check(
     save_replies(log, &replies).await.map_err(|error| failed(&error))
 }
 
-/// The newest membership in `log` or `state`. Also passes the state's membership to `log`, which does not contain it if
-/// it came with a snapshot.
+/// The newest membership in `log` or `state`. Also passes the state's membership to `log`, which lacks any membership
+/// that arrived in a snapshot.
 pub(in crate::raft) fn newest_membership(
     log: &LogStore,
     state: &Store,
@@ -132,7 +132,8 @@ async fn request_replies(
     }
 }
 
-/// What a new leader knows so far. It cannot commit an entry of its term if it needs the restarting member for that.
+/// Extracts the preliminary reply of a new leader from `status`. That leader may be unable to commit an entry of its
+/// term without the restarting member.
 fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
     let details = Some(status.details()).filter(|details| !details.is_empty());
     RejoinReply::decode(details?).ok()
@@ -302,8 +303,8 @@ impl Node {
 /// What the member `me` knows from its `log` alone.
 ///
 /// A sole voter reports nothing: the others are learners, which do not vote before they have caught up. If they are in
-/// fact voters, the disk of `me` is old. It may have committed entries alone since, and members that had to wait for
-/// these entries could never vote again.
+/// fact voters, the disk of `me` is old. In that case `me` may have committed entries on its own since the restore, and
+/// members that were made to wait for those entries could never vote again.
 pub(in crate::raft) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
     if log.is_stale() || log.is_sole_voter(me) {
         return RejoinReply::default();

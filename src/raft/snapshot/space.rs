@@ -13,8 +13,8 @@ use crate::clock;
 use crate::raft::StateDir;
 use crate::storage::StorageError;
 
-/// A transfer is aborted if less disk space than this is free. The storage may write more than half of it after the
-/// last check.
+/// A transfer is aborted if free disk space falls below this. The storage may still write more than half of this amount
+/// after the last check.
 pub(super) const FREE_BYTES_MIN: u64 = 32 << 20;
 
 /// How long a snapshot is refused after one did not fit, unless space was freed. Otherwise, the leader would send it
@@ -73,7 +73,7 @@ mod tests {
     use crate::level::ClusterVersion;
     use crate::raft::StagedStore;
 
-    /// A disk of which only the free space is of interest.
+    /// A fake disk that only reports its free space.
     struct Disk(AtomicU64);
 
     impl StateDir for Disk {

@@ -104,8 +104,8 @@ fn frames_match_fixture() {
     assert!(sent(&received) == bytes, "sending the received state again gives the same bytes");
 }
 
-/// Regression: the checksums do not cover the header. A snapshot of another position than announced was installed, and
-/// the member panicked.
+/// Regression: the checksums do not cover the header. A snapshot whose position differed from its header was installed,
+/// and the member panicked.
 #[test]
 fn mismatching_header_is_refused() {
     let state = store();

@@ -95,7 +95,7 @@ fn small(mut options: Options, format: u32) -> Options {
     options
 }
 
-/// With the format of the log.
+/// Builds stores on the real disk, with the given log format.
 struct OnRealDisk(u32);
 
 impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for OnRealDisk {
@@ -108,7 +108,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for OnRealDi
     }
 }
 
-/// With the format of the log.
+/// Builds stores on a simulated disk, with the given log format.
 struct OnSimDisk(u32);
 
 impl StoreBuilder<TypeConfig, LogStore, Machine> for OnSimDisk {
@@ -154,8 +154,8 @@ fn open(disk: &SimDisk, ring_bytes: usize) -> LogStore {
     LogStore::open_with_cache(small(options, 1), ring_bytes).unwrap()
 }
 
-/// Entries that are not cached are read correctly in every way, across many segments of all formats and a truncation,
-/// also after a restart.
+/// Every read method returns uncached entries correctly: across many segments of all formats, after a truncation, and
+/// after a restart.
 #[tokio::test]
 async fn uncached_entries_are_read_from_disk() {
     let disk = SimDisk::new();
@@ -259,7 +259,7 @@ async fn membership_hook_follows_the_log() {
     assert_eq!(*reported.lock(), [Some(0), Some(2), Some(0), None]);
 }
 
-/// Regression: the membership of a snapshot was never in the log, so the log returned to an older one.
+/// Regression: the membership of a snapshot was never in the log, so a truncation reverted to an older membership.
 #[tokio::test]
 async fn truncation_keeps_snapshot_membership() {
     let disk = SimDisk::new();
@@ -288,7 +288,7 @@ async fn truncation_keeps_snapshot_membership() {
     assert_eq!(store.membership(), Some(new));
 }
 
-/// Regression: a leader whose disk was restored from an old copy replaced newer data by its snapshot, and its commit
+/// Regression: a leader whose disk was restored from an old copy overwrote newer data with its snapshot, and its commit
 /// index stayed in effect after it had stopped.
 #[tokio::test]
 async fn leader_without_committed_entries_is_noticed() {
@@ -328,9 +328,10 @@ async fn leader_without_committed_entries_is_noticed() {
     assert!(has_committed(Some(log_id(1, 7)), Some(log_id(1, 8))));
 }
 
-/// Regression: a sole voter had added a learner right before it was killed. Its log did not know yet that this was
-/// committed, so the member missed that its disk was old, and served stale data. A copy of a disk without any committed
-/// entry was missed, too: the member followed the cluster, but had forgotten which entries it had acknowledged.
+/// Regression: a sole voter had added a learner right before it was killed. Its log did not yet record that change as
+/// committed, so the member failed to detect that its disk was old, and served stale data. A disk copy without any
+/// committed entry also went undetected: the member followed the cluster, but had forgotten which entries it had
+/// acknowledged.
 #[tokio::test]
 async fn sole_voter_may_have_uncommitted_learners() {
     let membership = |index, voters: &[u64], members: &[u64]| {
