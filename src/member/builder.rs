@@ -186,7 +186,7 @@ struct MemberObserver {
 }
 
 impl MemberObserver {
-    /// Makes watchers read the events up to `revision` that were not published.
+    /// Makes watchers read the unpublished events up to `revision` from the history.
     fn resync_watchers(&self, revision: i64) {
         self.feed
             .resync(revision, |hub, update| self.workers[hub].send(WorkerMessage::Watch(update)));

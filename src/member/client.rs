@@ -18,7 +18,7 @@ pub struct Client {
     network: Option<IpAddr>,
 }
 
-/// The part of an address that identifies a client for limits. A host with IPv6 usually has a network of 64 bits.
+/// The part of an address that identifies a client for per-client limits. An IPv6 host usually has a whole /64 network.
 pub fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -1,10 +1,10 @@
 //! Removes compacted history in the background, in steps that are short enough not to delay anything else.
 //!
 //! A Compact takes effect as soon as it is applied: older revisions are refused from then on. This thread frees the
-//! space afterwards, a few hundred records at a time, and lets waiting readers and the apply loop go first between
-//! two steps. It is no faster than necessary, because removing records takes disk bandwidth and CPU from writes: slow
-//! at a low write rate, so that clients do not notice, and faster at a high one, because history would grow
-//! otherwise. It pauses while the storage has a large backlog, to leave the space in its queue to the apply loop.
+//! space afterwards, a few hundred records at a time, and lets waiting readers and the apply loop go first between two
+//! steps. It runs no faster than necessary, because removing records takes disk bandwidth and CPU from writes. At a low
+//! write rate it runs slowly, so that clients do not notice; at a high rate it speeds up, so that the history does not
+//! grow. It pauses while the storage has a large backlog, to leave room in the storage's queue for the apply loop.
 //!
 //! Watchers may need the storage for events that were just applied. So the deletion begins when they have received all
 //! events up to the compact revision; otherwise a compaction of all history would cancel watchers that keep up.
@@ -28,11 +28,12 @@ use crate::tasks::{self, watch};
 /// The pause between steps of a compaction, in which others can use the state.
 const COMPACTION_PAUSE: Duration = Duration::from_micros(200);
 
-/// How long the deletion waits for watchers whose clients read. If there are many, they need seconds to receive the
-/// events of a very large deletion.
+/// How long the deletion waits for watchers whose clients are reading. With many watchers, delivering the events of a
+/// very large deletion takes seconds.
 const WATCHERS_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The same for watchers whose clients do not read. Less than the timeout of a Defragment, which should free the space.
+/// How long the deletion waits for watchers whose clients are not reading. Shorter than the timeout of a Defragment,
+/// which is expected to free the space.
 const BLOCKED_WATCHERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The interval at which the deletion checks whether watchers still need the history.
@@ -87,8 +88,8 @@ impl Speed {
         })
     }
 
-    /// The pause after a step that has removed `removed` records: fewer than `step_records` if they are long. `left` is
-    /// the number of records that are known to be removed later.
+    /// The pause after a step that removed `removed` records, which is fewer than `step_records` if the records are
+    /// large. `left` is the number of records known to still need removal.
     fn pause(&self, removed: u64, left: u64) -> Duration {
         if left == 0 {
             return COMPACTION_PAUSE;
@@ -153,7 +154,8 @@ impl Compactor {
         });
     }
 
-    /// Performs one step. If a reader still needs the next records, the compactor is woken when it has finished.
+    /// Performs one step. If a reader still needs the next records, the compactor is woken when that reader has
+    /// finished.
     fn step(&self, state: &mut Store, speed: &Speed) -> Result<CompactStep, StorageError> {
         fail::fail_point!("compact_before_step");
         let step = state.compact_step(speed.step_records)?;

@@ -1,4 +1,4 @@
-//! Leases and locks as the console shows them, and the latest results, which clients share.
+//! Leases and locks as the console shows them, and a cache of recent results that clients share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ const HASH_APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for computing a hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The members whose data differs from the rest, according to the checksums in `replies`. The first one is from the
+/// The members whose data differs from the rest, according to the checksums in `replies`. The first reply is from the
 /// member that runs the check.
 ///
 /// The majority is correct. Without a majority, the member that runs the check is considered correct.
@@ -75,8 +75,8 @@ fn all_differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeS
     differing_members(replies, members).into_iter().chain(in_models).collect()
 }
 
-/// Whether the data of a starting member may be wrong. `replies` begins with its own checksum, which must be that of
-/// most members that respond. If only one other member responds and differs, either of the two may be wrong.
+/// Whether the data of a starting member may be wrong. `replies` begins with its own checksum, which must match the
+/// majority of the members that respond. If only one other member responds and differs, either of the two may be wrong.
 fn is_suspect(replies: &[(u64, HashReply)]) -> bool {
     let differing = all_differing_members(replies, replies.len());
     let differs = replies.first().is_some_and(|(own, _)| differing.contains(own));
@@ -144,7 +144,7 @@ impl Member {
             let kinds = [ModelKind::Redis, ModelKind::ZooKeeper, ModelKind::DynamoDb];
             (state.level() >= V0_3, kinds.map(|kind| state.uses_model(kind)))
         };
-        // Commands that change nothing, and share a log entry.
+        // These commands are no-ops, and share a log entry.
         let redis = Body::Redis(RedisCommands::default());
         let zookeeper = Body::Zookeeper(TreeCommand::RenewSessions(Vec::new()).encode().into());
         let dynamodb = Body::Dynamodb(TablesCommand::work().encode().into());
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(differing(&[&all, &[(40, 1)], &all]), [0_u64; 0]);
     }
 
-    /// Regression: a member of five started with wrong data if only two others responded.
+    /// Regression: in a cluster of five, a member started with wrong data if only two others responded.
     #[test]
     fn starting_member_has_to_agree_with_those_that_respond() {
         let is_suspect = |hashes: &[u32]| {

@@ -12,8 +12,8 @@ impl PendingDefragmentation {
         self.0.lock().is_some()
     }
 
-    /// Requests a defragmentation after the compaction at `revision`. Returns whether the caller has to start it;
-    /// otherwise it follows the one that is pending.
+    /// Requests a defragmentation after the compaction at `revision`. Returns whether the caller has to start it; if
+    /// not, it runs after the pending one.
     pub(super) fn request(&self, revision: i64) -> bool {
         let mut pending = self.0.lock();
         let is_first = pending.is_none();

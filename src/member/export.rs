@@ -1,9 +1,9 @@
 //! Snapshots for clients: a file in etcd's format, created from the current state while the member keeps running.
 //!
 //! Two buckets may be large: etcd's history and the other data models. The positions of their pages depend on the
-//! lengths of all records. These come from the index, or from a first pass over the records if the index lacks some
-//! lengths or has too many entries. Another pass then reads the records. Nothing is written to disk, and only a few
-//! leaves are in memory at a time.
+//! lengths of all records. The lengths come from the index, or from a first pass over the records if the index lacks
+//! some lengths or has too many entries. Another pass then reads the records. Nothing is written to disk, and only a
+//! few leaves are in memory at a time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -124,7 +124,7 @@ struct Sources {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Begin,
-    /// The numbers of a large bucket and of its next leaf. After the last leaf, the bucket's branches follow.
+    /// The index of a large bucket and the index of its next leaf. The bucket's branches follow its last leaf.
     Leaf(usize, usize),
     End,
     Sum,
@@ -368,7 +368,7 @@ impl SnapshotFile {
 mod tests {
     use super::*;
 
-    /// Regression: etcd took learners for voters if it was started with a snapshot file as its database.
+    /// Regression: etcd mistook learners for voters if it was started with a snapshot file as its database.
     #[test]
     fn members_are_stored_as_in_etcd() {
         let member = |id, name: &str, port, is_learner| etcdserverpb::Member {

@@ -43,8 +43,9 @@ impl Member {
         self.node.replica().state.revision()
     }
 
-    /// Waits until no expensive entry is being applied, and no entry waits for reads to end. Needed before functions
-    /// that lock the state and are not async: a worker thread that called them earlier would block all its clients.
+    /// Waits until no expensive entry is being applied, and no entry is waiting for reads to finish. Call this before
+    /// any synchronous function that locks the state; otherwise the worker thread could block, and all its clients with
+    /// it.
     pub async fn wait_apply_idle(&self) {
         let state = &self.node.replica().state;
         if !state.is_readable() {

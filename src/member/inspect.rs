@@ -49,7 +49,7 @@ impl Member {
             return Ok(found);
         }
         let member = Arc::clone(self);
-        // Continues if the client disconnects, because others can share the result.
+        // The search continues if the client disconnects, because other clients can share the result.
         let search = tasks::spawn_blocking(move || {
             let found = Arc::new(member.search_leases(&caller));
             let result = SharedResult { caller, permissions, at: clock::now(), found };
@@ -83,7 +83,7 @@ impl Member {
         }
         let mut found = search.found;
         for lease in &mut found.leases {
-            // Only the leader knows of renewals that are not replicated; they add up to a second.
+            // Only the leader knows of unreplicated renewals, which extend a lease by at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }

@@ -33,7 +33,7 @@ pub struct AuthStatus {
     pub revision: i64,
 }
 
-/// A user whose password was right. All fields belong to that password.
+/// A user whose password was verified. All fields refer to that same password.
 struct VerifiedUser {
     /// The key that signs the user's tokens.
     token_key: Bytes,
@@ -94,7 +94,7 @@ impl Member {
         let Some(signed_token) = tokens::SignedToken::decode(token) else { return Ok(None) };
         let mut user = self.signed_user(&signed_token).await;
         if user.is_none() && signed_token.index > self.node.replica().applied_index() {
-            // Another member may have issued the token and have applied more entries than this one.
+            // The token may have been issued by a member that has applied more entries than this one.
             self.read_barrier(client.worker()).await?;
             user = self.signed_user(&signed_token).await;
         }

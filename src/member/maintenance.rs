@@ -119,8 +119,8 @@ impl Member {
         is_over
     }
 
-    /// Returns the space of deleted and compacted data to the file system. If a running compaction takes too long, its
-    /// space is returned in the background once it has finished.
+    /// Returns the space of deleted and compacted data to the file system. If a running compaction takes too long, the
+    /// space that it frees is returned later, in the background.
     ///
     /// # Errors
     /// If the storage fails.
@@ -251,8 +251,8 @@ impl Member {
     }
 }
 
-/// When to check the quota again if `left` bytes remain. Clients that write at the speed of the disk must not exceed
-/// it by much.
+/// The delay until the next quota check if `left` bytes remain. Short enough that clients writing at disk speed do not
+/// overshoot the quota by much.
 fn quota_check_interval(left: u64, is_growing: bool) -> Duration {
     let shortest = if is_growing { QUOTA_POLL / 50 } else { QUOTA_POLL / 5 };
     Duration::from_micros(left / DISK_BYTES_PER_MICROSECOND).clamp(shortest, QUOTA_POLL)

@@ -24,14 +24,14 @@ impl Member {
         self.node.peers().removed_members().wait_removed().await;
     }
 
-    /// Detects a member that has lost its data and formed a new cluster by mistake: returns the id of another member
-    /// that knows this one from before. A member that sends its first request after `NEW_CLUSTER_WATCH_TIME` is itself
-    /// out of date.
+    /// Detects that this member has lost its data and formed a new cluster by mistake. Returns the id of another member
+    /// that knows this one from the old cluster. If the first such request arrives after `NEW_CLUSTER_WATCH_TIME`, its
+    /// sender is considered the outdated one.
     ///
-    /// The flags of a cluster's first member may name only that member. If it is started without its data, it
-    /// contacts no other member and leads a new cluster under the old ids, next to the cluster that it has lost.
+    /// The flags of a cluster's first member may name only that member. If it is started without its data, it contacts
+    /// no other member and leads a new cluster under the old ids, alongside its original cluster.
     ///
-    /// Its log is marked, so that a supervisor that restarts the member does not bring the new cluster back.
+    /// The log is marked as stale, so that a supervisor that restarts the member does not bring the new cluster back.
     pub async fn wait_lost_cluster(&self) -> u64 {
         let log = &self.node.replica().log;
         let foreign_member = self.node.peers().version().foreign_member();
@@ -116,7 +116,7 @@ impl Member {
     }
 }
 
-/// The origin of a change that was refused because it exists already.
+/// Who made a change that was refused because it had already taken effect.
 #[derive(Debug, PartialEq, Eq)]
 enum ChangeOrigin {
     /// An earlier attempt of the same request, which may have added a member.
@@ -128,7 +128,7 @@ enum ChangeOrigin {
     Unknown,
 }
 
-/// Finds the origin of `change` from the members before the request and now.
+/// Finds the origin of `change` by comparing the members before the request with the current ones.
 fn change_origin(
     change: &Change,
     before: &[u64],
@@ -164,8 +164,8 @@ fn is_already_done(change: &Change, refusal: ChangeRefusal) -> bool {
 mod tests {
     use super::*;
 
-    /// Regression: two operators added a member with the same URLs, one of them as a learner. The other one got a
-    /// response as if its voter had been added.
+    /// Regression: two operators added a member with the same URLs, one of them as a learner. The operator who
+    /// requested a voter got a success response although the learner was added.
     #[test]
     fn changes_of_other_requests_are_not_taken_for_own_ones() {
         let peer_ur_ls = vec!["http://10.0.0.1:2380".to_owned()];

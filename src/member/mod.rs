@@ -116,14 +116,14 @@ use read_rounds::ReadRounds;
 use redis::LocalRedisState;
 use zookeeper::LocalZooKeeperState;
 
-/// The maximum time between the end of an expensive entry and the outcomes of the entries behind it.
+/// The grace period after an expensive entry, in which the entries queued behind it can still report their outcomes.
 const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which a stopping member checks whether its writes have outcomes.
 const STOP_POLL: Duration = Duration::from_millis(2);
 
-/// The delay before a starting member publishes itself again, until it knows that this was applied. It doubles each
-/// time, up to the request timeout.
+/// The delay before a starting member retries publishing its name and URLs, until it sees the entry applied. The delay
+/// doubles each time, up to the request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// Options of a member. Most are etcd's flags.
@@ -182,7 +182,7 @@ pub struct Member {
     dynamodb: LocalDynamoDbState,
     shared_coordination: Arc<tokio::sync::Mutex<SharedCoordination>>,
     authenticator: Authenticator,
-    /// The result of the last check.
+    /// The result of the last quota check.
     is_over_quota: AtomicBool,
     defragmentation: PendingDefragmentation,
 }
@@ -221,7 +221,8 @@ impl Member {
     /// Locks the state that is applied on this member, on a thread that may block. Never hold the lock across an await.
     ///
     /// A function that is not async may use this on a worker thread if its callers have waited for
-    /// [`Member::wait_apply_idle`] immediately before. Async functions use `Member::read_state`, which includes that.
+    /// [`Member::wait_apply_idle`] immediately before. Async functions use `Member::read_state`, which does that wait
+    /// itself.
     pub fn state(&self) -> RwLockReadGuard<'_, Store> {
         self.node.replica().state.read()
     }
@@ -395,8 +396,8 @@ impl Member {
             if self.node.replica().state.is_busy() {
                 busy_at = Some(now);
             }
-            // A script may take longer than a request may wait. Its outcome, and those of the requests behind it,
-            // follow when it ends.
+            // A script may run for longer than the request timeout. Its outcome, and those of the requests queued
+            // behind it, arrive when it ends.
             let awaits_outcomes = busy_at.is_some_and(|at| now < at + OUTCOMES_TIMEOUT);
             let before = std::mem::replace(&mut leader, leadership.borrow().leader);
             if leader.is_some() && leader != before {

@@ -78,7 +78,7 @@ struct Attempt {
     term: u64,
 }
 
-/// Our group in an attempt of unknown outcome.
+/// Our group, after an attempt whose outcome is unknown.
 struct UnsettledGroup {
     group: Group,
     sent: SentWrite,
@@ -191,8 +191,8 @@ impl Proposer {
         receiver
     }
 
-    /// Wakes the raft thread only if there is something to write. Otherwise the end of an attempt or the timer of
-    /// [`Proposer::wait_due`] wakes it.
+    /// Wakes the raft thread only if there is something to write. If not, the thread wakes when an attempt ends or the
+    /// timer of [`Proposer::wait_due`] fires.
     fn notify_if(&self, is_due: bool) {
         if is_due {
             self.queued.notify_one();
@@ -394,8 +394,8 @@ impl Proposer {
         }
     }
 
-    /// Whether our group `sequence` may be written again. It may not if its requests have expired: their clients may
-    /// have been notified that it is in no log.
+    /// Whether our group `sequence` may be written again. Not if its requests have timed out: their clients may have
+    /// received an error that guarantees that the write is in no log.
     fn may_retry(&self, sequence: u64) -> bool {
         let mut pending = self.pending.lock();
         let Some(group) = pending.get_mut(&sequence) else { return false };
@@ -470,7 +470,7 @@ impl Proposer {
         let mut expired: Vec<(ReplySlot, TimedOut)> = Vec::new();
         {
             let mut pending = self.pending.lock();
-            // Not ordered by deadline: commands that were queued again have an early one in a late group.
+            // The map is not ordered by deadline: requeued commands have an early deadline but are in a later group.
             let is_expired = |_: &u64, group: &mut PendingGroup| {
                 group.deadline <= now && (group.is_not_appended || !awaits_outcomes)
             };

@@ -119,8 +119,8 @@ impl ReadRounds {
             self.counts.reads_in_rounds.fetch_add(reads as u64, Relaxed);
             match self.request_index(&node, deadline).await {
                 Some(index) => self.complete(&node, round, index, deadline),
-                // As in etcd, reads also time out if there is no leader. Clients that want an error earlier require a
-                // leader in their metadata (`hasleader`).
+                // As in etcd, reads also time out if there is no leader. Clients can fail faster by setting the
+                // `hasleader` metadata key.
                 None => self.notify(round.reads, Err(ReadIndexError::Timeout)),
             }
         }
@@ -151,7 +151,7 @@ impl ReadRounds {
     }
 
     /// Requests an index from the leader until `deadline`. Unlike writes, these requests are always safe to repeat. If
-    /// one takes long, others are sent in parallel, and the first index counts.
+    /// one takes long, others are sent in parallel, and the first index to arrive is used.
     async fn request_index(&self, node: &Node, deadline: Instant) -> Option<u64> {
         let attempt_timeout = deadline.saturating_duration_since(clock::now()) / 3;
         let mut earlier = FuturesUnordered::new();

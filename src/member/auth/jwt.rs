@@ -157,8 +157,8 @@ impl Jwt {
 /// Whether a token with these `claims` is valid at `now`, in seconds since the Unix epoch; `None` if they are
 /// malformed.
 ///
-/// As in Go's golang-jwt, both limits are optional, 0 means no limit, and fractions of a second are ignored. An end
-/// that exceeds 64 bits has passed there.
+/// As in Go's golang-jwt, `nbf` and `exp` are optional, 0 means no limit, fractions of a second are ignored, and an
+/// `exp` that overflows 64 bits counts as expired.
 fn is_current(claims: &Map<String, Value>, now: f64) -> Option<bool> {
     let time = |name: &str| match claims.get(name) {
         Some(time) => time.as_f64().map(f64::floor),
@@ -369,8 +369,8 @@ mod tests {
         }
     }
 
-    /// Unauthenticated clients control these bytes, and must not find another valid token. Signed claims may contain
-    /// anything as well, because other systems may have issued them.
+    /// Unauthenticated clients control these bytes, and no mutation may yield another valid token. Signed claims may
+    /// also contain anything, because other systems may have issued them.
     #[test]
     fn fuzz_jwt() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();

@@ -3,9 +3,9 @@
 //! A bcrypt hash takes tens of milliseconds by design. So a dedicated thread computes them, one at a time and with low
 //! priority.
 //!
-//! A password that was correct is remembered as a keyed hash, in memory only, until the user's password changes.
-//! Users who log in repeatedly therefore do not wait behind attempts to guess a password. For all others, the addresses
-//! of clients take turns, and so do the users of each address:
+//! A password that was correct is remembered as a keyed hash, in memory only, until the user's password changes. Users
+//! who log in repeatedly therefore do not wait behind attempts to guess a password. All other checks are scheduled
+//! round-robin by client address, and by user within each address:
 //!
 //! ```text
 //! 10.0.0.1 ─┬─ ann: guess, guess, guess        order: guess of ann at 10.0.0.1, right password at 10.0.0.2,
@@ -90,17 +90,18 @@ struct PendingCheck {
     answers: Vec<oneshot::Sender<bool>>,
 }
 
-/// The order of the pending checks. A check that clients of several addresses wait for is in the queue of each.
+/// The order of the pending checks. If clients at several addresses wait for the same check, it is in each address's
+/// queue.
 #[derive(Debug, Default)]
 struct CheckQueue(Turns<Option<IpAddr>, UserQueues>);
 
 /// The pending checks of one address, by user.
 type UserQueues = Turns<Option<Box<str>>, VecDeque<Digest>>;
 
-/// Queues that take turns. None is empty.
+/// Queues that are served round-robin. Empty queues are removed.
 type Turns<K, Q> = VecDeque<(K, Q)>;
 
-/// The queue of `key`. If there is none, it is created, and gets the last turn.
+/// Returns the queue of `key`. A missing queue is created at the end of the rotation.
 fn queue_of<K: PartialEq, Q: Default>(turns: &mut Turns<K, Q>, key: K) -> &mut Q {
     let known = turns.iter().position(|(other, _)| *other == key);
     let at = known.unwrap_or(turns.len());
@@ -171,8 +172,8 @@ impl Passwords {
         hashed.await.map_err(|_| Error::Stopped)?.map_err(Error::Password)
     }
 
-    /// Checks whether `password` matches the `hash` of the user `name`. `hash` is `None` if there is no such user,
-    /// `from` if the [network](crate::member::client_network) of the client is unknown.
+    /// Checks whether `password` matches the `hash` of the user `name`. `hash` is `None` if there is no such user.
+    /// `from` is `None` if the client's [network](crate::member::client_network) is unknown.
     pub(crate) async fn check(
         &self,
         from: Option<IpAddr>,
@@ -250,7 +251,7 @@ async fn run_jobs(
     }
 }
 
-/// Runs the next check. New hashes have the `cost`.
+/// Runs the next check. `cost` is the configured cost of new hashes.
 fn run_check(state: &Mutex<CheckState>, cost: u32) {
     let (digest, password, hash) = {
         let CheckState { pending, queue, .. } = &mut *state.lock();
@@ -291,8 +292,8 @@ fn verify(password: &str, hash: &str, cost: u32) -> bool {
     false
 }
 
-/// The costs of the hashes that take as long, together with a check of `hash`, as a single hash of `cost`. Each step of
-/// the cost doubles the time.
+/// The costs of the dummy hashes that pad a check of `hash` to the duration of a single hash of `cost`. Each increment
+/// of the cost doubles the time.
 fn padding(hash: &str, cost: u32) -> std::ops::Range<u32> {
     match hash.parse::<bcrypt::HashParts>() {
         Ok(parts) => parts.get_cost()..cost,

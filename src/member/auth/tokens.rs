@@ -1,9 +1,8 @@
 //! Simple tokens. Every member can verify them, and none has a list of all tokens.
 //!
-//! A token contains its user and the time when it was issued. It is signed with a key that is derived from the hash
-//! of the user's password, which all members have. So a token becomes invalid with the password, and remains valid
-//! when a member restarts. As in etcd, a token expires some time after its last use, which each member tracks
-//! separately.
+//! A token contains its user and the time when it was issued. It is signed with a key that is derived from the hash of
+//! the user's password, which all members have. So a token becomes invalid when the password changes, but survives the
+//! restart of a member. As in etcd, a token expires some time after its last use, which each member tracks separately.
 //!
 //! ```text
 //!   base64( time of issue on the cluster's clock, ms: 8 bytes BE | signature: 32 bytes | user ) . log index
@@ -20,7 +19,8 @@ use sha2::Sha256;
 
 use crate::state::Caller;
 
-/// The maximum number of tokens whose last use is known. Others expire after their TTL, even if they are used.
+/// The maximum number of tokens whose last use is tracked. Untracked tokens expire after their TTL even if they are
+/// used.
 const TOKENS_MAX: usize = 100_000;
 
 /// The minimum time between searches for expired tokens, when the maximum is reached.
@@ -197,7 +197,7 @@ mod tests {
         }
     }
 
-    /// Unauthenticated clients control these bytes, and must not find another valid token.
+    /// Unauthenticated clients control these bytes, and no mutation may yield another valid token.
     #[test]
     fn fuzz_tokens() {
         let token = issue("alice", 5_000, 77, b"hash").into_bytes();

@@ -159,7 +159,7 @@ impl Member {
                 Err(DynamoDbError::Refused(it)) if it.kind == ErrorKind::ResourceNotFound => it,
                 result => return result,
             };
-            // The table's name may belong to a new table by now. The command is then executed for that one.
+            // The name may refer to a new table by now. If so, retry the command on that table.
             let (current, _) = self.prepare(call).await?;
             if current == command {
                 return Err(DynamoDbError::Refused(refusal));
@@ -168,8 +168,8 @@ impl Member {
         }
     }
 
-    /// Executes a command. One that is refused, such as an attempt to take a lock that is held, or that was executed
-    /// before, needs no log entry.
+    /// Executes a command. No log entry is needed if the command will be refused (such as an attempt to take a lock
+    /// that is held) or was already executed.
     async fn execute_once(
         &self,
         call: &WriteCall<'_>,

@@ -12,8 +12,8 @@ use crate::tasks;
 /// checks, which is every ten seconds.
 const CHECKS_PER_POLL: u32 = 40;
 
-/// After this many steps, the next check continues the upkeep with a new time. The deletion of a large table can take
-/// minutes, in which items of other tables expire.
+/// After this many steps, the upkeep stops, and the next check resumes it with a fresh time. Deleting a large table can
+/// take minutes, and items of other tables expire meanwhile.
 const STEPS_MAX: usize = 100;
 
 /// The next command of the leader, if there is something to do.

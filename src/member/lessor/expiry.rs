@@ -22,7 +22,7 @@ const LEASE_EXPIRE_BATCH: usize = 128;
 /// The pause between entries of expired leases, in which other commands can be written.
 const LEASE_EXPIRE_PAUSE: Duration = Duration::from_millis(5);
 
-/// The maximum time until the leases are checked again, because timers of years are not practical.
+/// The maximum time until the leases are checked again, because timers that run for years are impractical.
 const LEASE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 impl Lessor {
@@ -92,8 +92,8 @@ impl Lessor {
     }
 }
 
-/// Leases that expire at or before this time have expired. Renewal times are rounded down to milliseconds, so a lease
-/// that expires in the current one may still be valid for a fraction of it.
+/// Leases whose expiry time is at or before this cutoff have expired. Renewal times are rounded down to milliseconds,
+/// so a lease that expires in the current millisecond may still be valid for part of it.
 fn expiry_cutoff_ms(node: &Node) -> u64 {
     node.clock_ms().saturating_sub(1)
 }

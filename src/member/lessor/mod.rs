@@ -3,8 +3,8 @@
 //!
 //! The log contains the time of each lease's grant and last renewal. If the last renewal is at most one second old, the
 //! leader answers a keep-alive from memory. Otherwise it writes the renewal to the log, together with all others that
-//! are waiting, and answers once that entry is applied. One such entry is in flight at a time. So no renewal that was
-//! answered is lost with the leader: its successor extends every lease by that second.
+//! are waiting, and answers once that entry is applied. One such entry is in flight at a time. No acknowledged renewal
+//! is lost when the leader fails, because its successor extends every lease by that one second.
 //!
 //! ```text
 //!   keep-alive ─► renewed recently? ─────► answer            (worker thread)
@@ -70,7 +70,7 @@ const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
 /// The number of leases that are looked up under one lock, so that keep-alives and the raft thread wait only briefly.
 const SORTED_PER_LOCK: usize = 1000;
 
-/// The TTL that other members receive for a lease that is about to be removed. They retry until the lease is gone.
+/// The TTL reported to other members for a lease that is about to be removed. Those members retry until it is gone.
 const TTL_EXPIRING: i64 = -1;
 
 /// The epoch of the lessor's groups. Proposers never use it, so they ignore the outcomes of these groups.
@@ -356,8 +356,8 @@ impl Lessor {
         }
     }
 
-    /// Writes a timestamp periodically if there are no other entries. A successor's clock starts at our last
-    /// timestamp, so every lease lives longer by the age of that timestamp.
+    /// Writes a timestamp periodically if there are no other entries. A successor's clock starts at our last timestamp,
+    /// so a failover extends every lease by the age of that timestamp.
     async fn write_timestamps(&self, node: &Node) {
         loop {
             tokio::time::sleep(LEASE_STAMP_INTERVAL).await;
@@ -439,7 +439,8 @@ impl Lessor {
         }
     }
 
-    /// After a large batch that started at `started_at`, waits for a limited time until many keep-alives are queued.
+    /// After a large batch, waits until enough keep-alives are queued, at most until `LEASE_RENEW_DELAY` after
+    /// `started_at`.
     async fn wait_for_batch(&self, started_at: Instant) {
         let end = (started_at + LEASE_RENEW_DELAY).into();
         while self.inner.lock().waiting.len() < LEASE_RENEW_FULL {

@@ -1,7 +1,7 @@
 //! The leader's table of leases: when each one expires. It has no access to clocks or the log.
 //!
 //! A lease expires at its replicated expiry time, or one TTL after the last keep-alive that was answered from memory,
-//! which is up to [`crate::limits::LEASE_SLACK`] later. A new leader does not know of the latter, and therefore
+//! which is up to [`crate::limits::LEASE_SLACK`] later. A new leader does not know of such keep-alives, and therefore
 //! extends every lease by the slack.
 
 use std::collections::{BTreeSet, HashMap};
@@ -28,7 +28,7 @@ struct Lease {
     ttl_seconds: i64,
     /// The replicated expiry time.
     expires_at_ms: u64,
-    /// The actual expiry; never earlier.
+    /// The actual expiry time; never earlier than `expires_at_ms`.
     actual_expiry_ms: u64,
     /// When to check the lease; `None` while its expiry is being proposed.
     check_at_ms: Option<u64>,
@@ -119,7 +119,7 @@ impl LeaseTable {
         }
         let ttl_ms = lease.ttl_seconds.unsigned_abs().saturating_mul(1000);
         let actual_expiry_ms = now_ms.saturating_add(ttl_ms);
-        // The lease's new expiry shows the age of its last replicated renewal.
+        // The gap between the new and the replicated expiry is the age of the last replicated renewal.
         let is_old = actual_expiry_ms.saturating_sub(lease.expires_at_ms) > SLACK_MS;
         if is_old {
             return KeepAliveOutcome::NeedsEntry;

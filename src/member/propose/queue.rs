@@ -12,8 +12,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, Group};
 use crate::raft::WriteError;
 
-/// The maximum difference between the deadlines of a group's commands, which time out together at the latest one.
-/// Usually they differ by milliseconds, but after a change of leader by up to the request timeout.
+/// The maximum spread of the deadlines within a group, whose commands all time out at the latest deadline. Deadlines
+/// usually differ by milliseconds, but after a leader change by up to the request timeout.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -32,8 +32,8 @@ pub(super) struct Queue {
     /// Total weight of `local` and `forwarded`.
     pub(super) weight: usize,
     pub(super) batching: Batching,
-    /// The last group whose clients got their responses, by sequence number, and the number of commands that were
-    /// queued then.
+    /// The sequence number of the last group whose clients got their responses, and the number of commands that were
+    /// queued at that time.
     answered: Option<(u64, usize)>,
     pub(super) last_sequence: u64,
     pub(super) closed: bool,
@@ -46,8 +46,8 @@ impl Queue {
     }
 
     /// Whether queued commands should be written at `now`. The caller must read the clock while it holds the queue's
-    /// lock. A thread that was delayed between the two would see a time before the raft thread's last timer, consider
-    /// the commands as not due yet, and no timer would be left for them.
+    /// lock. Otherwise a thread that is delayed between reading the clock and locking could use a time from before the
+    /// raft thread's last timer fired. It would consider the commands not yet due, with no timer left to write them.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         let fills_entry = self.local_bytes + self.forwarded_bytes >= limits::PROPOSAL_BYTES_MAX;
         !self.urgent.is_empty()
@@ -60,7 +60,8 @@ impl Queue {
         self.local.len() + self.forwarded_commands
     }
 
-    /// The clients of group `sequence` get their responses. Commands that arrive from here on may be their next ones.
+    /// Records that the clients of group `sequence` are getting their responses. Commands that arrive from now on may
+    /// be those clients' next requests.
     pub(super) fn answered(&mut self, sequence: u64) {
         self.answered = Some((sequence, self.waiting()));
     }
@@ -132,7 +133,7 @@ impl Queue {
     }
 }
 
-/// The cost of commands, in plain commands. A Redis client may have sent many commands as one.
+/// The cost of `commands`, where a plain command counts as 1. One Redis command may bundle many commands of a client.
 pub(super) fn weight<'a>(commands: impl IntoIterator<Item = &'a Command>) -> usize {
     let weight = |command: &Command| match &command.body {
         Some(Body::Redis(redis)) => redis.commands.len().max(1),

@@ -109,7 +109,7 @@ fn outcome_of_a_long_script_is_awaited() {
 }
 
 /// Regression: if a single client sent its next command before the member had noticed that the previous entry was
-/// complete, the member took it for the command of a second client and waited for more. This delayed each write by 2 ms
+/// complete, the member mistook it for a second client's command and waited for more. This delayed each write by 2 ms
 /// at the follower, and again at the leader.
 #[test]
 fn single_client_does_not_wait_for_others() {

@@ -2,14 +2,13 @@
 //!
 //! - Times to live are based on the *keys' clock*: the cluster's clock plus the duration of outages. The cluster's
 //!   clock stops while no member runs, and loses the time for which the leader was down or suspended if the same member
-//!   continues to lead. It does not follow corrections of wall clocks, so these do not make a lock expire early or
-//!   late.
+//!   continues to lead. It ignores wall-clock adjustments, so they cannot make a lock expire early or late.
 //! - `EXAT`, `TIME` and stream ids need the *time of day*: what the majority of the members' wall clocks show,
 //!   including corrections.
 //!
-//! A leader sets both together with the first commands of its term. If it did so later, keys with a short time to
-//! live that these commands create would expire too early. Below feature level 2 there is only one clock, which each
-//! new leader advances to its own wall clock.
+//! A leader sets both together with the first commands of its term. If it set them later, short-lived keys created by
+//! those commands would expire too early. Below feature level 2 there is only one clock, which each new leader advances
+//! to its own wall clock.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -32,7 +31,7 @@ const CHECKS_PER_POLL: u32 = 20;
 /// The leader's view of the keys' clocks.
 #[derive(Debug, Default)]
 pub(crate) struct RedisClock {
-    /// The term in which this member has set them.
+    /// The term in which this member has set the clocks.
     term: AtomicU64,
     /// Offset of the majority's wall clock from this member's.
     others_ahead_ms: AtomicI64,
@@ -127,7 +126,7 @@ impl RedisClock {
         Some(term)
     }
 
-    /// Reverts [`RedisClock::set_clocks_in`]: if the commands are proposed again, the time will have passed.
+    /// Reverts [`RedisClock::set_clocks_in`]: if the commands are proposed again, those times will be stale.
     pub(crate) fn unset_clocks_in(proposal: &mut Proposal) {
         if let Some(redis) = first_commands(proposal) {
             redis.ahead_ms = 0;
@@ -136,8 +135,8 @@ impl RedisClock {
         }
     }
 
-    /// Determines the time of the majority. If the number of clocks is even, the keys' current time of day counts as
-    /// another one.
+    /// Determines the time of the majority. If the number of clocks is even, the keys' current time of day is added as
+    /// a tie-breaker.
     async fn poll_peers(&self, node: &Node) {
         let others = node.peers().responsive(node.members());
         let ahead_ms = others.into_iter().map(|id| async move {
@@ -178,7 +177,7 @@ impl RedisClock {
         self.is_polling.store(false, Relaxed);
     }
 
-    /// Whether the time of day must be set again. `applied_ms` is that of the keys.
+    /// Whether the time of day must be set again. `applied_ms` is the keys' current time of day.
     fn differs_from(&self, applied_ms: u64) -> bool {
         applied_ms.abs_diff(self.unix_ms()) > TOLERANCE_MS
     }

@@ -1,7 +1,7 @@
 //! Evicts Redis keys when memory is nearly full.
 //!
-//! The leader starts a little before the limit is reached. `quorate_redis`'s `evict` handles the case that this is
-//! too slow.
+//! The leader starts a little before the limit is reached. `quorate_redis`'s `evict` is the fallback if that is too
+//! slow.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +14,7 @@ use crate::pb::quorate::command::{RedisCommand, RedisCommands, RedisVersion};
 use crate::raft::Store;
 use crate::{limits, tasks};
 
-/// Evictions keep this part of the memory for Redis's keys free: one in 16.
+/// Eviction keeps one part in this many of the Redis memory limit free.
 const REDIS_FREE_MEMORY_PART: u64 = 16;
 
 /// The maximum number of keys that one entry evicts.
@@ -31,8 +31,8 @@ const NO_USE: [&str; 8] =
     ["exists", "expiretime", "memory", "object", "pexpiretime", "pttl", "ttl", "type"];
 
 impl Member {
-    /// Counts hits and misses of a read command. If the eviction policy needs it, also records the use of its keys,
-    /// unless the client does not want that.
+    /// Counts the hits and misses of a read command. If `is_use` is set and the eviction policy needs it, also records
+    /// the use of its keys.
     pub(super) fn record_read(&self, view: &View<'_>, command: &RedisCommand, is_use: bool) {
         let found = command.arguments.first().and_then(|name| command::find(name));
         let Some((spec, _)) = found.filter(|(spec, _)| matches!(spec.run, Run::Read(_))) else {
@@ -81,7 +81,7 @@ impl Member {
         if let Some(leader) = self.node.leader().filter(|_| !read.is_empty()) {
             let member = Arc::clone(self);
             tasks::spawn("redis-uses", async move {
-                // If this fails, the keys are only evicted a little earlier.
+                // If this fails, the only harm is that the keys are evicted a little earlier.
                 let peers = member.node.peers();
                 drop(peers.record_reads(leader, read, limits::REDIS_PUBLISH_TIMEOUT).await);
             });
@@ -90,7 +90,7 @@ impl Member {
 
     /// Records reads that another member has reported.
     pub(crate) fn record_remote_reads(&self, read: &[u32]) {
-        // Skipped while the state is locked; the keys are only evicted a little earlier.
+        // Skipped while the state is locked; at worst, the keys are evicted a little earlier.
         let Some(state) = self.node.replica().state.try_read() else { return };
         let newest = state.redis(0, 0, 0).newest();
         drop(state);

@@ -330,7 +330,7 @@ impl Member {
     }
 
     /// A lower bound for the number of other members that have the log up to `index`, which must be committed. Only the
-    /// leader knows of more than a majority.
+    /// leader can tell whether more than a majority has it.
     pub fn replicas_with(&self, index: u64) -> usize {
         let voters = self.node.members().iter().filter(|member| member.is_voter).count();
         // `entries_behind` counts from the end of the log, which is not before this index.
@@ -387,8 +387,8 @@ impl Member {
 
     /// On the leader, writes one entry per batch of expired keys.
     async fn expire_redis_keys(&self, client: &Client) {
-        // Keys that expire later are left to the next check. Otherwise this might not end while many keys expire, and the
-        // memory of removed values is only freed afterwards.
+        // Keys that expire later are left to the next check. Otherwise the loop might never end while many keys expire,
+        // and the memory of removed values is freed only after it ends.
         let until_ms = self.node.clock_ms();
         loop {
             if self.redis_write(client, RedisCommands::default()).await.is_err() {
@@ -417,7 +417,7 @@ impl Member {
                 }
             }
             let step = self.node.replica().state.write_async().await.redis_step();
-            // After a failure of the storage, the next entry ends the member.
+            // After a storage failure, the next entry stops the member.
             if !matches!(step, Ok(true)) {
                 return;
             }

@@ -7,9 +7,9 @@ use super::super::Member;
 use crate::pb::quorate::command::RedisCommand;
 use crate::raft::Store;
 
-/// The estimated duration up to which commands of a pipeline share an entry or a read.
+/// Commands of a pipeline share a log entry or a read until their estimated total duration reaches this.
 const PART_MICROS: u64 = 10_000;
-/// The assumed duration of a script. Scripts of job queues take less, and the run time of each script is limited.
+/// The assumed duration of a script. Typical job-queue scripts take less, and the run time of each script is limited.
 const SCRIPT_MICROS: u64 = 100;
 
 impl Member {

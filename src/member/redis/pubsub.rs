@@ -81,7 +81,7 @@ pub enum Message {
     },
     /// A key that the connection is blocked on may exist now.
     KeyReady,
-    /// The same, and all others that are blocked on the key were woken, too.
+    /// Like `KeyReady`, but all other connections that are blocked on the key were woken too.
     KeyReadyForAll,
 }
 
@@ -141,7 +141,7 @@ impl Subscriber {
         Some(message)
     }
 
-    /// Whether too many bytes were queued here, or in the connection, which has `unsent_bytes` of messages. It must be
+    /// Whether too many bytes are queued, here or in the connection's `unsent_bytes`. If so, the connection must be
     /// closed, because messages may be lost.
     pub fn is_slow(&self, unsent_bytes: usize) -> bool {
         self.handle.is_slow.load(Relaxed) || unsent_bytes > REDIS_PUBSUB_BYTES_MAX
@@ -192,7 +192,7 @@ impl Inner {
         fitting.flat_map(|(subscription, all)| all.iter().map(move |it| (subscription, it)))
     }
 
-    /// The queues for `key`, each with whether it is that of a consumer group.
+    /// The queues for `key`, each paired with whether it belongs to a consumer group.
     fn queues_for(&self, key: &Key) -> impl Iterator<Item = (bool, &VecDeque<SubscriberHandle>)> {
         let (database, name) = key;
         let queues = self.waiting.range((*database, Data::clone(name), None)..);
@@ -329,8 +329,8 @@ impl PubSub {
         }
     }
 
-    /// Waits while connections that were woken for one of `keys` have not retried their commands, because these have
-    /// waited longer than the caller.
+    /// Waits until the connections that were woken for one of `keys` have retried their commands. They go first because
+    /// they have waited longer than the caller.
     pub async fn yield_to_woken(&self, keys: impl Fn() -> Vec<(usize, Data)>) {
         if self.wakeups.load(Relaxed) == 0 {
             return;
@@ -353,7 +353,7 @@ impl PubSub {
         }
     }
 
-    /// Removes `subscriber` from the queues, and wakes the next connection for each key, which may have more elements.
+    /// Removes `subscriber` from the queues, and wakes the next connection for each key, in case elements are left.
     pub fn unblock(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
         self.blocked.fetch_sub(1, Relaxed);
         {
@@ -521,8 +521,7 @@ mod tests {
         assert_eq!(all.each_mut().map(Subscriber::try_next), [None, None, None]);
     }
 
-    /// Regression: a client that pushed an element and popped it immediately took it from one that was blocked on the
-    /// key.
+    /// Regression: a client that pushed an element and immediately popped it stole it from a client blocked on the key.
     #[tokio::test(start_paused = true)]
     async fn woken_connection_has_priority() {
         let pubsub = PubSub::default();

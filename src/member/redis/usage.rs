@@ -108,8 +108,8 @@ impl KeyUsage {
         }
     }
 
-    /// The least used of `candidates`, until their total size reaches `bytes`. At most one in `policy.samples` is
-    /// selected.
+    /// Selects the least used of `candidates` until their total size reaches `bytes`, but at most one candidate in
+    /// every `policy.samples`.
     pub(crate) fn least_used(
         &self,
         policy: Policy,

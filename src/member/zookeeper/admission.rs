@@ -18,12 +18,12 @@ pub(super) struct Admissions(Mutex<Table>);
 #[derive(Debug, Default)]
 struct Table {
     open: HashMap<IpAddr, u32>,
-    /// Refused connections since the last warning, and when that was.
+    /// The number of connections refused since the last warning, and the time of that warning.
     refused: u64,
     warned_at: Option<Instant>,
 }
 
-/// A connection that counts until it is dropped.
+/// A connection that counts towards the limit until it is dropped.
 #[derive(Debug)]
 pub struct Admission<'a>(Option<(&'a Admissions, IpAddr)>);
 

@@ -194,8 +194,8 @@ impl Connections {
         self.arrived.notified().await;
     }
 
-    /// Passes queued notices on to the connections. Returns false if some were lost: then
-    /// [`Connections::catch_up`] has to follow.
+    /// Passes queued notices on to the connections. Returns false if some were lost, in which case the caller must call
+    /// [`Connections::catch_up`].
     pub(super) fn distribute(&self) -> bool {
         let (notices, is_incomplete) = {
             let mut queue = self.queue.lock();

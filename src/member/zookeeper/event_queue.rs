@@ -52,8 +52,8 @@ impl EventQueue {
         self.inner.lock().status
     }
 
-    /// Appends the notifications of changes up to `zxid` to `out`, and returns their number. A reply that shows the
-    /// state of that zxid follows them; later events follow the reply.
+    /// Appends the notifications of changes up to `zxid` to `out`, and returns their number. They must precede a reply
+    /// that shows the state at that zxid; later events follow the reply.
     pub fn take_until(&self, zxid: i64, out: &mut Vec<u8>) -> u64 {
         let mut inner = self.inner.lock();
         let mut count = 0;
@@ -82,7 +82,7 @@ impl EventQueue {
         self.changed.notify_one();
     }
 
-    /// Ends the connection. The first reason counts.
+    /// Ends the connection. Only the first reason is kept.
     pub(super) fn set_status(&self, status: ConnectionStatus) {
         let mut inner = self.inner.lock();
         if inner.status == ConnectionStatus::Open {

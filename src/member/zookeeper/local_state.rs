@@ -10,7 +10,7 @@ use quorate_zookeeper::Notice;
 use super::admission::Admissions;
 use super::connections::Connections;
 
-/// Sessions that one command renews.
+/// The maximum number of sessions that one command renews.
 const RENEWALS_MAX: usize = 10_000;
 
 /// This member's data for ZooKeeper besides the tree. It is not replicated.
@@ -19,7 +19,7 @@ pub(crate) struct LocalZooKeeperState {
     /// By worker thread.
     pub(super) workers: Vec<Connections>,
     pub(super) admissions: Admissions,
-    /// Sessions to renew, by the time at which that is due.
+    /// Sessions to renew, ordered by due time.
     pub(super) renewals: Mutex<BTreeSet<(Instant, i64)>>,
     /// Since when there has been no leader.
     leaderless_since: Mutex<Option<Instant>>,

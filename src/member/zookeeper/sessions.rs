@@ -64,7 +64,7 @@ impl Member {
         let registration = register(&grant);
         let worker = client.worker().id;
         let state = self.read_state().await;
-        // The session may have ended or moved before the registration, which this connection was not notified of.
+        // The session may have ended or moved already. This connection is not registered yet, so it was not notified.
         match state.zookeeper().session(grant.session) {
             None => return Err(Rejection::Expired),
             Some(known) if known.epoch != grant.epoch || known.is_closing => {
@@ -93,13 +93,13 @@ impl ZooKeeperConnection {
         self.connections().set_ids(self.number, ids);
     }
 
-    /// Queues the events of all changes up to now. Precedes the reply to a write.
+    /// Queues the events of all changes up to now. Called before the reply to a write is sent.
     pub async fn update(&self) {
         self.member.distribute_zookeeper_events(self.connections()).await;
     }
 
-    /// Calls `read` with the tree, the watches of this worker thread, and the number that this connection has there.
-    /// The events of all changes that the tree shows are queued before.
+    /// Calls `read` with the tree, this worker thread's watches, and this connection's number in them. The events of
+    /// all changes that are visible in the tree are queued first.
     ///
     /// Locks the state; see [`Member::state`].
     pub fn read<T>(&self, read: impl FnOnce(&Tree, &mut Watches, u64) -> T) -> T {

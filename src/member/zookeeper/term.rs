@@ -1,8 +1,8 @@
 //! The first ZooKeeper command after a time without a leader or a majority. It raises the zxid above any that clients
 //! can have seen, and restarts the timeouts of all sessions, because none could be renewed meanwhile.
 //!
-//! The leader puts it into the same log entry, before the command that needs it. So a cluster without ZooKeeper clients
-//! has no such entries.
+//! The leader inserts it just before the first command that needs it, in the same log entry. So a cluster without
+//! ZooKeeper clients has no such entries.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -43,7 +43,7 @@ impl ZooKeeperTerm {
         self.begun_in.store(0, Relaxed);
     }
 
-    /// Adds the command to `proposal` if that has the first ZooKeeper commands of the term.
+    /// Adds the command to `proposal` if the proposal has the first ZooKeeper commands of the term.
     ///
     /// Several proposals may be in flight before the first one is applied. Then each of them contains the command,
     /// which is harmless.
@@ -66,7 +66,7 @@ impl ZooKeeperTerm {
 
     /// Removes the command from `proposal` after an attempt to write it, and notes whether it was applied.
     ///
-    /// If the majority was lost meanwhile, the time in the command is from before that, so the term begins once more.
+    /// If the majority was lost meanwhile, the command's time predates the outage, so the term must begin again.
     pub(crate) fn finish(&self, start: &TermStart, is_written: bool, proposal: &mut Proposal) {
         proposal.groups.remove(0);
         if is_written && self.outages.load(Relaxed) == start.outages {

@@ -15,16 +15,17 @@ use quorate_zookeeper::{Command, Tree};
 use super::super::{Client, Member};
 use crate::{clock, tasks};
 
-/// Sessions or nodes that are ended or deleted at a time.
+/// The maximum number of sessions that are ended, or nodes that are deleted, at a time.
 const DUE_MAX: usize = 1000;
-/// Ephemeral nodes of the sessions that are ended at a time. Their deletion may be one log entry, which others wait
-/// for.
+/// The limit on ephemeral nodes in the sessions that are ended at a time. They may all be deleted by one log entry,
+/// which delays the entries behind it.
 const EPHEMERALS_MAX: usize = 10_000;
 /// Containers and TTL nodes are checked once a minute, as in ZooKeeper: this many checks of
 /// [`TIMEOUT_POLL`](crate::limits::TIMEOUT_POLL).
 const CHECKS_PER_NODE_CHECK: u32 = 240;
 
-/// The first of `sessions`, until they have [`EPHEMERALS_MAX`] nodes. The others are still due at the next check.
+/// Takes sessions from the front until their ephemeral nodes total [`EPHEMERALS_MAX`]. The others are still due at the
+/// next check.
 fn take_some(tree: &Tree, mut sessions: Vec<i64>) -> Vec<i64> {
     let mut nodes = 0;
     let is_enough = |id: &i64| {
@@ -90,7 +91,7 @@ impl Member {
             return;
         }
         if !self.node.has_recent_majority() {
-            // Their clients may be unable to renew them.
+            // Without a majority, clients may be unable to renew their sessions.
             return self.proposer.majority_lost();
         }
         local.is_ending.store(true, Relaxed);
@@ -99,7 +100,7 @@ impl Member {
         tasks::spawn("zookeeper-ends", async move {
             join_all(sessions.iter().map(|id| member.end_zookeeper_session(&client, *id))).await;
             let delete = |path| member.zookeeper_write(&client, &Command::DeleteIdle { path });
-            // What fails is due again at the next check.
+            // Anything that fails is still due, so a later check retries it.
             drop(join_all(nodes.iter().map(|path| delete(path))).await);
             member.zookeeper.is_ending.store(false, Relaxed);
         });
