@@ -113,7 +113,7 @@ impl<'a> Frame<'a> {
         self.head.len + self.kv.len() + prev
     }
 
-    /// The encoded pieces, in order: each a few bytes that have to be copied, followed by a pair that can be shared.
+    /// The encoded pieces, in order. Each is a short header that must be copied, followed by a pair that can be shared.
     pub fn parts(&self) -> impl Iterator<Item = (&[u8], &Bytes)> + Clone {
         let prev = self.prev.as_ref().map(|(head, kv)| (head.as_slice(), *kv));
         std::iter::once((self.head.as_slice(), self.kv)).chain(prev)
@@ -192,7 +192,8 @@ pub(super) struct PastEvents {
 }
 
 impl PastEvents {
-    /// Whether an event of revision `main` belongs to the next delivery, because this one has `revisions_max` already.
+    /// Whether an event of revision `main` must go into the next delivery, because the current one already has
+    /// `revisions_max` revisions.
     pub(super) fn is_full(&self, revisions_max: usize, main: i64) -> bool {
         self.revisions >= revisions_max && self.last < main
     }

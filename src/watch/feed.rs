@@ -5,8 +5,9 @@
 //! nothing. When its first watcher is created, it reads the next revision under the same lock, so that no event is lost
 //! in between.
 //!
-//! If a worker thread is too busy to process its updates, their number stays bounded: above a limit the hub is notified
-//! once that some were skipped. Its watchers then catch up, from the window if that still has the events.
+//! If a worker thread is too busy to process its updates, their number stays bounded: above a limit, updates are
+//! skipped and the hub gets a single notification of the gap. Its watchers then catch up, from the window if that still
+//! has the events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

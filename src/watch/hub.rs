@@ -77,15 +77,15 @@ pub(super) struct Watcher {
     /// Distinguishes this watcher from earlier ones in its slot.
     pub(super) generation: u64,
     pub(super) keys: Keys,
-    /// Events after this revision have previous pairs. As in etcd, pairs that were replaced at or below the compact
-    /// revision at the time of creation are not included.
+    /// Events after this revision include previous pairs. As in etcd, a pair is omitted if it was replaced at or below
+    /// the compact revision as of the watcher's creation.
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
     /// The watcher has received all events below this revision. While it is synced, also those below the hub's `next`.
     pub(super) next: i64,
     /// The store's next revision when the watcher was created. The watcher starts to catch up when the hub has received
-    /// all events below it, so that past events arrive together, as from etcd.
+    /// all events below it, so that past events arrive together, as they do in etcd.
     next_at_creation: i64,
     pub(super) is_synced: bool,
     /// Compaction canceled the watcher. The cancellation is in the queue, and nothing follows it.
@@ -110,7 +110,7 @@ pub(super) struct WatchOptions {
 }
 
 impl Watcher {
-    /// Whether the watcher was created for events of the past, has received none yet, and would start below `revision`.
+    /// Whether the watcher was created with a past start revision below `revision`, and has received no events yet.
     pub(super) fn starts_below(&self, revision: i64) -> bool {
         self.next == self.start && self.start < self.next_at_creation.min(revision)
     }
@@ -151,8 +151,8 @@ pub(super) struct Stream {
     /// The queue was full and is still more than half full.
     pub(super) is_blocked: bool,
     pub(super) unsynced: usize,
-    /// First and last revision of the pending progress requests. Progress is reported at the first or later, and
-    /// again at the last.
+    /// The revisions of the first and the last pending progress request. Progress is reported once the first is
+    /// reached, and again once the last is reached.
     pub(super) requested_progress: Option<(i64, i64)>,
     pub(super) waker: Option<Waker>,
 }

@@ -35,8 +35,8 @@ impl Registry {
         self.send_progress();
     }
 
-    /// Withdraws queued progress at or after revision `from`, where a new watcher starts whose events are not queued
-    /// yet. The progress is requested again.
+    /// Withdraws queued progress notifications at or after revision `from`, the start of a new watcher whose events are
+    /// not queued yet. The withdrawn progress is requested again.
     pub(super) fn withdraw_progress(&mut self, at: StreamSlot, from: i64) {
         let stream = self.stream_mut(at);
         let mut bytes = 0;

@@ -4,8 +4,8 @@
 //! collected until the response is full, or until the watcher has reached the position that the hub had when the
 //! collection started.
 //!
-//! **Invariant:** collected events count towards the size of the queue, and a blocked stream has none, because they
-//! could keep it blocked forever.
+//! **Invariant:** collected events count towards the size of the queue, so a blocked stream must have none: they could
+//! keep it blocked forever.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ use super::stream::Delivery;
 /// The maximum number of past revisions in a watch response, as in etcd. Others follow in the next one.
 const WATCH_RESPONSE_REVISIONS_MAX: usize = 1000;
 
-/// The maximum size of the events for such responses on one stream, as a multiple of the queue's size. This keeps
+/// The maximum size of the past events that are collected for one stream, as a multiple of its queue size. This keeps
 /// responses below 4 MiB, the limit of many clients, unless a single revision is larger.
 const WATCH_RESPONSE_QUEUES_MAX: usize = 3;
 

@@ -107,7 +107,7 @@ pub enum CreateError {
 /// An item of a watch stream.
 #[derive(Debug, Clone)]
 pub enum Delivery {
-    /// Events for one watcher: all of each revision.
+    /// Events for one watcher. A revision is never split across deliveries.
     Events {
         /// The watcher.
         watch_id: i64,
@@ -175,7 +175,7 @@ impl WatchStream {
     /// Creates a watcher; `now` has the current revisions of the state.
     ///
     /// # Errors
-    /// The stream is unchanged in that case.
+    /// See [`CreateError`]. The stream is unchanged after an error.
     pub fn create(&self, request: WatchRequest, now: Revisions) -> Result<Created, CreateError> {
         self.hub.with(|inner| inner.create(self.at, request, now))
     }

@@ -9,7 +9,7 @@ use crate::state::{Event, EventKind};
 use crate::watch::{Delivery, Keys, WatchRequest, WatchStream};
 
 /// Runs random changes, watchers, slow readers, compactions, snapshots and a busy worker thread. Every watcher must
-/// receive exactly the events of the list, and before the progress notification that covers them. In scenarios that
+/// receive exactly the events in the list, each before the progress notification that covers it. In scenarios that
 /// delete history only when no watcher needs it, a watcher that started at a readable revision is never canceled.
 #[test]
 fn random_watchers_receive_every_event_once_and_in_order() {
