@@ -33,8 +33,8 @@ const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
 /// A member without data may have been replaced: the running cluster then has a new member with the same URLs. The
-/// search for it is limited to an election timeout divided by this, because the members of a new cluster cannot respond
-/// yet.
+/// search for that member times out after the election timeout divided by this number, because the members of a new
+/// cluster cannot respond yet.
 const REPLACEMENT_PARTS: u32 = 5;
 
 /// The files of a member, which may not exist yet.
@@ -136,7 +136,7 @@ impl InitialMembership {
     }
 
     /// Starts comparing callers with the members in `log`, because the disk may be an old copy. A copy from before the
-    /// first vote has no members yet, so those of a single-member cluster are taken from the flags.
+    /// first vote has no members yet, so for a single-member cluster the membership is taken from the flags.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
@@ -403,8 +403,8 @@ fn open_files<P: MemberFiles>(
     Ok(files)
 }
 
-/// Publishes the cluster incarnation of the files to the other members. If there is none, it reports that this
-/// member has no data to start with.
+/// Publishes the cluster incarnation of the files to the other members. If there is none, reports that this member has
+/// no data to start with.
 fn publish_version(cluster_version: ClusterVersion, peers: &Peers, service: &PeerService) {
     if cluster_version.incarnation == 0 {
         service.bootstrap_status().set_empty();

@@ -107,7 +107,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The state in `path` cannot be opened. Advises to remove data only if it is damaged.
+    /// The error for a state in `path` that cannot be opened. It advises removing the data only if that is damaged.
     fn state(path: PathBuf, source: StorageError) -> OpenError {
         use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
         match source.source.kind() {
@@ -212,11 +212,11 @@ fn open_log(
     LogStore::open(options)
 }
 
-/// Refuses a data directory that belongs to another member than the flags describe.
+/// Refuses a data directory that belongs to a different member than the one that the flags describe.
 ///
 /// As in etcd, the stored membership applies, and the flags can be left out. A different member id is a mistake, unless
-/// the membership has changed since: the flags may then be older or newer than the data. A member without entries may
-/// be the replacement of the one that the flags describe.
+/// the membership has changed since the cluster was formed: the flags may then be older or newer than the data. A
+/// member without entries may be the replacement of the one that the flags describe.
 fn check_same_member(
     config: &Config,
     found: Identity,
@@ -284,7 +284,7 @@ impl wal::WalObserver for LogObserver {
 mod tests {
     use super::*;
 
-    /// Regression: on a full disk, the error advised to empty the data directory.
+    /// Regression: on a full disk, the error advised emptying the data directory.
     #[test]
     fn only_damaged_data_is_to_be_removed() {
         for (kind, is_damaged) in [

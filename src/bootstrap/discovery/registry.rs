@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The layout is etcd's, so that its members and tools can use the same registry. If more members register than the
-//! cluster has, the first ones win.
+//! configured size, the first ones win.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) async fn join(
     tls: &TlsSettings,
     own: &InitialCluster,
 ) -> Result<InitialCluster, ConfigError> {
-    // Otherwise the registration would make all members fail.
+    // Validate first: an invalid registration would make all members fail.
     InitialCluster::parse(&own.to_string()).map_err(ConfigError::InitialCluster)?;
     registry.tls.client_certificate.iter().try_for_each(KeyPair::check)?;
     let tls = Tls::client_config(tls, &registry.tls);
@@ -61,7 +61,7 @@ pub(crate) async fn join(
             return Err(refused("cluster is full"));
         }
         if !is_written {
-            // As in etcd, also if there is an earlier registration, which may have another name.
+            // As in etcd, overwrite any earlier registration, which may have a different name.
             let key = key.clone().into();
             let value = own.to_string().into();
             client.write(PutRequest { key, value, ..PutRequest::default() }).await;
@@ -91,8 +91,8 @@ fn size(found: &RangeResponse) -> Result<usize, ConfigError> {
     size.filter(|size| *size > 0).ok_or_else(|| refused("size key is bad"))
 }
 
-/// The initial cluster of the members with the registrations `values`, each of the form `NAME=URL,…`. `name` is this
-/// member. `None` while others have the same name: they refuse to start, and register again with other names.
+/// Builds the initial cluster from the registrations `values`, each of the form `NAME=URL,…`. `name` is this member's
+/// name. Returns `None` while two other members share a name: they refuse to start, and register again with new names.
 ///
 /// # Errors
 /// A URL is invalid, or `name` is not registered exactly once. Members with the same name would count as one with

@@ -21,7 +21,7 @@ use crate::identity::{ClusterId, Identity, MemberId};
 use crate::raft::BaseSnapshot;
 use crate::tls::{self, Tls};
 
-/// The interval of checks whether the etcd whose data is to be imported still runs on another host.
+/// How often to check whether the etcd cluster that is being imported still runs on another host.
 const ETCD_POLL: Duration = Duration::from_millis(200);
 
 /// The number of such checks between log messages.
@@ -114,8 +114,8 @@ impl EtcdFiles {
                 return Err(format!("{} lacks entries of its log", file.display()).into());
             }
         }
-        // etcd does not start with such files either. A crash can leave them, because a leader applies entries that a
-        // majority has, while it is still writing them to its own log.
+        // etcd does not start with such files either. A crash can leave them, because a leader may apply committed
+        // entries while it is still writing them to its own log.
         if log.last.1 < backup.applied().1 {
             return Err(format!(
                 "the log in {} ends at entry {}, but {} includes entry {}: after damage or a crash, writes \
@@ -151,8 +151,8 @@ fn wait_until_stopped(urls: Vec<&str>, tls: &Tls) {
     }
 }
 
-/// Why an etcd seems to run at a peer URL. A server that accepts the connection but does not respond counts too, and so
-/// does one with which no TLS connection is possible.
+/// Returns the evidence that an etcd runs at a peer URL, if any. A server also counts as running if it accepts the
+/// connection but does not respond, or if the TLS handshake with it fails.
 fn running_etcd(url: &str, tls: &Tls) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let address = rest.trim_end_matches('/');
@@ -196,8 +196,8 @@ const HEALTHY: &[u8] = br#""OK":true"#;
 fn request_health(mut stream: impl Read + Write, address: &str) -> io::Result<Vec<u8>> {
     let request =
         format!("GET /raft/probing HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    // At once: an etcd that refuses the certificate closes the connection. Another write would then fail before its
-    // alert is read.
+    // Send the request in a single write: an etcd that refuses the certificate closes the connection, so a second write
+    // would fail before the TLS alert is read.
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
     stream.take(4096).read_to_end(&mut response)?;

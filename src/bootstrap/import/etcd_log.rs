@@ -65,7 +65,7 @@ struct Request {
     header: Option<Header>,
 }
 
-/// The missing requests are internal to etcd, or read-only.
+/// Request types that are not listed here are internal to etcd, or read-only.
 #[derive(Clone, PartialEq, Oneof)]
 enum Operation {
     #[prost(message, tag = "4")]

@@ -310,7 +310,8 @@ pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
     restore_log(&wal_dir).map_err(|error| DataImportError::new(&wal_dir, error))
 }
 
-/// Moves the newest file first: an etcd refuses to start without older files, but would lose writes without newer ones.
+/// Moves etcd's log back, newest file first: an etcd refuses to start if older files are missing, but would lose writes
+/// if newer ones are.
 fn restore_log(wal_dir: &Path) -> io::Result<()> {
     let moved = wal_dir.join("etcd");
     let mut left = file_names(&moved)?;
