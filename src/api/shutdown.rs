@@ -20,7 +20,7 @@ impl Shutdown {
         Shutdown(maybe_done(stopped.boxed()))
     }
 
-    /// Whether the member is stopping. If not, the task is woken once it does.
+    /// Whether the member is stopping. If not, the task is woken once it is.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> bool {
         self.0.poll_unpin(context).is_ready()
     }

@@ -1,4 +1,4 @@
-//! Which clients may send requests while no signature protects the tables.
+//! Access rules for unsigned requests and for web pages.
 //!
 //! If authentication is enabled, each request needs a valid signature, which a web page can create only if the user
 //! gives it a secret key. So AWS's rule applies: pages of any origin can use the API, unless `--cors` lists the allowed

@@ -7,11 +7,11 @@ use hyper::body::{Body as _, Incoming};
 use crate::api::grpc::{BodyReceiver, ReceiveError, Reservation};
 use crate::limits;
 
-/// The maximum size of a body that is received although it is too large. Many clients read the response only after they
-/// have sent everything.
+/// An oversized body is still read and discarded up to this size, because many clients read the response only after
+/// they have sent everything.
 pub(super) const DISCARDED_BYTES_MAX: usize = 4 * limits::DYNAMODB_REQUEST_BYTES_MAX;
 
-/// Why there is no body.
+/// Why a body could not be received.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
     TooLarge,
@@ -24,7 +24,7 @@ impl From<ReceiveError> for BodyError {
     }
 }
 
-/// The memory of larger bodies stays reserved until the request has been executed.
+/// For bodies above this size, memory stays reserved until the request has been executed.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 
 /// Receives a complete body, and reserves memory for executing the request. `request` contains the extensions of the

@@ -5,7 +5,7 @@ use quorate_dynamodb::{Error, ErrorKind};
 use crate::member::{DynamoDbError, Error as MemberError};
 use crate::state::RequestError;
 
-/// This member has too much to do. The request was not executed.
+/// This member is overloaded. The request was not executed.
 pub(super) fn throttled() -> Error {
     from_member(&MemberError::TooManyRequests)
 }

@@ -42,7 +42,7 @@ const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// The length of a request id, as at AWS.
 const REQUEST_ID_LEN: usize = 52;
-/// The beginnings of `X-Amz-Target`: for tables and for streams. No operation has the same name in both.
+/// The prefixes of `X-Amz-Target`: for tables and for streams. No operation has the same name in both.
 const TARGET_PREFIXES: [&str; 2] = ["DynamoDB_20120810.", "DynamoDBStreams_20120810."];
 /// The headers with the id of a call. AWS's SDKs for PHP and Android use the second.
 const INVOCATION_HEADERS: [&str; 2] = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
@@ -52,7 +52,7 @@ const ATTEMPT_HEADERS: [&str; 3] = ["amz-sdk-request", "amz-sdk-retry", "aws-sdk
 const REGION: &str = "us-east-1";
 /// The content types of requests; the first is that of AWS's SDKs.
 const JSON_TYPES: [&str; 2] = ["application/x-amz-json-1.0", "application/json"];
-/// The maximum size of a body that is received before anything of its signature is checked.
+/// The maximum size of a body that is received before any part of its signature is checked.
 const UNVERIFIED_BYTES_MAX: u64 = 64 * 1024;
 const UNKNOWN: &[u8] = b"<UnknownOperationException/>\n";
 
@@ -182,7 +182,7 @@ impl DynamoDbApi {
                 self.client.clone()
             }
         };
-        // As with other servers for development, any credentials are accepted while authentication is disabled.
+        // As in other local development servers, any credentials are accepted while authentication is disabled.
         let signature = signature.ok();
         let target = header("x-amz-target").unwrap_or_default();
         let operation = TARGET_PREFIXES.iter().find_map(|prefix| target.strip_prefix(prefix));
@@ -235,7 +235,7 @@ impl DynamoDbApi {
     }
 }
 
-/// The headers that are text.
+/// The headers whose values are valid text.
 fn headers(head: &Parts) -> Vec<(&str, &str)> {
     let mut headers = Vec::with_capacity(head.headers.len() + 1);
     for (name, value) in &head.headers {
@@ -248,7 +248,7 @@ fn headers(head: &Parts) -> Vec<(&str, &str)> {
     headers
 }
 
-/// The content type of a request with JSON, without parameters. The response has the same.
+/// The content type of a JSON request, without parameters. The response uses the same type.
 fn json_type(head: &Parts) -> Option<&'static str> {
     let given = head.headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
     let given = given.split(';').next()?.trim();

@@ -18,7 +18,7 @@ struct Derived {
     key: SigningKey,
 }
 
-/// The signing keys with which signatures were verified, by the ids of their access keys.
+/// Signing keys that have verified a signature, by access key id.
 #[derive(Default)]
 pub(super) struct SigningKeys(Mutex<HashMap<String, Derived>>);
 

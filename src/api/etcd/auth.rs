@@ -27,7 +27,7 @@ use crate::state::{Access, Auth, AuthError, Caller};
 /// The maximum size of a request without a valid login. RPCs with larger requests need a login anyway.
 const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 
-/// The time for receiving a request without a valid login. As in etcd, there is no time limit for other requests.
+/// The timeout for receiving a request without a valid login. As in etcd, there is no time limit for other requests.
 const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum size of a client's requests.
@@ -55,8 +55,8 @@ impl Api {
             return Ok(api);
         }
         if method.is_bidi() {
-            // Each request is authenticated separately. The client that opened the stream only determines their maximum
-            // size.
+            // Each request is authenticated separately. The identity that opened the stream determines only the request
+            // size limit.
             let client = api.current_client().await.unwrap_or(api.client.clone());
             return Ok(Api { client, ..api });
         }

@@ -81,7 +81,7 @@ fn finish(frame: FrameBuilder, omitted_bytes: usize, bytes_max: usize) -> Result
     Ok(frame)
 }
 
-/// Size of the pairs that are missing in `result`.
+/// Size of the pairs that were omitted from `result`.
 fn omitted_bytes(result: &OpResult) -> usize {
     match result {
         OpResult::Put(result) => result.omitted_bytes,

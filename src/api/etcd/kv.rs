@@ -53,7 +53,7 @@ impl Api {
             return self.write(Command::Txn(request)).await;
         }
         let bytes_max = self.response_bytes_max();
-        // Boxed, because its future is large and would enlarge that of every call.
+        // Boxed, because its future is large and would enlarge the future of every call.
         let read = Box::pin(self.member.read_txn(&self.client, &request, bytes_max));
         let (result, revision) = read.await?;
         self.check_auth_revision()?;
@@ -162,7 +162,7 @@ impl Api {
         }
     }
 
-    /// Sends a range that is sorted by another field than the key. It has to be held in memory, so its size is limited
+    /// Sends a range that is sorted by a field other than the key. It has to be held in memory, so its size is limited
     /// to that of one message.
     async fn send_sorted(
         &self,

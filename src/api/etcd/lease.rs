@@ -90,7 +90,7 @@ struct KeepAliveStream {
 
 /// A response that is not sent yet.
 struct PendingResponse {
-    /// As in etcd: the revision is from before the renewal, so it is not higher than that of a later expiry.
+    /// As in etcd: the revision is taken before the renewal, so it never exceeds the revision of a later expiry.
     header: ResponseHeader,
     id: i64,
     keep_alive: KeepAlive,

@@ -155,7 +155,7 @@ impl Api {
         }
     }
 
-    /// Opens a bidirectional stream. The handler gets the first two parts, the connection the queue.
+    /// Opens a bidirectional stream. The first two results are for the handler; the queue is for the connection.
     fn open<B: RequestBody>(
         &self,
         call: &Call,
@@ -224,8 +224,8 @@ impl Api {
         }
     }
 
-    /// Waits while an expensive entry is applied, because the state is locked meanwhile. Other clients of this thread
-    /// are not blocked. Status does not need the lock.
+    /// Waits, without blocking this thread's other clients, while the state is locked to apply an expensive entry.
+    /// Status does not need the lock.
     async fn wait_apply_idle(&self, method: Method) {
         if method != Method::Status {
             self.member.wait_apply_idle().await;

@@ -124,7 +124,7 @@ impl Observer {
         Ok(())
     }
 
-    /// The next delivery of `stream`, unless the client disconnects before.
+    /// The next delivery of `stream`, unless the client disconnects first.
     async fn next(&self, stream: &WatchStream) -> Result<Delivery, Disconnected> {
         tokio::select! {
             biased;

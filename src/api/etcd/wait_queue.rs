@@ -94,8 +94,8 @@ impl QueueEntry {
         self.deletes_on_drop = true;
     }
 
-    /// For locks, as in etcd: the call does not fail if its key is deleted while it waits and another call with the
-    /// same lease creates it again. Unlike in etcd, it then waits until the new entry is the first one.
+    /// For locks, as in etcd: a waiting call does not fail if its key is deleted and then recreated by another call
+    /// with the same lease. Unlike in etcd, the call then waits until the new entry is first.
     pub(super) fn follows_new_key(&mut self) {
         self.follows_new_key = true;
     }
@@ -196,7 +196,7 @@ impl Api {
         Ok(Joined { entry, revision, found })
     }
 
-    /// Waits until `entry` is the first one. Returns a revision at which it is, or an error with the text
+    /// Waits until `entry` is the first one. Returns a revision at which it is first, or an error with the text
     /// `deleted` if its key has been deleted.
     pub(super) async fn wait_for_turn(
         &self,
@@ -219,7 +219,7 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Not before: the entry of an earlier call may hold the lock, and has to survive this one.
+                    // Only now: an entry from an earlier call may hold the lock, and must then outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;
@@ -283,8 +283,8 @@ pub(super) fn delete(key: Bytes) -> Request {
     Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
 }
 
-/// Converts an error. In etcd, these services call their own member through clientv3. It recognizes most errors by
-/// their text, and replaces their codes with `Unknown`.
+/// Converts an error. In etcd, these services call their own member through clientv3, which recognizes most errors by
+/// their text and replaces their codes with `Unknown`.
 pub(super) fn to_client_status(error: Error) -> Status {
     let is_unknown_text =
         matches!(error, Error::TimeoutApplied | Error::TimeoutNoLeader | Error::Storage(_));

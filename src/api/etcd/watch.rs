@@ -348,8 +348,8 @@ fn canceled() -> Status {
     Status::new(Code::Cancelled, "etcdserver: watch canceled")
 }
 
-/// The timer for progress notifications. As in etcd, up to 10 % are added, so that streams do not tick at the same
-/// time.
+/// The timer for progress notifications. As in etcd, up to 10 % of jitter is added, so that streams do not tick at the
+/// same time.
 fn progress_ticks(interval: Duration) -> tokio::time::Interval {
     let interval = interval + interval.mul_f64(fastrand::f64() / 10.0);
     let start = tokio::time::Instant::from_std(clock::now() + interval);

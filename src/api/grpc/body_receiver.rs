@@ -25,7 +25,7 @@ const RECEIVED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The maximum total size of the bodies from one client network, so that one client cannot block all others.
 const RECEIVED_PER_CLIENT_MAX: usize = RECEIVED_BYTES_MAX / 2;
 
-/// The time for receiving a body.
+/// The timeout for receiving a whole body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time within which a client has to send more of a body.
@@ -113,12 +113,12 @@ impl<B: Body<Data = Bytes, Error: ToString> + Unpin> IncomingBody<'_, B> {
 }
 
 impl<'a, B> IncomingBody<'a, B> {
-    /// Returns the reserved memory. The parts so far must have been dropped.
+    /// Releases the reserved memory. The caller must already have dropped the parts received so far.
     pub(crate) fn release(&mut self) {
         self.reserved.release();
     }
 
-    /// Keeps the memory reserved for `bytes` after the body was received.
+    /// Keeps at least `bytes` reserved after the body has been received.
     pub(crate) fn into_reservation(self, bytes: usize) -> Result<Reservation<'a>, ReceiveError> {
         let mut reserved = self.reserved;
         if bytes > reserved.bytes {
@@ -129,8 +129,8 @@ impl<'a, B> IncomingBody<'a, B> {
 }
 
 impl Reservation<'_> {
-    /// Reserves `bytes` more. A body that is alone always gets its memory, because the size of each request is limited
-    /// separately.
+    /// Reserves `bytes` more. This always succeeds if no other body holds memory, because the size of each request is
+    /// limited separately.
     fn add(&mut self, bytes: usize) -> Result<(), ReceiveError> {
         self.bytes += bytes;
         let mut received = self.receiver.0.lock();

@@ -225,7 +225,7 @@ fn check_binary(name: &str, value: &[u8]) -> Result<(), String> {
     let digits = &value[..value.len() - padding];
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
     let wrong = digits.iter().position(|byte| !is_digit(byte));
-    // A single digit after complete groups of four is incomplete.
+    // A single digit left over after the groups of four cannot encode a byte.
     let lonely = (digits.len() % 4 == 1).then(|| digits.len() - 1);
     let Some(at) = wrong.or(lonely) else { return Ok(()) };
     let value = quoted(value);

@@ -36,7 +36,7 @@ struct Registered {
     /// Wakers by deadline and a unique number.
     wakers: BTreeMap<(Instant, u64), Waker>,
     last_id: u64,
-    /// The time at which the task wakes; `None` if it does not run.
+    /// The time at which the task wakes; `None` if it is not running.
     wakes_at: Option<Instant>,
 }
 
@@ -135,7 +135,8 @@ struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let waker = self.deadlines.registered.lock().wakers.remove(&self.key);
-        // Dropped after the lock is released: this can drop another call with its registration.
+        // Dropped after the lock is released: dropping a waker can drop another call, and with it that call's
+        // registration.
         drop(waker);
     }
 }

@@ -63,8 +63,8 @@ fn problem(error: &Error) -> String {
     }
 }
 
-/// Compresses a message and gives it a new prefix. Uses the fastest level, because other requests wait for the
-/// processor.
+/// Compresses a message and gives it a new prefix. Uses the fastest level, because other requests are waiting for the
+/// CPU.
 pub(super) fn compress(frame: &[u8]) -> Bytes {
     assert_eq!(frame[0], FLAG_PLAIN, "a message is compressed once");
     let mut prefix = vec![0; PREFIX_BYTES];

@@ -144,7 +144,7 @@ fn unframe(mut bytes: Bytes, is_ended: bool) -> Result<(u8, ReceivedMessage), St
     Ok((flag, ReceivedMessage { message: bytes, rest }))
 }
 
-/// Converts an error of a unary call to that of a stream: for an incomplete message, grpc-go's codes differ.
+/// Converts a unary call's error to the streaming equivalent: grpc-go uses different codes for an incomplete message.
 pub(crate) fn to_stream_status(status: Status) -> Status {
     let code = if status.message == UNEXPECTED_EOF { Code::Internal } else { status.code };
     Status { code, ..status }

@@ -142,7 +142,7 @@ pub(crate) fn read_status(fields: &HeaderMap) -> Status {
     Status::new(code, percent_decode(text(GRPC_MESSAGE)))
 }
 
-/// Reverts [`percent_encode`].
+/// The inverse of [`percent_encode`].
 pub(crate) fn percent_decode(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -195,7 +195,7 @@ impl Call {
         }
     }
 
-    /// Opens both directions of a bidirectional stream. The handler gets the first two parts; the queue is for
+    /// Opens both directions of a bidirectional stream. The first two results are for the handler; the queue is for
     /// [`Call::stream_response`].
     pub(crate) fn open<B: RequestBody>(
         &self,

@@ -61,7 +61,7 @@ impl<B: RequestBody> RequestStream<B> {
             match body.frame().await {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => self.buffer.extend_from_slice(&data),
-                    // Trailers of a client have no meaning.
+                    // Trailers sent by a client are ignored.
                     Err(_) => self.body = None,
                 },
                 Some(Err(error)) => {

@@ -108,7 +108,7 @@ impl ResponseSender {
     }
 
     /// Sends a message with its prefix, as returned by [`super::encode`]. Never waits: call [`ResponseSender::ready`]
-    /// before.
+    /// first.
     pub(crate) fn send(&self, frame: &Bytes) {
         let mut buffer = self.buffer.lock();
         if buffer.is_gzip {
@@ -120,8 +120,9 @@ impl ResponseSender {
         buffer.sent();
     }
 
-    /// Sends one message that consists of `head` and `parts`, without a prefix. Each part has bytes to copy, and bytes
-    /// that are shared if they are large. Fails if the message is too large; the stream should end with this error.
+    /// Sends one message that consists of `head` and `parts`, without a prefix. Each part is a pair: the first half is
+    /// copied, the second is sent without a copy if it is large. Fails if the message is too large; the stream should
+    /// end with this error.
     pub(crate) fn send_parts<'a>(
         &self,
         head: &[u8],
@@ -238,7 +239,7 @@ impl Buffer {
         self.chunks.push_back(bytes.clone());
     }
 
-    /// Makes a chunk of the buffered small messages.
+    /// Turns the buffered small messages into a chunk.
     fn close_tail(&mut self) {
         if !self.tail.is_empty() {
             self.chunks.push_back(std::mem::take(&mut self.tail).freeze());

@@ -80,7 +80,7 @@ fn is_of(field: &Field, wire_type: WireType) -> bool {
     }
 }
 
-/// Converts a field to bytes with a number that `table` does not use. Its size remains the same.
+/// Rewrites a field in place as a `bytes` field with a number that `table` does not use. Its size stays the same.
 fn make_unknown(field: &mut [u8], table: &Message) {
     let is_free = |number: &u8| table.fields.iter().all(|it| it.number != u32::from(*number));
     let number = (1..16).rev().find(is_free).expect("no message has fields 1 to 15");

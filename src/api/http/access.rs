@@ -57,8 +57,8 @@ impl AccessControl {
                 return Err(Box::new(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(host))));
             }
         }
-        // As in etcd: the gateway ignores the certificate's user, although gRPC accepts it. An error is clearer than a
-        // request without permissions.
+        // As in etcd: the gateway ignores the certificate's user, although gRPC accepts it. An error is clearer than
+        // running the request without permissions.
         let has_certificate = request.extensions().get::<CommonName>().is_some();
         if needs_auth && has_certificate && request.uri().path().starts_with("/v3/") {
             return Err(Box::new(error(StatusCode::BAD_REQUEST, NAME_IGNORED)));

@@ -93,8 +93,8 @@ impl Pages {
     }
 
     /// As in etcd: a member is healthy if it has a leader and can serve a linearizable read. `?serializable=true`
-    /// requires neither. `?exclude=NOSPACE` ignores that alarm, and a full disk. The response is JSON with the content
-    /// type of text.
+    /// requires neither. `?exclude=NOSPACE` ignores that alarm, and a full disk. The response is JSON, but is served as
+    /// plain text.
     async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let has = |parameter: &str| has_parameter(request, parameter);
         let alarm = self.member.alarms().into_iter().find_map(|alarm| {

@@ -37,7 +37,8 @@ impl Check {
         }
     }
 
-    /// `pages` is `None` while the member starts. Then only linearizable reads fail, as in an etcd without a leader.
+    /// Runs the check. While the member starts, `pages` is `None` and only the linearizable read fails, as in an etcd
+    /// without a leader.
     async fn run(self, pages: Option<&Pages>) -> Result<(), String> {
         let Some(Pages { member, worker, .. }) = pages else {
             return match self {

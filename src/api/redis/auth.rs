@@ -94,7 +94,7 @@ impl Session {
                 }
             }
         }
-        // Only now, because a wrong option must not leave the client logged in.
+        // Log in only now, because an invalid option must not leave the client logged in.
         if let Some((user, password)) = login {
             self.log_in(Some(user), password).await?;
         }

@@ -70,7 +70,8 @@ impl Batch {
     }
 }
 
-/// The replies to a pipeline that is executed in parts. Their total size has the same limit as the replies to one part.
+/// The replies to a pipeline that is executed in parts. Their total size is subject to the same limit as the replies to
+/// a single part.
 #[derive(Default)]
 struct PipelineReplies {
     all: Vec<Reply>,
@@ -125,7 +126,7 @@ fn writes(call: &Call) -> bool {
     matches!(call.spec.run, Run::Write(_))
 }
 
-/// Adds a command that was executed in parts to its reply, for SLOWLOG.
+/// Attaches a SLOWLOG record to the reply of a command that was executed in parts.
 fn recorded(command: &RedisCommand, reply: Reply, began: Instant) -> Reply {
     reply.with_call(RecordedCall {
         database: command.database as usize,
@@ -223,7 +224,7 @@ impl Session {
                 arguments: call.arguments,
             })
             .collect();
-        // The commands from the first write on.
+        // The first write and all commands after it.
         let ordered = commands.split_off(first_write);
         let mut replies = PipelineReplies::default();
         for part in self.api.member.split_pipeline(commands) {
@@ -306,9 +307,9 @@ impl Session {
         drop(self.api.member.redis_read(&self.client, 0, true, set).await);
     }
 
-    /// Removes the recorded commands from a reply. Those of a script are sent to clients that use MONITOR, and slow ones
-    /// are added to SLOWLOG. If the command `is_single`, the caller does that for the command itself, with the time that
-    /// its client has waited.
+    /// Takes the recorded commands out of a reply. Commands called by a script are sent to MONITOR clients, and slow
+    /// commands are added to SLOWLOG. If `is_single` is set, the caller adds the command itself to SLOWLOG, with the
+    /// time that the client has waited.
     pub(super) fn show_recorded(&self, reply: &mut Reply, is_single: bool) {
         let registry = &self.api.registry;
         for RecordedCall { database, arguments, took, is_in_script } in reply.take_calls() {

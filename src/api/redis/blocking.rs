@@ -148,9 +148,9 @@ impl Session {
         reply
     }
 
-    /// Repeats a `call` that has failed with WRONGTYPE. Returns its reply, and whether to keep waiting because no key
-    /// has the expected type. As in Redis, the error is returned if a key does have that type, for example when only
-    /// the destination of BLMOVE has the wrong type.
+    /// Repeats a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting, which is the
+    /// case if no key has the expected type. As in Redis, the client gets the error if a key does have that type, for
+    /// example when only the destination of BLMOVE has the wrong type.
     async fn retry_with_types(&mut self, call: &Call, keys: &[Data]) -> (Option<Reply>, bool) {
         let awaited = match call.spec.name {
             "xread" => "stream",

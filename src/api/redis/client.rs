@@ -27,7 +27,7 @@ fn is(argument: &Bytes, word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// The setting if `call` is CLIENT NO-TOUCH.
+/// The requested setting, if `call` is CLIENT NO-TOUCH.
 pub(super) fn no_touch_setting(call: &Call) -> Option<bool> {
     match &call.arguments[..] {
         [_, part, value] if call.spec.name == "client" && is(part, "no-touch") => {
@@ -115,7 +115,7 @@ fn ids(arguments: &[Bytes]) -> Result<(Vec<u64>, usize), Error> {
     Ok((ids, left))
 }
 
-/// The end of `all`: `rest` with the `more` arguments before it.
+/// The suffix of `all` that consists of `rest` and the `more` arguments before it.
 fn tail(all: &[Bytes], rest: &[Bytes], more: usize) -> Vec<Bytes> {
     all[all.len() - rest.len() - more..].to_vec()
 }
@@ -146,7 +146,7 @@ impl Session {
                 let mut info = self.entry.info.lock();
                 match subcommand {
                     "no-touch" => info.is_no_touch = is_on,
-                    // Only shown: clients are not disconnected to free memory.
+                    // The flag is only displayed: clients are not disconnected to free memory.
                     _ => info.is_no_evict = is_on,
                 }
                 Ok(Reply::OK)

@@ -22,8 +22,8 @@ use crate::{clock, limits};
 
 /// Largest output buffer that is kept for the next replies.
 const KEPT_BYTES: usize = 16 * 1024;
-/// A client that reads nothing for this long is disconnected if its next command, or the end of the connection, has to
-/// wait until it reads.
+/// A client is disconnected if it reads nothing for this long while its unread replies hold up its next command or the
+/// closing of the connection.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bytes that this member's clients have sent and received.
@@ -43,7 +43,7 @@ pub(super) struct Connection {
     sent: usize,
     /// Size of the pub/sub messages that were added to `output` since it was last empty.
     message_bytes: usize,
-    /// While more than this is unsent, no further command is executed.
+    /// No further command is executed while the unsent output exceeds this size.
     pub(super) output_bytes_max: usize,
     /// When the client last sent or read something.
     pub(super) last_active: Instant,
@@ -105,7 +105,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends what the client reads immediately.
+    /// Sends as much output as the socket accepts without waiting.
     pub(super) async fn try_send(&mut self) -> io::Result<()> {
         poll_fn(|context| match self.poll_send(context) {
             Poll::Pending => Poll::Ready(Ok(())),
@@ -213,7 +213,7 @@ mod tests {
         (client, Connection::new(socket, Shutdown::new(std::future::pending()), Arc::default()))
     }
 
-    /// Regression: the output buffer kept everything that was sent, for as long as anything was unsent.
+    /// Regression: the output buffer kept everything that was sent, as long as any output was still pending.
     #[tokio::test]
     async fn sent_replies_are_freed_while_others_are_pending() {
         const REPLY_BYTES: usize = 1 << 20;

@@ -33,8 +33,8 @@ pub(super) fn is_immediate_in_multi(call: &Call) -> bool {
     matches!(call.spec.name, "multi" | "exec" | "discard" | "watch" | "quit" | "reset")
 }
 
-/// Whether EXEC executes the command atomically with the others on the keyspace. The connection executes all other
-/// commands afterwards.
+/// Whether EXEC executes the command atomically, together with the transaction's other keyspace commands. The
+/// connection executes all other commands afterwards.
 pub(super) fn is_in_transaction(call: &Call) -> bool {
     let has_part = |part: &[u8]| call.arguments[1].eq_ignore_ascii_case(part);
     match call.spec.name {
@@ -77,8 +77,8 @@ impl Session {
         };
         let took = clock::now().saturating_duration_since(began);
         self.api.registry.stats.ran(call.full_name, took, replies.first());
-        // As in Redis, SLOWLOG shows the commands of a transaction instead of EXEC. WAIT only waits. Checking a password
-        // takes long by design, so clients without a login could displace all other entries.
+        // As in Redis, SLOWLOG shows the commands of a transaction instead of EXEC. WAIT only waits. Checking a
+        // password is slow by design, so unauthenticated clients could push out all other entries.
         if !matches!(call.spec.name, "auth" | "exec" | "hello" | "wait") {
             self.api.registry.record_duration(Some(&self.entry), took, || arguments.clone());
         }

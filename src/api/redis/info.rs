@@ -106,8 +106,8 @@ impl Session {
         )
     }
 
-    /// `used_memory` and its peak count the keys only, because `maxmemory` limits those. The resident size is that of
-    /// the whole process.
+    /// `used_memory` and its peak count the keys only, because that is what `maxmemory` limits. The resident size is
+    /// that of the whole process.
     fn memory_info(&self, process: Process) -> String {
         let size = self.api.member.redis_stats();
         let bytes_max = if size.bytes_max == u64::MAX { 0 } else { size.bytes_max };

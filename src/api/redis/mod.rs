@@ -49,7 +49,7 @@ use connection::Connection;
 pub(crate) use registry::{ClientRegistry, RedisApi};
 use session::{Call, ReplyMode, Session};
 
-/// The maximum size of an argument of a Redis command, and so of a string.
+/// The maximum size of an argument of a Redis command, and therefore of a string value.
 const REDIS_ARGUMENT_BYTES_MAX: i64 = 64 * 1024 * 1024;
 
 /// The reply to unauthenticated clients on other machines in protected mode.
@@ -158,7 +158,8 @@ impl Session {
         }
     }
 
-    /// Waits for commands, pub/sub messages, CLIENT KILL or the timeout of the connection. Returns false at its end.
+    /// Waits for commands, pub/sub messages, CLIENT KILL or the timeout of the connection. Returns false if the
+    /// connection has ended.
     async fn wait_for_input(&mut self, connection: &mut Connection) -> std::io::Result<bool> {
         let entry = Arc::clone(&self.entry);
         let deadline = self.deadline(connection);
@@ -218,7 +219,7 @@ impl Session {
                 let reply = self.enqueue(call);
                 batch.push_reply(reply, is_wanted);
             } else if dispatch::is_on_keys(&call) {
-                // MONITOR shows the commands of a script before the next one.
+                // MONITOR shows the commands of a script before the command that follows the script.
                 let is_monitored = self.api.registry.monitor_count.load(Relaxed) > 0;
                 if !batch.fits(&call)
                     || batch.has_writes() && self.has_waiters(&call)
@@ -236,7 +237,7 @@ impl Session {
     }
 
     async fn execute_connection_command(&mut self, call: &Call, connection: &mut Connection) {
-        // CLIENT can end the pause, and Sentinel's clients must find a master meanwhile.
+        // Exempt from a pause: CLIENT can end it, and Sentinel clients must still be able to find a master.
         if !matches!(call.spec.name, "client" | "sentinel") {
             self.api.registry.wait_while_paused(|| self.is_paused_write(call)).await;
         }
@@ -246,7 +247,7 @@ impl Session {
             self.show_to_monitors(self.database, call);
         }
         if call.spec.name.ends_with("unsubscribe") {
-            // Sends the messages that were published before.
+            // Sends the messages that were published before the client unsubscribes.
             self.is_closing |= !matches!(self.push_arrived(connection).await, Ok(true));
         }
         let replies = self.dispatch(call, connection).await;

@@ -58,8 +58,8 @@ impl Session {
         replies
     }
 
-    /// Begins the subscriptions of a transaction before it is executed. Otherwise, they would miss the messages that it
-    /// publishes, and those of clients that react to its changes.
+    /// Starts a transaction's subscriptions before the transaction is executed. Otherwise they would miss the messages
+    /// that it publishes, and messages from clients that react to its changes.
     pub(super) fn subscribe_early(&mut self, calls: &[Call]) {
         let pubsub = std::sync::Arc::clone(self.api.member.pubsub());
         for call in calls.iter().filter(|it| matches!(it.spec.name, "subscribe" | "psubscribe")) {
@@ -75,7 +75,7 @@ impl Session {
         }
     }
 
-    /// Ends the subscriptions of a transaction that were not confirmed, because it was refused.
+    /// Ends the early subscriptions that were never confirmed because their transaction was refused.
     pub(super) fn end_early_subscriptions(&mut self) {
         let subscriptions = std::mem::take(&mut self.early_subscriptions);
         if let Some(subscriber) = &self.subscriber {
@@ -136,7 +136,7 @@ impl Session {
         Reply::count(self.api.member.publish_message(&channel, &payload).await)
     }
 
-    /// Whether the user may subscribe to the channel `name`. The names of other channels are secret.
+    /// Whether the user may subscribe to the channel `name`. If not, the channel's name is hidden from the user, too.
     fn may_read_channel(&self, name: &[u8], is_sharded: bool) -> bool {
         let command = if is_sharded { "ssubscribe" } else { "subscribe" };
         let arguments = [Bytes::from_static(command.as_bytes()), Bytes::copy_from_slice(name)];

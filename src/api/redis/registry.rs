@@ -179,7 +179,7 @@ fn quoted(argument: &[u8]) -> String {
     format!("\"{}\"", argument.iter().map(one).collect::<String>())
 }
 
-/// Escapes white space and control characters, which names of users may contain, unlike in Redis.
+/// Escapes whitespace and control characters. Unlike in Redis, user names may contain them.
 fn one_word(name: &str) -> Cow<'_, str> {
     let is_special = |c: char| c.is_whitespace() || c.is_control();
     if !name.contains(is_special) {
@@ -228,7 +228,7 @@ pub(crate) struct ClientRegistry {
     last_id: AtomicU64,
     /// `maxclients`, for this member.
     pub(super) clients_max: AtomicUsize,
-    /// The maximum of `clients_max`, which leaves file descriptors to the clients of other protocols.
+    /// The upper bound of `clients_max`. It leaves file descriptors for the clients of other protocols.
     descriptors_max: usize,
     /// `timeout`; 0 disables it.
     idle_timeout_seconds: AtomicU64,
@@ -317,8 +317,8 @@ impl ClientRegistry {
         self.entries.lock().values().map(Arc::clone).collect()
     }
 
-    /// Creates a subscriber that receives all commands that this member executes. It has to be separate from that of
-    /// SUBSCRIBE, because clients choose the names and texts of pub/sub messages.
+    /// Creates a subscriber that receives all commands that this member executes. It must be separate from the
+    /// subscriber for SUBSCRIBE, because clients choose the names and texts of pub/sub messages.
     pub(super) fn monitor(&self) -> Subscriber {
         let subscriber = self.monitors.subscriber();
         self.monitors.subscribe(&subscriber, Subscription::Channel(Data::default()));
@@ -410,7 +410,8 @@ impl ClientRegistry {
         }
     }
 
-    /// Adds a command that took `took` to SLOWLOG, if it was slow. Commands of scripts have no client there, as in Redis.
+    /// Adds a command that took `took` to SLOWLOG, if it was slow. As in Redis, commands called by scripts are logged
+    /// without a client.
     pub(super) fn record_duration(
         &self,
         entry: Option<&ClientEntry>,
@@ -433,7 +434,7 @@ impl ClientRegistry {
             }
             Bytes::from(shown)
         };
-        // As in Redis, the last argument says how many are missing.
+        // As in Redis, the last argument says how many were omitted.
         let kept = match arguments.len() {
             count if count > SLOW_ARGUMENTS_MAX => SLOW_ARGUMENTS_MAX - 1,
             count => count,

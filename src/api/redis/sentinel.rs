@@ -121,7 +121,7 @@ impl Session {
         Some(Reply::Map(fields.0))
     }
 
-    /// The other members. As sentinels: all except this one. As replicas: all except the master.
+    /// Lists the members as sentinels (all except this one) or as replicas (all except the master).
     async fn others(&self, as_sentinels: bool) -> Reply {
         let member = &self.api.member;
         let own = member.identity().member_id.0;

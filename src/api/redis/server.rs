@@ -225,7 +225,7 @@ impl Session {
     }
 
     /// WAIT: counts the other members that have the client's writes. A write is acknowledged only after a majority has
-    /// stored it. Only the leader learns when further members have it, so other members do not wait.
+    /// stored it. Only the leader learns when further members have it, so WAIT returns at once on followers.
     pub(super) async fn wait(
         &mut self,
         arguments: &[Bytes],
@@ -234,7 +234,7 @@ impl Session {
         let (wanted, timeout_ms) = parse_wait(arguments)?;
         let until = clock::now()
             + Duration::from_millis(if timeout_ms == 0 { u32::MAX.into() } else { timeout_ms });
-        // Fixed here, so that later writes of other clients do not prolong the wait.
+        // Captured once, so that later writes of other clients do not prolong the wait.
         let last_write = self.api.member.acknowledged_index().await;
         loop {
             let others = self.api.member.replicas_with(last_write);

@@ -18,7 +18,7 @@ use crate::state::Caller;
 
 /// How long a client may take to log in while authentication is enabled, like PostgreSQL's `authentication_timeout`.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The memory of a queued command or a watched key besides its arguments.
+/// The memory overhead of a queued command or a watched key, on top of its arguments.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// A command with a valid name and number of arguments.
@@ -92,7 +92,7 @@ impl Transaction {
 pub(super) struct SeenKey {
     /// 0: the key did not exist.
     pub(super) version: u64,
-    /// The lowest possible version of later changes.
+    /// A lower bound for the version of any later change.
     pub(super) next_version: u64,
 }
 
@@ -124,7 +124,7 @@ impl Watched {
         self.keys.is_empty()
     }
 
-    /// The keys that did not exist, each with its database and the lowest possible version of later changes.
+    /// The keys that did not exist, each with its database and a lower bound for the version of any later change.
     pub(super) fn missing(&self) -> impl Iterator<Item = (usize, &Bytes, u64)> {
         let missing = self.keys.iter().filter(|(_, seen)| seen.version == 0);
         missing.map(|((database, key), seen)| (*database as usize, key, seen.next_version))
@@ -155,7 +155,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     /// Whether the connection uses TLS.
     pub(super) is_secure: bool,
-    /// Whether the client is refused while auth is disabled, because of the protected mode.
+    /// Whether protected mode refuses this client while auth is disabled.
     pub(super) needs_auth: bool,
     /// The user named by the client's certificate.
     pub(super) certificate_user: Option<Arc<str>>,
@@ -287,8 +287,8 @@ impl Session {
         self.is_closing |= !may_monitor || !self.subscriptions.iter().all(is_allowed);
     }
 
-    /// When the connection is closed because the client has not logged in, or is idle. `None` if there is no time
-    /// limit.
+    /// The time at which the connection is closed if the client has not logged in or stays idle. `None` if there is no
+    /// time limit.
     pub(super) fn deadline(&self, connection: &Connection) -> Option<Instant> {
         if self.is_unauthenticated() {
             return Some(self.anonymous_since + LOGIN_TIMEOUT);

@@ -1,4 +1,4 @@
-//! Executes a command that removes or returns many elements in parts, so that other clients are served in between.
+//! Splits a command that removes or returns many elements into parts, so that other clients are served in between.
 
 use quorate_redis::reply::Reply;
 use quorate_redis::split::{Split, may_split};
@@ -22,13 +22,14 @@ impl Session {
         let number = command.database as usize;
         let member = &self.api.member;
         let look = |view: &quorate_redis::View<'_>| view.split(&command.arguments);
-        // The state may be out of date, which suffices to tell whether the command is long.
+        // A possibly stale read is enough to tell whether the command is long.
         let split = member.redis_read(&self.client, number, true, look).await?;
         if split.is_none() || !is_write {
             return Ok(split);
         }
         member.wait_apply_idle().await;
-        // The parts may lack some of the keys. The whole command is refused if one of them is not permitted.
+        // The parts may not cover every key, so check the whole command: it must be refused if any of its keys is not
+        // permitted.
         if member.permits_redis(&self.client, number, &command.arguments).is_err() {
             return Ok(None);
         }
@@ -36,8 +37,8 @@ impl Session {
         member.redis_read(&self.client, number, false, look).await
     }
 
-    /// Executes each part through the log. Returns `None` if another client has emptied the key: the whole command may
-    /// find another one.
+    /// Executes each part through the log. Returns `None` if another client has emptied the key: the unsplit command
+    /// may then find data under another key.
     pub(super) async fn write_split(
         &self,
         database: u32,
@@ -48,7 +49,8 @@ impl Session {
             let part = RedisCommands { commands, ..RedisCommands::default() };
             match self.api.member.redis_write(&self.client, part).await {
                 Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
-                // Some errors mean that the command was not executed, and clients repeat it.
+                // Some errors tell clients that the command was not executed and can be retried, which is no longer
+                // true once a part has run.
                 Err(_) if split.has_begun() => {
                     return split.into_popped().map(Some).ok_or(Error::Timeout);
                 }

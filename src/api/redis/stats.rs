@@ -18,8 +18,8 @@ const ERRORS_MAX: usize = 128;
 /// Minimum interval for computing the rate of commands.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
 
-/// The number of buckets of a latency histogram. The first bucket counts calls of up to 1,024 ns, the limit of each
-/// further one is twice as high, and the last one counts all longer calls.
+/// The number of buckets of a latency histogram. The first bucket counts calls of up to 1,024 ns, each further bucket
+/// doubles the limit, and the last one counts all longer calls.
 const LATENCY_BUCKETS: usize = 21;
 
 /// Counters of one command since the last CONFIG RESETSTAT.
@@ -66,7 +66,7 @@ fn signed(number: u64) -> Reply {
     Reply::Integer(number.cast_signed())
 }
 
-/// MEMORY STATS. As in INFO, allocated memory is that of the keys, because `maxmemory` limits it.
+/// MEMORY STATS. As in INFO, allocated memory counts only the keys, because that is what `maxmemory` limits.
 pub(super) fn memory(size: &RedisStats) -> Reply {
     let keys: usize = size.keys.iter().map(|(keys, _)| keys).sum();
     let percent = |part: u64, all: u64| {
@@ -168,7 +168,7 @@ impl Stats {
 
     /// Adds the commands that scripts have called since the last time. `totals` returns the current totals.
     pub(super) fn add_scripts(&self, totals: impl FnOnce() -> ScriptStats) {
-        // Locked first, so that no other client adds older totals later.
+        // Locked first, so that another client cannot add older totals after newer ones.
         let mut before = self.scripts.lock();
         let now = totals();
         for (name, calls) in &now.commands {

@@ -205,8 +205,8 @@ impl Session {
 }
 
 impl Session {
-    /// Checks the permission for a queued command, and whether there is memory for it, as far as this member knows. All
-    /// members check both again for the whole transaction.
+    /// Checks the permission for a queued command, and whether there is memory for it, as far as this member knows.
+    /// Every member checks both again when it applies the transaction.
     fn check_queued(&mut self, call: &Call) -> Result<(), Error> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         if call.spec.name == "select" {
@@ -241,7 +241,7 @@ impl Session {
         }
     }
 
-    /// Executes all commands through the log or none. Returns `None` if a key in `watched` has changed.
+    /// Executes the commands through the log, all or nothing. Returns `None` if a key in `watched` has changed.
     async fn write_transaction(
         &self,
         commands: Vec<RedisCommand>,
@@ -259,8 +259,9 @@ impl Session {
         self.api.member.redis_write(&self.client, commands).await
     }
 
-    /// Whether a key that did not exist at WATCH has been created since. It may be missing again, and `apply` compares
-    /// only versions, which missing keys do not have. This member knows because it has applied all entries since WATCH.
+    /// Whether a key that did not exist at WATCH has been created since. `apply` cannot tell if the key was then
+    /// deleted again: it compares only versions, and missing keys have none. This member can, because it has applied
+    /// all entries since WATCH.
     async fn has_created(&self, watched: &Watched) -> Result<bool, crate::member::Error> {
         if watched.missing().next().is_none() {
             return Ok(false);
@@ -278,7 +279,7 @@ fn is_config_set(call: &Call) -> bool {
     call.spec.name == "config" && is_in_transaction(call)
 }
 
-/// Whether a command has this reply because its transaction was refused.
+/// Whether `reply` means that the command's transaction was refused.
 fn is_aborted(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error(text)) if text.starts_with(quorate_redis::ABORTED))
 }

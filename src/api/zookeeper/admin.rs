@@ -136,7 +136,7 @@ impl ZooKeeperApi {
         let node = self.member.node();
         let servers = status::servers(&self.member);
         if servers.len() == 1 {
-            // The answer of a ZooKeeper without an ensemble.
+            // The response of a standalone ZooKeeper server.
             return json!({ "error": "server is not initialized" });
         }
         let leader = servers.iter().find(|server| Some(server.id) == node.leader());

@@ -48,8 +48,8 @@ impl Session {
         Ok(())
     }
 
-    /// Takes the next step of a SASL exchange, and returns the answer. Fails if no users are configured. ZooKeeper then
-    /// sends a null token without an error, and kazoo repeats its request forever.
+    /// Takes the next step of a SASL exchange, and returns the answer. Fails if no users are configured. In that case
+    /// ZooKeeper sends a null token without an error, which makes kazoo repeat its request forever.
     pub(super) fn continue_sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Code> {
         let Some(file) = &self.api.config.settings.login_config else {
             return Err(Code::AuthFailed);

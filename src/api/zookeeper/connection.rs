@@ -98,9 +98,9 @@ impl Connection {
         .await
     }
 
-    /// Like [`Connection::receive`], but for use while a request is in progress. Only records that the client has
-    /// disconnected, because its earlier requests are still executed: ZooKeeper's C client disconnects without waiting
-    /// for the end of its session.
+    /// Like [`Connection::receive`], but for use while a request is in progress. A disconnect is only recorded, because
+    /// the client's earlier requests must still be executed: ZooKeeper's C client disconnects without waiting for the
+    /// end of its session.
     pub(super) async fn receive_ahead(&mut self) -> Infallible {
         while matches!(self.receive().await, Ok(true)) {}
         self.has_ended = true;

@@ -89,7 +89,7 @@ pub(super) async fn open_session(
     Ok(Some(Session::new(Arc::clone(api), link, grant, ids, statistics)))
 }
 
-/// Waits until the member has had no leader for `time`: then the client should try another member.
+/// Waits until the member has had no leader for `time`, after which the client should try another member.
 async fn without_leader(api: &ZooKeeperApi, time: Duration) {
     let mut has_leader = api.member.node().watch_has_leader();
     // A wait fails when the member stops.

@@ -24,7 +24,7 @@ const SECTION: &str = "Server";
 /// The options that define a user begin with this.
 const USER_PREFIX: &str = "user_";
 
-/// The reason why a file is invalid. It contains nothing of the file, which has passwords.
+/// The reason why a file is invalid. It never quotes the file, because the file contains passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("line {line}: {reason}")]
 pub(super) struct JaasError {
@@ -98,7 +98,7 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    /// The users among `options`. Of several passwords of a user, the last one counts.
+    /// The users among `options`. If a user has several passwords, the last one wins.
     fn users(&self, options: Vec<(String, String)>) -> Result<BTreeMap<String, String>, JaasError> {
         let mut users = BTreeMap::new();
         for (name, value) in options {
@@ -212,7 +212,7 @@ fn is_line_end(c: char) -> bool {
     matches!(c, '\n' | '\r')
 }
 
-/// Whether Java replaces a part of `value`: `${name}`, but not `${{name}}`.
+/// Whether Java would expand a property in `value`: `${name}`, but not `${{name}}`.
 fn has_property(value: &str) -> bool {
     let mut names = value.match_indices("${").map(|(at, mark)| &value[at + mark.len()..]);
     names.any(|rest| !rest.starts_with('{') && rest.contains('}'))
@@ -233,7 +233,8 @@ mod tests {
         }
     }
 
-    /// Regression: the users of the first section whose name contains `Server` could log in, and not the server's.
+    /// Regression: users were taken from the first section whose name contained `Server`, not from the server's
+    /// section.
     #[test]
     fn users_are_those_of_the_server() {
         let section = |name: &str, user: &str| format!("{name} {{ m required {user}=\"1\"; }};\n");

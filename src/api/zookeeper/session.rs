@@ -32,11 +32,11 @@ use crate::state::RequestError;
 /// The maximum number of requests that are taken from the input buffer at a time. Further ones stay in the buffer, and
 /// then in the socket.
 const REQUESTS_MAX: usize = 1000;
-/// The total size of these requests at which further ones wait.
+/// No further requests are taken once their total size reaches this.
 const REQUESTS_BYTES_MAX: usize = 1024 * 1024;
 /// The maximum size of the writes that share a command. A single write can be larger.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// The size of output that the client has not read, above which no further request is executed.
+/// No further request is executed while the unread output exceeds this size.
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Why a connection ends.
@@ -46,7 +46,7 @@ pub(super) enum End {
     Disconnected,
     #[error("{0}")]
     Closed(&'static str),
-    /// A request has this many bytes.
+    /// A request is too long; contains its length in bytes.
     #[error("a request has {0} bytes")]
     TooLong(i32),
     #[error("a malformed request")]
@@ -75,7 +75,7 @@ pub(super) struct Session {
     pub(super) caller: Caller,
     pub(super) sasl: Option<Exchange>,
     timeout: Duration,
-    /// Frames that have arrived, and when the last of them did.
+    /// Frames that have arrived, and when the last of them arrived.
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
     arrived_at: Instant,
@@ -256,8 +256,8 @@ impl Session {
             let outcome = self.until(connection, outcome).await?;
             let is_refused = matches!(outcome, Err(Error::Request(RequestError::NoSpace)));
             self.lacks_space = is_refused || (self.lacks_space && adding == 0);
-            // If a mixed command is refused, nothing was executed. The next attempt separates the writes that add no
-            // data, because they succeed.
+            // If a mixed command is refused, nothing was executed. The next attempt sends the writes that add no data
+            // separately, because those can succeed.
             if !(is_refused && is_mixed) {
                 if outcome.is_err() {
                     // Only the writes before the first read fail. The read is executed next, and the writes after it
@@ -401,7 +401,8 @@ impl Session {
     }
 }
 
-/// Whether all members can execute `read` at little cost. A watch belongs to the connection, so it is set here.
+/// Whether all members can execute `read` at little cost. A read that sets a watch must run on this member, because the
+/// watch belongs to the connection.
 fn can_be_logged(read: &Read<'_>) -> bool {
     match read {
         Read::Exists { watch, .. } | Read::GetData { watch, .. } => !watch,

@@ -120,7 +120,8 @@ impl Watched {
         Watched { pairs, count }
     }
 
-    /// Escapes control characters. Clients can watch any path, even one with line ends, which no znode can have.
+    /// Escapes control characters. Clients can watch any path, even one with line breaks, which no znode's path can
+    /// contain.
     pub(super) fn escaped(mut self) -> Watched {
         for (_, path) in &mut self.pairs {
             if path.contains(char::is_control) {

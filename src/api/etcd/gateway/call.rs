@@ -21,14 +21,14 @@ use crate::member::Error;
 use crate::pb::describe;
 use crate::tasks;
 
-/// The maximum size of a JSON body, as a multiple of the largest message, because base64 and names make it longer.
-/// Beyond it, the request is refused, or the stream closed.
+/// The maximum size of a JSON body, as a multiple of the largest message: base64 and field names make JSON longer. A
+/// larger body gets its request refused or its stream closed.
 const JSON_BYTES_PER_BYTE: usize = 4;
 
 /// The maximum size in bytes of a JSON value on a stream that will be refused.
 const REFUSED_BYTES_MAX: usize = 64 * 1024;
 
-/// The maximum size of a refused body that is received nevertheless.
+/// The body of a refused request is still read and discarded up to this size.
 const DISCARDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Larger JSON bodies are converted on another thread, so that other clients do not wait.

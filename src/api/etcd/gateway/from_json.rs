@@ -328,7 +328,8 @@ fn word_bytes(bytes: &[u8]) -> usize {
     bytes.iter().position(|byte| !is_part(byte)).unwrap_or(bytes.len())
 }
 
-/// The number at the start of a string. As in Go, any text can follow it, but there must be no whitespace around it.
+/// The number at the start of a string. As in Go, any text can follow it, but the string must not start or end with
+/// whitespace.
 fn first_number(text: &str) -> &[u8] {
     let bytes = if text.trim().len() == text.len() { text.as_bytes() } else { b"" };
     &bytes[..word_bytes(bytes)]
@@ -415,7 +416,8 @@ fn integer(word: &[u8]) -> Option<(bool, u64)> {
     Some((is_negative, size))
 }
 
-/// Decodes base64 like Go: in either alphabet, with complete padding or none, and with any bits after the last byte.
+/// Decodes base64 like Go: in either alphabet, with complete padding or none, and ignoring leftover bits after the last
+/// byte.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurposeConfig = PAD.with_decode_allow_trailing_bits(true);
     const UNPADDED: GeneralPurposeConfig = LENIENT

@@ -36,7 +36,7 @@ mod websocket;
 pub(crate) use call::Gateway;
 
 impl Gateway {
-    /// Whether `path` belongs to the gateway, even if there is no RPC.
+    /// Whether `path` belongs to the gateway, even if it matches no RPC.
     pub(crate) fn serves(path: &str) -> bool {
         routes::route(path).is_some()
     }

@@ -61,7 +61,7 @@ impl HttpBody for CallBody {
 impl JsonRequests {
     /// The next message with its prefix. `None` after the last one.
     ///
-    /// As in etcd, an invalid value ends the stream of requests like the end of the body.
+    /// As in etcd, an invalid value ends the stream of requests as if the body had ended.
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {
             let next = match self.body {

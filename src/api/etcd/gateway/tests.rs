@@ -105,7 +105,7 @@ fn samples() -> Vec<Vec<u8>> {
     numbered.map(|(number, text)| [&[number], text.as_bytes()].concat()).collect()
 }
 
-/// Any input is either refused, or converted to a message whose JSON is converted to the same message again.
+/// Any input is either refused, or converted to a message that survives a round trip through JSON.
 #[test]
 fn fuzz_json() {
     fuzz("json", "--lib fuzz_json", &samples(), |input, random| {

@@ -42,7 +42,7 @@ const BEARER: &str = "Bearer";
 /// megabytes, so a longer queue would let a client that does not read occupy a lot of memory.
 const QUEUED_MAX: usize = 1;
 
-/// How long a client that closes the connection may take to read the response to that.
+/// How long a client that has sent a Close frame may take to read the Close frame sent in reply.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the request asks for an upgrade to WebSocket.
@@ -230,7 +230,7 @@ async fn receive(
                 Ok((Opcode::Ping, payload, _)) => pongs.send((Opcode::Pong, payload)).await.is_ok(),
                 Ok((Opcode::Pong, ..)) => true,
                 Ok((Opcode::Close, payload, _)) => {
-                    // Browsers report an error unless they get the frame back. `serve` ends once it is sent.
+                    // Browsers report an error unless their Close frame is echoed. `serve` ends once it is sent.
                     let closed = async {
                         pongs.send((Opcode::Close, payload)).await.ok();
                         std::future::pending::<()>().await

@@ -9,7 +9,7 @@ use crate::member::Member;
 
 /// A file of the page.
 pub(super) struct Asset {
-    /// Its path below the console; the page itself has none.
+    /// Its path below the console; empty for the page itself.
     name: &'static str,
     content_type: &'static str,
     content: &'static [u8],

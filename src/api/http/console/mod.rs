@@ -33,7 +33,7 @@ const ROOT: &str = "/console/";
 const API: &str = "/console/api/";
 const GATEWAY: &str = "/console/api/v3/";
 
-/// Whether `path` belongs to the console, even if there is no page.
+/// Whether `path` belongs to the console, even if it matches no page.
 pub(crate) fn serves(path: &str) -> bool {
     path == "/console" || path.starts_with(ROOT)
 }

@@ -48,7 +48,7 @@ const REPORTED: &[&str] = &[
     "quorate_redis_keys_bytes",
 ];
 
-/// Metrics of which the sum over all labels is reported.
+/// Metrics that are reported as a sum over all their labels.
 const SUMMED: &[&str] =
     &["etcd_mvcc_put_total", "etcd_mvcc_range_total", "grpc_server_handled_total"];
 
@@ -84,7 +84,7 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
     }
 }
 
-/// Handles the request of another member with the header `fields`.
+/// Handles another member's request for the report. `fields` are the request headers.
 pub(crate) async fn handle(member: Option<&Arc<Member>>, fields: HeaderMap) -> Response<Body> {
     let Some(member) = member else {
         return error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting");

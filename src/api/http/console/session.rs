@@ -22,7 +22,7 @@ use crate::state::{Access, AuthError, Caller, Credential};
 /// Largest body of a login.
 const LOGIN_BYTES_MAX: usize = 4096;
 
-/// The time for receiving a login.
+/// The timeout for receiving a login request.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
@@ -44,7 +44,7 @@ pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     if let Some(site) = field(FETCH_SITE) {
         return matches!(site, "same-origin" | "none");
     }
-    // Older browsers do not send `Sec-Fetch-Site`, and others only over TLS or to their own machine.
+    // Older browsers do not send `Sec-Fetch-Site`, and newer ones send it only over TLS or to the local machine.
     let Some(origin) = field(ORIGIN) else { return true };
     let host = request.uri().authority().map(http::uri::Authority::as_str).or(field(HOST));
     origin.split_once("://").is_some_and(|(_, own)| Some(own) == host)
@@ -55,8 +55,8 @@ fn cookie_name(cluster_id: ClusterId) -> String {
     format!("quorate-{cluster_id}")
 }
 
-/// The token of a request. The cookie comes first, because a proxy may pass on the credentials that it has checked
-/// itself as `Authorization`.
+/// The token of a request. The cookie takes precedence, because an authenticating proxy may forward its own credentials
+/// in `Authorization`.
 fn token(fields: &HeaderMap, cluster_id: ClusterId) -> Option<HeaderValue> {
     let name = cookie_name(cluster_id);
     let cookies = fields.get_all(COOKIE).into_iter().filter_map(|value| value.to_str().ok());
