@@ -56,7 +56,7 @@ fn same(ones: &[Url], others: &[Url], resolve: Resolve<'_>) -> Result<(), String
     };
     let ones = resolved(ones)?;
     let others = resolved(others)?;
-    // Unlike etcd, which compares only one address of each host.
+    // Any shared address is a match, whereas etcd compares only one address of each host.
     let meet = |one: &Vec<String>, other: &Vec<String>| one.iter().any(|url| other.contains(url));
     let includes = |ones: &[Vec<String>], others: &[Vec<String>]| {
         others.iter().all(|other| ones.iter().any(|one| meet(one, other)))

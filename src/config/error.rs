@@ -136,7 +136,7 @@ pub enum ConfigError {
     /// `--auto-compaction-mode` is empty.
     #[error("undefined auto-compaction-mode")]
     NoCompactionMode,
-    /// etcd has only the part in parentheses.
+    /// etcd prints only the part in parentheses.
     #[error("--auth-token cannot be used: {problem} (auth: invalid auth options)")]
     AuthToken { problem: String },
     /// An unknown `--auto-compaction-mode`.

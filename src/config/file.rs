@@ -42,7 +42,7 @@ const SECTIONS: &[Section] = &[
             ("trusted-ca-file", "trusted-ca-file"),
             ("auto-tls", "auto-tls"),
             ("allowed-hostname", "client-cert-allowed-hostname"),
-            // An addition: etcd's files cannot name a revocation list.
+            // An extension: etcd's files cannot name a revocation list.
             ("crl-file", "client-crl-file"),
         ],
     },
@@ -84,7 +84,7 @@ const LISTS: [&str; 5] = [
     "peer-cert-allowed-hostname",
 ];
 
-/// Flags that are unknown in a file, besides those in sections.
+/// Flags that are not valid as top-level settings, in addition to those that belong in a section.
 const NOT_IN_FILES: [&str; 6] = [
     "config-file",
     "version",
@@ -196,7 +196,7 @@ fn top_level(name: &str) -> Option<&'static Flag> {
     (!in_section && !is_obsolete && !NOT_IN_FILES.contains(&flag.name)).then_some(flag)
 }
 
-/// Converts the value to the type of the flag. The error has the names of the actual and the expected type.
+/// Converts the value to the type of the flag. The error contains the names of the actual and the expected type.
 fn convert(flag: &Flag, value: &Json) -> Result<TypedValue, (String, &'static str)> {
     let wanted = type_of(flag);
     let is_number = !matches!(wanted, "bool" | "string");

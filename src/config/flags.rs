@@ -166,7 +166,7 @@ impl Values {
         Ok(())
     }
 
-    /// Takes the ports and settings of ZooKeeper clients from the text of a `zoo.cfg`. Flags win.
+    /// Takes the ports and settings of ZooKeeper clients from the text of a `zoo.cfg`. Flags take precedence.
     pub(super) fn fill_from_zoo_cfg(&mut self, text: &str) -> Result<(), ConfigError> {
         let protection = Protection {
             of_clients: self.bool("client-cert-auth"),
@@ -181,7 +181,7 @@ impl Values {
             }
             self.given.insert("quorate-zookeeper-urls", Value::Text(found.urls));
         }
-        // Of two values of a setting, the last one counts.
+        // If a setting appears twice, the last value wins.
         let settings = [found.settings, self.text("quorate-zookeeper-settings")].join(",");
         self.given.insert("quorate-zookeeper-settings", Value::Text(settings));
         Ok(())
@@ -217,7 +217,7 @@ impl Values {
         Ok(())
     }
 
-    /// Whether the feature gate is enabled, by itself or with all others of the same maturity.
+    /// Whether the feature gate is enabled, individually or together with all gates of the same maturity.
     pub(super) fn gate(&self, gate: &str) -> bool {
         let gates = values::gates(&self.text("feature-gates"));
         let find = |wanted| gates.iter().rfind(|(name, _)| name == wanted).map(|(_, is_on)| *is_on);

@@ -272,7 +272,7 @@ impl Config {
     }
 
     /// The id of this member in the cluster that the flags describe. A member that joins an existing cluster gets its
-    /// id from there instead.
+    /// id from that cluster instead.
     pub fn initial_member_id(&self) -> Option<MemberId> {
         let urls = self.initial_cluster.peer_urls(&self.name)?;
         Some(MemberId::of_initial_member(urls, &self.initial_cluster_token))
@@ -290,7 +290,7 @@ impl Config {
     }
 
     /// The checks for a member without data: the initial cluster must be valid and contain this member. As in etcd,
-    /// members with data ignore these flags. `resolve` is only called if the flags name a host in two ways.
+    /// members with data ignore these flags. `resolve` is only called if the flags refer to a host by different names.
     pub fn check_bootstrap(&self, resolve: Resolve<'_>) -> Result<(), ConfigError> {
         let cluster = &self.initial_cluster;
         // As in etcd, a name that the flag cannot express is refused, even if the cluster has only this member.

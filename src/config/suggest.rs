@@ -14,7 +14,7 @@ pub(super) fn flag(name: &str) -> String {
     }
 }
 
-/// How many characters have to be inserted, deleted, replaced, or exchanged with the next one.
+/// The edit distance: the number of insertions, deletions, substitutions and swaps of adjacent characters.
 fn distance(from: &str, to: &str) -> usize {
     let from = from.as_bytes();
     let to = to.as_bytes();

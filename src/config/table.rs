@@ -26,11 +26,11 @@ pub(super) struct Flag {
 pub(super) enum Support {
     /// It works.
     Works,
-    /// It is accepted, with a warning that has the reason why it has no effect.
+    /// It is accepted but has no effect. A warning gives this reason.
     Inert(&'static str),
     /// It is accepted, with a warning, as an older name of this flag.
     RenamedTo(&'static str),
-    /// Every value but the default is an error with this reason, because ignoring the flag would be unsafe.
+    /// Any value other than the default is refused with this reason, because ignoring the flag would be unsafe.
     Refused(&'static str),
     /// It is ignored without a warning, as in etcd.
     Ignored,

@@ -1,4 +1,5 @@
-//! Compares arguments and environment with etcd 3.7.1, whose output has the expected texts.
+//! Compares the handling of arguments and environment variables with etcd 3.7.1, from which the expected texts are
+//! taken.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -241,7 +242,7 @@ fn initial_cluster_is_checked_at_bootstrap_only() {
     let text = "--initial-advertise-peer-urls has http://127.0.0.1:2 but missing from \
                 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2";
     assert_eq!(bootstrap(&two), Err(text.to_owned()));
-    // Regression: two advertised URLs with the same address counted as both listed ones.
+    // Regression: two advertised URLs with the same address matched both listed URLs.
     let same = format!(
         "{me},http://one.example:1 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2"
     );

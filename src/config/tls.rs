@@ -218,7 +218,8 @@ impl TlsSettings {
     }
 }
 
-/// The certificate and the private key with these paths; `None` if both are empty. As in etcd, one alone is an error.
+/// The certificate and the private key with these paths; `None` if both are empty. As in etcd, setting only one of them
+/// is an error.
 fn key_pair(certificate: String, key: String) -> Result<Option<KeyPair>, ConfigError> {
     match (certificate.is_empty(), key.is_empty()) {
         (true, true) => Ok(None),

@@ -115,7 +115,8 @@ impl Url {
         &self.text
     }
 
-    /// Whether browsers send `origin` for pages at this URL. They omit the default port, which URLs in flags must have.
+    /// Whether `origin` is the origin that browsers send for pages at this URL. Browsers omit the default port, whereas
+    /// URLs in flags must include it.
     pub fn is_origin(&self, origin: &[u8]) -> bool {
         let default_port = if self.is_secure() { ":443" } else { ":80" };
         let without_port = self.text.strip_suffix(default_port);

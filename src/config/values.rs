@@ -168,7 +168,7 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, ValueError> {
     if negative && total > 0 {
         return Err(ValueError::Negative);
     }
-    // Go stores nanoseconds in 63 bits, which are 292 years.
+    // Go stores nanoseconds in 63 bits, which is enough for 292 years.
     let nanoseconds = i64::try_from(total).map_err(|_| ValueError::Parse)?;
     Ok(Duration::from_nanos(nanoseconds.unsigned_abs()))
 }
@@ -200,7 +200,7 @@ fn parse_duration_part(text: &str) -> Option<(u128, &str)> {
     Some((u128::from(digits(whole)?) * scale + below_one, rest))
 }
 
-/// The feature gates in `text`, which is valid, and whether each is enabled.
+/// The feature gates in `text`, which must be valid, and whether each is enabled.
 pub(super) fn gates(text: &str) -> Vec<(String, bool)> {
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     pairs

@@ -2,10 +2,9 @@
 //!
 //! The parser library produces events; the types of plain scalars are determined here. etcd uses YAML 1.1, in which
 //! `yes` is a boolean and `0x64` is a number, whereas both are strings in YAML 1.2. Only the first document is used,
-//! and the last value of a duplicate key.
+//! and the last value of a duplicate key wins.
 //!
-//! Aliases are expanded, so that a small text could become a huge value. Therefore the total number of values is
-//! limited.
+//! Aliases are expanded, so a small text could become a huge value. Therefore the total number of values is limited.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! `--quorate-zookeeper-config`: the `zoo.cfg` of a ZooKeeper server, so that a member can take its place.
 //!
 //! The file becomes the values of `--quorate-zookeeper-urls` and `--quorate-zookeeper-settings`. Settings without
-//! effect cause warnings. Those that would be unsafe to ignore are errors, unless a flag does what they ask for.
+//! effect cause warnings. Those that would be unsafe to ignore are errors, unless a flag has the same effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::Chars;
@@ -27,7 +27,7 @@ const HONOURED: &[&str] = &[
     "java.security.auth.login.config",
 ];
 
-/// Settings without effect: the start of their names, and the reason. The first match counts.
+/// Settings without effect: the prefix of their names, and the reason. The first match counts.
 const INERT: &[(&str, &str)] = &[
     ("dataDir", "--data-dir names the folder for data"),
     ("dataLogDir", "--wal-dir names the folder for the log"),
@@ -94,7 +94,7 @@ struct Settings {
 }
 
 impl Settings {
-    /// Of several values of a setting, the last one counts.
+    /// If a setting appears several times, the last value wins.
     fn read(text: &str) -> Settings {
         let bare = |name: &str| name.strip_prefix("zookeeper.").unwrap_or(name).to_owned();
         let settings = properties(text).into_iter();
@@ -166,7 +166,7 @@ pub(super) fn read(text: &str, protection: Protection) -> Result<ZooCfg, ConfigE
 const PORTS: [&str; 4] =
     ["clientPort", "clientPortAddress", "secureClientPort", "secureClientPortAddress"];
 
-/// Refuses settings that protect the server in a way that the flags do not.
+/// Refuses security settings whose protection the flags do not provide.
 fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     for name in ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.serverRequireSasl"] {
         if file.is_on(name) && !protection.of_members {
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn protection_is_not_ignored() {
-        // Regression: with the prefix, they only caused warnings.
+        // Regression: with a prefix, these settings caused only warnings.
         for prefix in ["", "zookeeper.", "\u{feff}"] {
             for text in [
                 "sslQuorum=true",

@@ -37,7 +37,7 @@ pub struct AdminServer {
 /// unless a field says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZooKeeperSettings {
-    /// `tickTime`, from which the limits of session timeouts follow.
+    /// `tickTime`, from which the session timeout limits are derived.
     pub tick_time_ms: u32,
     /// `minSessionTimeout`: two ticks, unless it is set.
     pub session_timeout_ms_min: i32,
@@ -45,7 +45,8 @@ pub struct ZooKeeperSettings {
     pub session_timeout_ms_max: i32,
     /// `jute.maxbuffer`: clients that send larger requests are disconnected.
     pub request_bytes_max: usize,
-    /// `maxClientCnxns`: connections of each client address. 0 is no limit, and the default; ZooKeeper's is 60.
+    /// `maxClientCnxns`: connections per client address. The default is 0, which means no limit; ZooKeeper's default is
+    /// 60.
     pub connections_max: u32,
     /// `admin.…`.
     pub admin: AdminServer,
@@ -128,7 +129,7 @@ impl ZooKeeperSettings {
         });
         let pairs: Vec<(&str, &str)> = pairs.collect::<Result<_, String>>()?;
         let mut settings = ZooKeeperSettings::default();
-        // The tick time comes first, because other settings override the limits that follow from it.
+        // The tick time comes first, because other settings override the limits derived from it.
         for &(name, value) in pairs.iter().filter(|(name, _)| *name == "tickTime") {
             let ticks = milliseconds(value).filter(|ms| *ms <= i32::MAX / 20);
             let tick_ms = ticks.ok_or_else(|| format!("{name}={value}"))?;
