@@ -33,8 +33,8 @@ pub(crate) struct Connection {
     pub(crate) user: Option<CommonName>,
 }
 
-/// The first file descriptor that connections cannot use, if `reserved` are kept for files. At most a quarter of the
-/// process's limit is reserved.
+/// The first file descriptor that connections cannot use, if `reserved` descriptors are kept for files. At most a
+/// quarter of the process's limit is reserved.
 fn descriptor_limit(reserved: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     limit - reserved.min(limit / 4)
@@ -42,7 +42,7 @@ fn descriptor_limit(reserved: u64) -> u64 {
 
 /// Accepts client connections and assigns them to the worker threads in turn.
 ///
-/// The last file descriptors are reserved: without any, the storage or the log would fail, which ends the member.
+/// The last file descriptors are reserved: if none were left, the storage or the log would fail and stop the member.
 pub(crate) struct Dispatcher {
     tls_acceptor: Option<Arc<TlsAcceptor>>,
     workers: Vec<mpsc::UnboundedSender<Connection>>,

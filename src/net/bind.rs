@@ -70,7 +70,7 @@ impl Bound {
     }
 
     /// Refuses connections until [`Bound::listen`], but keeps the port: without SO_REUSEADDR, no other process can bind
-    /// it. Unix sockets continue to listen, because another process would replace their file otherwise.
+    /// it. Unix sockets keep listening, because otherwise another process would replace their file.
     pub(crate) fn pause(&self) -> io::Result<()> {
         if let Bound::Tcp(listener) = self {
             sockopt::set_socket_reuseaddr(listener, false)?;

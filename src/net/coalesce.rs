@@ -125,7 +125,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
             self.buffer = SPARE_BUFFER.with_borrow_mut(std::mem::take);
         }
         if self.sent > COALESCED_BYTES_MAX {
-            // The peer reads slowly, so that the buffer never becomes empty: drop what was sent.
+            // The peer reads slowly, so the buffer never becomes empty: drop what was sent.
             self.buffer.drain(..self.sent);
             self.sent = 0;
         }

@@ -46,7 +46,7 @@ const PREFACE_POLL: Duration = Duration::from_millis(50);
 const CLIENT_STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 
 /// The flow-control window of a client's connection. h2 closes a connection if the overhead of unread small frames,
-/// about 240 bytes each, exceeds half of it. This leaves space for a burst of 30,000 keep-alives.
+/// about 240 bytes each, exceeds half of this window. This leaves space for a burst of 30,000 keep-alives.
 const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// The maximum number of calls per connection that the client has reset before they were processed. Beyond it, the
@@ -174,7 +174,7 @@ impl Services {
                 gateway.handle(request).await
             }
             (None, Some(gateway)) if self.has_console && console::serves(request.uri().path()) => {
-                // No other page may use the console, regardless of --cors.
+                // No other web page may use the console, regardless of --cors.
                 return match console::handle(&self.pages, request, is_secure).await {
                     ControlFlow::Break(response) => response,
                     ControlFlow::Continue(call) => gateway.handle(call).await,
@@ -217,9 +217,9 @@ fn for_connection(builder: &auto::Builder<TokioExecutor>) -> auto::Builder<Tokio
     builder
 }
 
-/// The limit of concurrent streams that is sent to clients. As in etcd, there is no limit by default and for 0. The
-/// setting is then omitted instead of sent with the largest value: clients that read that as a signed number (OkHttp)
-/// would never start a second call.
+/// The limit of concurrent streams that is advertised to clients. As in etcd, the default and 0 mean no limit. In that
+/// case the setting is omitted rather than sent with its largest value: clients that read it as a signed number
+/// (OkHttp) would never start a second call.
 fn streams_max(config: &Config) -> Option<u32> {
     Some(config.max_concurrent_streams).filter(|max| *max > 0 && i32::try_from(*max).is_ok())
 }
@@ -417,7 +417,7 @@ mod tests {
             }
             Ok::<_, hyper::Error>(Response::new(Body::Full(None)))
         });
-        // The tests see when it ends, not how.
+        // The tests check when the connection ends, not how.
         drop(builder.serve_connection(TokioIo::new(stream), service).await);
     }
 

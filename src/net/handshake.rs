@@ -30,9 +30,9 @@ use crate::{clock, limits, tasks};
 /// The timeout for TLS handshakes, as in etcd.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Each thread warns of the same reason from the same host once in this time.
+/// Each thread logs at most one warning per reason and host in this interval.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum number of warnings of each thread in this time.
+/// The maximum number of warnings per thread in that interval.
 const REJECTIONS_MAX: usize = 100;
 
 /// The connection preface of HTTP/2 clients (RFC 9113, 3.4).
@@ -191,8 +191,8 @@ async fn accept(
     Ok((begun?, user))
 }
 
-/// Whether the client starts a TLS handshake. It has as much time for that as on other ports. No other protocol served
-/// here starts with the same byte.
+/// Whether the client starts a TLS handshake. The timeout is the same as on other ports. No other protocol served here
+/// starts with the same byte.
 async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
     const HANDSHAKE: u8 = 0x16;
     let mut first = [0];

@@ -2,7 +2,7 @@
 //!
 //! hyper has a single timeout for idle connections and for headers, and [`limits::HTTP_IDLE_TIMEOUT`] is long. A client
 //! that sends only a part of its first request would keep its connection for that time. Later requests need no timeout
-//! of their own: their client could as well stay idle.
+//! of their own: their client could hold the connection just as long by staying idle.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -173,9 +173,9 @@ impl Listeners {
         };
         let Listeners { redis, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
         for listener in [redis, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten() {
-            // Pausing would release a port that the system has chosen. No client knows such a port yet.
+            // Pausing would release a port that the OS has assigned. No client knows such a port yet.
             if listener.url.port() != 0 {
-                // If this fails, clients can connect, and wait.
+                // If this fails, clients can connect early and have to wait.
                 drop(listener.bound.pause());
             }
         }

@@ -1,8 +1,8 @@
 //! Connections whose clients have not sent anything yet.
 //!
-//! As in etcd, they stay open for long: load balancers and connection pools connect in advance, and a request is lost
-//! if its connection is closed at the same time. But any client can open many, and each takes a file descriptor. So
-//! their number is limited: beyond it, the oldest connection is closed.
+//! As in etcd, they stay open for a long time: load balancers and connection pools connect in advance, and a request is
+//! lost if its connection is closed at the same time. But any client can open many, and each takes a file descriptor.
+//! So their number is limited: beyond it, the oldest connection is closed.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 /// The maximum number of silent connections, which take a few kilobytes each.
 const SILENT_MAX: u64 = 10_000;
 
-/// The silent connections of the whole process, because its file descriptors are limited. Other members send at once,
-/// so the oldest connection is hardly ever theirs.
+/// The silent connections of the whole process, because the file descriptor limit is per process. Other members send
+/// immediately, so the oldest connection is hardly ever one of theirs.
 static SILENT: LazyLock<SilentConnections> = LazyLock::new(|| {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     SilentConnections::new((descriptors / 4).clamp(1, SILENT_MAX) as usize)
@@ -33,7 +33,7 @@ struct Waiting {
     connections: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// Waits until a client has `begun` to send. `None` if its connection has to be closed before.
+/// Waits until a client has `begun` to send. `None` if its connection has to be closed first.
 pub(super) async fn wait<T>(begun: impl Future<Output = T>) -> Option<T> {
     SILENT.wait(begun).await
 }
@@ -65,7 +65,7 @@ impl SilentConnections {
     }
 }
 
-/// The place of a silent connection, which others can take once this is dropped.
+/// The slot of a silent connection. Dropping it frees the slot.
 struct Place<'a> {
     silent: &'a SilentConnections,
     number: u64,

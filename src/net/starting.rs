@@ -90,7 +90,7 @@ async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<DetachedSocket>) {
     }
 }
 
-/// Serves one request. The next one needs a new connection, which may find a member that has started.
+/// Serves one request. The next one needs a new connection, by which time the member may have started.
 async fn respond(arrival: DetachedSocket) {
     let Ok(mut socket) = arrival.attach() else { return };
     if !connection::sends_in_time(&mut socket).await {
