@@ -194,7 +194,7 @@ pub struct Gauges {
     pub read_rounds: u64,
     /// Requests for a read index that had to be repeated.
     pub slow_read_rounds: u64,
-    /// Linearizable reads that were served by these requests.
+    /// Linearizable reads that were served by read index requests.
     pub reads_in_rounds: u64,
     /// Histograms. Those with the same name must be adjacent.
     pub distributions: Vec<Distribution>,
@@ -393,7 +393,7 @@ impl Metrics {
         let name = "quorate_log_batch_records";
         push(text, format_args!("# TYPE {name} histogram\n"));
         self.log_batches.snapshot().render(text, name, "", 1.0);
-        // As in Go's client library, this request is counted when it has been answered.
+        // As in Go's client library, the current request is counted only once it has been answered.
         let name = "promhttp_metric_handler_requests";
         single(text, &format!("{name}_in_flight"), "gauge", 1);
         let answered = self.scrapes.fetch_add(1, Relaxed);
@@ -425,7 +425,7 @@ fn render_gauges(text: &mut String, gauges: &Gauges) {
         ("etcd_debugging_mvcc_pending_events_total", gauges.pending_events),
         ("etcd_debugging_mvcc_total_put_size_in_bytes", gauges.put_bytes),
         ("etcd_debugging_mvcc_db_compaction_last", gauges.compaction_last),
-        // Defragmentation blocks no request, so none is reported.
+        // Defragmentation blocks no request, so it is never reported as in progress.
         ("etcd_disk_defrag_inflight", 0),
         ("quorate_disk_full", u64::from(gauges.is_disk_full)),
         ("quorate_apply_lag_entries", gauges.committed.saturating_sub(gauges.applied)),

@@ -1,7 +1,7 @@
 //! Metrics of gRPC calls.
 //!
-//! A counter that several CPUs write to would cost more than all the rest of counting. So each worker thread has its
-//! own counters, which are added up when metrics are exported.
+//! Contention on a counter shared between CPUs would dominate the cost of counting. So each worker thread has its own
+//! counters, which are added up when metrics are exported.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;

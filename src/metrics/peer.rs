@@ -31,7 +31,7 @@ impl PeerMetrics {
 
     /// A call to the member has failed. `was_reachable` is true for the first failure in a row.
     pub fn set_unreachable(&self, was_reachable: bool) {
-        // Also after the first failure, because a message that was still in transit may have set it to 1 again.
+        // Reset on every failure, not just the first: a message still in transit may have set the gauge to 1 again.
         self.active.set(0);
         if was_reachable {
             self.disconnected.inc();

@@ -99,7 +99,7 @@ pub(super) fn render(text: &mut String) {
         single(text, "process_network_receive_bytes_total", "counter", received);
         single(text, "process_network_transmit_bytes_total", "counter", sent);
     }
-    // As in Go, no limit is reported as the highest number.
+    // As in Go, "unlimited" is reported as the highest number.
     let memory_max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
     single(text, "process_virtual_memory_max_bytes", "gauge", memory_max);
     // etcd also reports open file descriptors under its own names.
