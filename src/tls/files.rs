@@ -25,7 +25,7 @@ pub enum TlsError {
         #[source]
         source: io::Error,
     },
-    /// The file has other content.
+    /// The file does not have the expected content.
     #[error("{path} contains no {what}; is it the right file?")]
     Content {
         /// The file.
@@ -106,7 +106,7 @@ impl FileVersion {
 /// The metadata of several files; `None` for missing ones.
 pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 
-/// Reads files, and remembers their metadata from just before.
+/// Reads files, and remembers the metadata that each one had just before it was read.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     read: FileVersions,

@@ -1,4 +1,4 @@
-//! Values that are made from files, and made again when the files change.
+//! Values that are built from files, and rebuilt when the files change.
 //!
 //! **Invariant:** [`Reloadable::get`] returns the latest valid value and never waits for a file. Invalid files leave
 //! the old value in use.
@@ -57,7 +57,7 @@ impl<T> Reloadable<T> {
             Err(error) => {
                 self.metrics.certificates.add_reload_failure();
                 tracing::error!(%error, "cannot load new certificates; the old ones remain in use");
-                // The next attempt is after the next change.
+                // Do not retry until the files change again.
                 self.files.lock().set_versions(changes);
             }
         }

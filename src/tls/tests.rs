@@ -166,7 +166,7 @@ fn handshakes_follow_the_flags() {
     call(&other_ca.open(ONE).unwrap().0, &two).expect_err("another authority has issued it");
 }
 
-/// Regression: any certificate of a client opened the port for members, where it could do everything.
+/// Regression: any client certificate was accepted on the peer port, which gave the client full access.
 #[test]
 fn client_certificates_are_refused_on_the_port_for_members() {
     use ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
@@ -236,7 +236,7 @@ fn invalid_new_certificate_is_ignored() {
     let port = one.peers.as_ref().unwrap().get();
     look();
     assert!(Arc::ptr_eq(&port, &one.peers.as_ref().unwrap().get()), "nothing has changed");
-    // The certificate of one and the key of another.
+    // A certificate with a key that does not match it.
     std::fs::copy(ca.path().join("two.pem"), ca.path().join("one.pem")).unwrap();
     look();
     look();

@@ -122,9 +122,9 @@ impl ClientVerifier {
         Ok(ClientVerifier { authorities, subjects, restrictions, is_for_members: false })
     }
 
-    /// Refuses certificates that are only for clients. Often, one authority signs the certificates of clients and
-    /// members, but a member trusts other members completely. Certificates without extended key usages are accepted,
-    /// because many clusters have no others.
+    /// Refuses certificates that are only for clients. One authority often signs both client and member certificates,
+    /// and a client must not pass as a member, because members trust each other completely. Certificates without
+    /// extended key usages are accepted, because many clusters have no others.
     pub(super) fn for_members(self) -> ClientVerifier {
         ClientVerifier { is_for_members: true, ..self }
     }

@@ -1,8 +1,8 @@
 //! Signature algorithms: those of ring, and others that Go supports.
 //!
-//! etcd creates the key for `--auto-tls` on P-521, which ring does not support. Go accepts RSA keys from 1,024 bits on.
-//! ring verifies keys below 2,048 bits only for PKCS #1 with SHA-256 or SHA-512. So they can sign certificates, and
-//! handshakes up to TLS 1.2, but not those of TLS 1.3, which requires PSS.
+//! etcd creates the key for `--auto-tls` on P-521, which ring does not support. Go accepts RSA keys of 1,024 bits or
+//! more. ring verifies keys below 2,048 bits only for PKCS #1 with SHA-256 or SHA-512. Such keys can therefore sign
+//! certificates and handshakes up to TLS 1.2, but not TLS 1.3 handshakes, which require PSS.
 
 use ring::{digest, signature};
 use rustls::SignatureScheme;
@@ -81,7 +81,7 @@ pub(crate) static ALGORITHMS: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorit
     ],
 };
 
-/// RSA signatures with PKCS #1 and keys from 1,024 bits on.
+/// RSA signatures with PKCS #1 and keys of 1,024 bits or more.
 #[derive(Debug)]
 struct Rsa {
     id: AlgorithmIdentifier,

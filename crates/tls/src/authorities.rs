@@ -1,9 +1,9 @@
 //! Verifies certificates against the trusted ones, with the same rules as Go's `Certificate.Verify`.
 //!
-//! webpki finds and verifies certificate chains. But it uses only the name and the key of a trusted certificate, so
-//! that an expired one would still be accepted. This module adds the missing checks. It also verifies three kinds of
-//! certificates that webpki rejects: those of X.509 version 1; those of authorities that are used as host or client
-//! certificates, which `openssl req -x509` creates; and those that are trusted themselves.
+//! webpki finds and verifies certificate chains. But it uses only the name and the key of a trusted certificate, so an
+//! expired one would still be accepted. This module adds the missing checks. It also verifies three kinds of
+//! certificates that webpki rejects: X.509 version 1 certificates; CA certificates used as host or client certificates,
+//! which `openssl req -x509` creates; and certificates that are themselves trusted.
 
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error, ExtendedKeyPurpose};

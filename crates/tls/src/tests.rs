@@ -59,7 +59,7 @@ fn verify(
     verdict.map_err(|error| error.to_string())
 }
 
-/// The certificate with other fields, signed again with `key`.
+/// The certificate with edited fields, signed again with `key`.
 fn edited(
     certificate: &CertificateDer<'_>,
     key: &KeyPair,
@@ -183,7 +183,7 @@ fn purpose_and_validity_are_checked() {
     }
 }
 
-/// Members connect to each other, so that each certificate is used for both purposes.
+/// Members connect to each other, so each certificate is used for both purposes.
 #[test]
 fn missing_purpose_is_named() {
     let (trusted, issuer) = authority(|_| {});
