@@ -50,8 +50,8 @@ use signals::Signals;
 /// How long a removed member continues to run, so that its clients get their responses.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a stopping member waits for client connections to end, before it refuses writes and before it exits.
-/// Watches do not end, so they delay a stop by twice this time.
+/// How long a stopping member waits for client connections to end: once before it refuses writes, and once before it
+/// exits. Watches never end, so they delay a shutdown by twice this time.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum number of threads for blocking tasks, per runtime.
@@ -238,7 +238,7 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
 /// Waits until all client connections have ended, at most for [`CONNECTIONS_PAUSE`]. They end when their last response
 /// is sent.
 async fn connections_ended(stop: &watch::Sender<bool>) {
-    // Connections that are still open after the timeout have endless calls, or clients that do not read.
+    // Connections that are still open after the timeout have calls that never end, or clients that do not read.
     drop(tokio::time::timeout(CONNECTIONS_PAUSE, stop.closed()).await);
 }
 
