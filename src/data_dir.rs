@@ -101,8 +101,8 @@ impl DataDir {
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let member = data_dir.join("member");
         create_private(data_dir)?;
-        // `snap` belongs to an etcd. It lacks the database, which would have been imported, see `bootstrap/import`.
-        // Next to IDENTITY it is ignored, because that etcd was started here by mistake.
+        // `snap` belongs to an etcd whose database is missing; otherwise it would have been imported (see
+        // `bootstrap/import`). If IDENTITY exists, `snap` is ignored, because that etcd was started here by mistake.
         if member.join("snap").exists() && !member.join(IDENTITY).exists() {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
@@ -170,7 +170,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records a new cluster version before files are written that require it, so that older releases refuse the
+    /// Records a new cluster version before any file that requires it is written, so that older releases refuse the
     /// directory. The recorded version never goes back.
     pub fn record_version(&mut self, cluster_version: ClusterVersion) -> Result<(), DataDirError> {
         let is_newer = cluster_version.level > self.cluster_version.level
@@ -234,8 +234,8 @@ impl DataDir {
     /// Makes a staging directory the current state, atomically and durably. Its files must be fsynced. They may stay
     /// open, because only CURRENT changes. The previous state stays until [`DataDir::remove_stale_states`].
     pub fn switch_to(&mut self, mut staging: StagingDir) -> Result<(), DataDirError> {
-        // From here on, dropping it keeps the directory, because CURRENT may name it even if a later step fails. If
-        // CURRENT does not, the next start removes the directory.
+        // From here on, dropping `staging` keeps the directory, because CURRENT may name it even if a later step fails.
+        // If CURRENT does not, the next start removes the directory.
         staging.is_adopted = true;
         sync_dir(&staging.path)?;
         sync_dir(&self.state_dir())?;
@@ -438,7 +438,7 @@ fn open_state(state: &Path, claimed: bool) -> Result<u64, DataDirError> {
     let path = state.join(CURRENT);
     let damaged = |reason| DataDirError::Damaged { path: path.clone(), reason };
     match fs::read_to_string(&path) {
-        // Without an identity, the state is at most a part of a backup that was being restored.
+        // Without an identity, the state can only be part of an interrupted restore from a backup.
         Ok(text) if claimed => {
             let name = text.strip_suffix('\n').unwrap_or_default();
             let generation = field(Some(name), STATE_PREFIX)
@@ -529,7 +529,7 @@ fn lock(dir: &Path) -> Result<File, DataDirError> {
         }
         Err(errno) => return Err(at(&path)(errno.into())),
     }
-    // The pid is only for the error message above, so a full disk is no reason to fail.
+    // The pid is only for the error message above, so do not fail if the disk is full.
     let pid = format!("{}\n", std::process::id());
     file.write_all(pid.as_bytes()).and_then(|()| file.set_len(pid.len() as u64)).ok();
     Ok(file)

@@ -31,7 +31,8 @@ const PORTS: [[u16; 3]; MEMBERS] = [[2379, 2380, 6379], [22379, 22380, 6380], [3
 /// The interval at which signals and processes are checked.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of pauses after which a member that does not start is given up, and one that does not stop is killed.
+/// The number of pauses after which the demo gives up on a member that has not started, or kills one that has not
+/// stopped.
 const PAUSES_MAX: usize = 300;
 
 /// Pauses until a member that ended is started again.

@@ -14,12 +14,12 @@ pub const PROPOSAL_BYTES_MAX: usize = 512 * 1024;
 /// The default of `--max-request-bytes`: larger writes are refused with etcd's error.
 pub const REQUEST_BYTES_MAX_DEFAULT: usize = 1_572_864;
 
-/// The maximum of `--max-request-bytes`. Unlike in etcd, there is one: a larger command would not fit into the queue of
-/// proposals, and a command above [`LOG_RECORD_BYTES_MAX`] not into the log.
+/// The maximum of `--max-request-bytes`. etcd has no maximum, but here a larger command would not fit into the proposal
+/// queue, and one above [`LOG_RECORD_BYTES_MAX`] would not fit into the log.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const _: () = assert!(REQUEST_BYTES_MAX <= PROPOSALS_QUEUED_BYTES_MAX);
-// The largest entry is a full one to which a forwarded group with the largest command is added.
+// The largest possible entry is a full entry plus a forwarded group that contains the largest command.
 const _: () = assert!(PROPOSAL_BYTES_MAX + REQUEST_BYTES_MAX < LOG_RECORD_BYTES_MAX);
 const _: () = assert!(LOG_RECORD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX / 2);
 
@@ -44,10 +44,10 @@ pub const COMMAND_OVERHEAD_BYTES: usize = 16;
 /// entry.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 4;
 
-/// The maximum number of queued commands. Other writes are refused with `too many requests`.
+/// The maximum number of queued commands. Further writes are refused with `too many requests`.
 pub const PROPOSALS_QUEUED_MAX: usize = 100_000;
 
-/// The maximum size of queued commands. Other writes are refused with `too many requests`.
+/// The maximum size of queued commands. Further writes are refused with `too many requests`.
 pub const PROPOSALS_QUEUED_BYTES_MAX: usize = 96 * 1024 * 1024;
 
 /// The interval at which requests are checked for timeouts.
@@ -62,7 +62,7 @@ pub const PEER_MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// The interval at which the leader checks membership changes in progress.
 pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 
-/// The timeout of a request to another member to find out whether a member without data is new.
+/// The timeout for the request with which a member without data asks another member whether it is new.
 pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a new member waits until the host names in its peer URLs can be resolved, as in etcd.
@@ -81,7 +81,7 @@ pub const LEVEL_RAISE_DELAY: Duration = Duration::from_secs(5);
 /// The interval of HTTP/2 pings to other members, including on idle connections.
 pub const PEER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The timeout for the response to a ping. Then the connection is closed.
+/// How long to wait for the response to a ping before the connection is closed.
 pub const PEER_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The flow-control window of a stream between members.
@@ -97,8 +97,8 @@ pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The time in which the next frame of a snapshot must arrive. The sender adds the transmission time of the frame.
 pub const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// After a snapshot, the log that its receiver needs next is kept as long as the number of missing entries decreases by
-/// a tenth within this time. Meanwhile the log on disk grows.
+/// After a snapshot, the log entries that its receiver needs next are kept as long as the receiver's lag shrinks by a
+/// tenth within this time. Meanwhile the log grows on disk.
 pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 
 /// The log is kept for receivers of snapshots up to this multiple of [`LOG_RETAINED_BYTES_MAX`], if there is enough
@@ -129,10 +129,10 @@ pub const WATCH_WINDOW_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// client has read half of the queue.
 pub const WATCH_QUEUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The number of events after which a step of catching up ends. All events of a revision stay together.
+/// The number of events after which a catch-up step ends. All events of a revision stay together.
 pub const WATCH_CHUNK_EVENTS_MAX: usize = 1000;
 
-/// The size of pairs and previous pairs after which a step of catching up ends.
+/// The size of pairs and previous pairs after which a catch-up step ends.
 pub const WATCH_CHUNK_BYTES_MAX: usize = 512 * 1024;
 
 /// The default of `--watch-progress-notify-interval`.
@@ -189,7 +189,7 @@ pub const REDIS_REQUEST_BYTES_MAX: usize = 80 * 1024 * 1024;
 const _: () = assert!(REDIS_REQUEST_BYTES_MAX <= PROPOSALS_QUEUED_BYTES_MAX);
 const _: () = assert!(PROPOSAL_BYTES_MAX + REDIS_REQUEST_BYTES_MAX < LOG_RECORD_BYTES_MAX);
 
-/// The maximum number of Redis commands that a client can write in one log entry. Others wait.
+/// The maximum number of Redis commands that a client can write in one log entry. Further commands wait.
 pub const REDIS_PIPELINE_MAX: usize = 1024;
 
 /// The maximum size of unread replies per Redis client. At this limit, the next command waits until the client has read
@@ -199,7 +199,8 @@ pub const REDIS_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Like [`REDIS_OUTPUT_BYTES_MAX`], for unauthenticated clients.
 pub const REDIS_UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 64 * 1024;
 
-/// The timeout for publishing a message to the clients of another member. After that, its subscribers are not counted.
+/// The timeout for publishing a message to the clients of another member. If it expires, that member's subscribers are
+/// not counted.
 pub const REDIS_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of a request to DynamoDB's API, as at AWS, and of a command that is made from it. Larger requests
