@@ -24,7 +24,7 @@ use crate::{calendar, go, snapshot};
 /// Maximum delay before a failed snapshot is repeated.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// Incomplete files that were not written to for this long belong to no running process.
+/// An incomplete file that has not been written to for this long is considered abandoned.
 const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
 
 const METRICS: &str = "quorate_backup.prom";

@@ -181,7 +181,7 @@ async fn count_keys(client: &Client, folder: &[u8]) -> Result<i64, Error> {
     Ok(range(client, &request, false).await?.count)
 }
 
-/// Finds the folder at `path` and its entries. A key that is not a folder is its own entry.
+/// Finds the folder at `path` and its entries. A key that is not a folder is listed as the only entry.
 async fn folder(client: &Client, path: Option<&OsString>) -> Result<(Vec<u8>, Vec<Entry>), Error> {
     let path = path.map(|path| path.as_bytes()).unwrap_or_default();
     let mut folder = path.to_vec();

@@ -114,8 +114,8 @@ impl InitArgs {
         default.into_iter().chain(named.filter(|name| !name.is_empty()))
     }
 
-    /// Whether the command names only clients. Then this machine gets no certificate of a member, which would also give
-    /// access to the port between members.
+    /// Whether the command names only clients. If so, no member certificate is created for this machine, because it
+    /// would also give access to the peer port.
     fn names_only_clients(&self) -> bool {
         let names_clients = self.client.is_some() && self.clients().next().is_some();
         names_clients && self.members.is_empty() && self.kubernetes.is_none()
@@ -132,8 +132,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// The common name of the certificate. With authentication enabled, it is the user that a client acts as, in
-    /// Kubernetes `root`.
+    /// The common name of the certificate. With authentication enabled, it is the user that a client acts as (`root` in
+    /// Kubernetes).
     fn common_name(&self) -> &str {
         if self.name == KUBERNETES_CLIENT { "root" } else { &self.name }
     }
@@ -161,7 +161,7 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
         }
         let (pem, key) = issue(certificate, &authority, args.days).map_err(failed)?;
         create_dir(&folder)?;
-        // The key comes first: a certificate is never there without its key.
+        // Write the key first, so that a certificate never exists without its key.
         replace(&folder.join("tls.key"), &key, 0o600)?;
         replace(&folder.join("tls.crt"), &pem, 0o644)?;
         replace(&folder.join("ca.crt"), &authority_pem, 0o644)?;
@@ -288,7 +288,7 @@ fn host(text: &str) -> Result<String, Error> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
     };
-    // A name whose last part is a number is an address with a mistake.
+    // A name whose last part is a number is a mistyped IP address.
     let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
     if !labels.clone().all(is_label) || labels.next_back().is_none_or(is_number) {
         return invalid();
@@ -364,7 +364,7 @@ fn exists(certificate: &Path, key: &Path) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// Whether there is a certificate with the usage of servers.
+/// Whether there is a certificate with the usage `serverAuth`.
 fn is_for_server(certificate: &Path) -> Result<bool, Error> {
     if !certificate.exists() {
         return Ok(false);
@@ -528,7 +528,7 @@ mod tests {
         init(dir.path(), &["m1=10.0.0.1", "--client=root", "--renew"]).unwrap();
     }
 
-    /// Regression: a certificate for this machine was created, too, which opened the port between members.
+    /// Regression: a certificate for this machine was created, too, which gave access to the peer port.
     #[test]
     fn clients_need_no_certificate_of_a_member() {
         let dir = tempfile::tempdir().unwrap();

@@ -84,7 +84,7 @@ pub(crate) struct Client {
     debug: bool,
     /// Whether it has a client certificate.
     has_certificate: bool,
-    /// Whether failed calls cause warnings about the likely reason. A refused client certificate always causes one.
+    /// Whether failed calls print a warning with the likely reason. A refused client certificate is always reported.
     pub(crate) explains: bool,
     /// The warnings printed so far. Clients created by [`Client::like`] share them, so that none is repeated.
     warnings: Rc<RefCell<BTreeSet<String>>>,
@@ -254,8 +254,8 @@ impl Client {
         }
     }
 
-    /// Warns of endpoints that refused the client certificate or differ in the use of TLS and, after a timeout, of
-    /// those that were unreachable.
+    /// Warns about endpoints that refused the client certificate or disagree about using TLS. After a timeout, also
+    /// warns about unreachable ones.
     fn explain(&self, is_late: bool) {
         for target in &self.endpoints {
             let (name, Some(reason)) = (&target.name, target.failure.borrow().clone()) else {
@@ -382,7 +382,7 @@ impl Client {
         ))))
     }
 
-    /// Logs in if there is a password, so that the next call does not include the time for it.
+    /// Logs in if there is a password, so that the next call is timed without the login.
     pub(crate) async fn log_in(&self) -> Result<(), Error> {
         if self.has_password() {
             self.within_timeout(self.session(None)).await?;
@@ -390,7 +390,7 @@ impl Client {
         Ok(())
     }
 
-    /// The connection of the last call, or a new one if there is none or endpoint `failed` is given.
+    /// The connection of the last call, or a new one if there is none or a `failed` endpoint is given.
     pub(crate) async fn session(&self, failed: Option<usize>) -> Result<Session, Error> {
         let cached = self.cached.borrow().clone();
         if let (Some(session), None) = (cached, failed) {

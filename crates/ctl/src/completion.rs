@@ -184,7 +184,7 @@ pub(crate) async fn complete(
         ..flags::of_words(words).unwrap_or_else(|| flags.clone())
     };
     if line.flag.as_deref() == Some("user") {
-        // The name is incomplete.
+        // The user name is still being typed.
         flags.user.clear();
     }
     for (candidate, description) in line.candidates(source, &flags).await.unwrap_or_default() {
@@ -322,7 +322,7 @@ impl Line {
             return Ok(Vec::new());
         }
         let mut client = Client::new(flags)?;
-        // Warnings would appear on the command line that is completed.
+        // Warnings would appear in the middle of the command line being completed.
         client.explains = false;
         Ok(match source {
             Source::Keys => bare(browse::complete(&client, &self.word, CANDIDATES_MAX).await?),
@@ -360,7 +360,7 @@ impl Line {
     }
 }
 
-/// Whether a client would prompt for the password, which would take over the command line that is completed.
+/// Whether a client would prompt for the password, which would take over the command line being completed.
 fn needs_prompt(flags: &GlobalFlags) -> bool {
     let has_password = flags.user.contains(':') || !flags.password.is_empty();
     !flags.user.is_empty() && !has_password && flags.auth_jwt_token.is_empty()

@@ -93,7 +93,7 @@ impl Address {
         if authority.parse::<Authority>().is_err() {
             return invalid("the host is malformed");
         }
-        // As in Go, this machine.
+        // As in Go, an empty host means this machine.
         let host = if host.is_empty() { "localhost" } else { host };
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         Ok(Address { place: Place::Tcp { host: name.clone(), port }, secrecy, name })

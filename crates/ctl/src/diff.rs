@@ -208,7 +208,7 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
         writeln!(out, "The values are not text: {} before, {new} after", counted(old, "byte"))?;
         return Ok(());
     };
-    // Most values have no final newline. It is only mentioned if one side has it.
+    // Most values have no final newline. A missing one is mentioned only if the other side has one.
     let tells_end =
         !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
     let lines = TextDiff::from_lines(old, new);

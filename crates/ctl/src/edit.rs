@@ -96,7 +96,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Writes the value to a new private file. It has the extension of the key, from which editors derive the syntax.
+/// Writes the value to a new private file. The file gets the key's extension, so that editors can detect the syntax.
 fn write_file(key: &[u8], value: &[u8]) -> io::Result<PathBuf> {
     let name = str::from_utf8(key).unwrap_or_default();
     let name = name.rsplit('/').next().unwrap_or_default();

@@ -23,7 +23,7 @@ use crate::flags::{GlobalFlags, parse_int};
 use crate::print::Answer;
 use crate::{client_and_format, member, metrics, printer};
 
-/// Members that lack more log entries are reported; a healthy one may lack some for a moment.
+/// Members that lag by more log entries than this are reported; a healthy member may lag a little for a moment.
 const BEHIND: u64 = 1000;
 
 /// `endpoint` and its subcommand.
@@ -234,7 +234,7 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     });
     let error = match answer.await {
         Ok(_) => String::new(),
-        // Permissions are checked by a linearizable read, so the cluster works.
+        // Permissions are checked during a linearizable read, so this error shows that the cluster works.
         Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => String::new(),
         Err(error) => error.to_string(),
     };

@@ -128,7 +128,7 @@ impl Error {
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        // When the deadline passes, tonic's own timer reports `Cancelled`, and the server `DeadlineExceeded`.
+        // When the deadline passes, tonic's own timer reports `Cancelled`, while the server reports `DeadlineExceeded`.
         let ours = status.code() == Code::Cancelled && status.message() == "Timeout expired";
         if ours || status.code() == Code::DeadlineExceeded {
             return Self::Deadline;

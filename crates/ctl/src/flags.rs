@@ -143,7 +143,7 @@ fn arg_with_go_habits(arg: Arg) -> Arg {
     }
 }
 
-/// Commands of etcdctl, which accepts every unambiguous prefix of them.
+/// The commands of etcdctl. It accepts any unambiguous prefix of a command.
 const ETCDCTL_COMMANDS: [&str; 25] = [
     "alarm",
     "auth",
@@ -287,7 +287,7 @@ pub(crate) fn environment() -> Vec<(String, String)> {
 /// Adds flags from the environment to the command line.
 ///
 /// As in etcdctl, an empty variable counts as unset, an invalid value is ignored with a warning, and `version` reads no
-/// variables. A flag takes precedence over its variable, where etcdctl refuses to run.
+/// variables. A flag takes precedence over its variable, whereas etcdctl refuses to run if both are set.
 pub(crate) fn arguments_with_environment(
     command: &Command,
     arguments: Vec<OsString>,

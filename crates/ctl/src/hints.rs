@@ -76,7 +76,7 @@ pub(crate) fn for_command_line(error: &clap::Error) -> Option<String> {
     Some(format!("Did you mean `{suggestion}`?"))
 }
 
-/// The command that has the letters of `word` in another order, which clap ranks too low.
+/// The command that is an anagram of `word`; clap ranks such matches too low.
 fn exchanged(word: &str) -> Option<String> {
     let letters = |text: &str| {
         let mut letters: Vec<char> = text.chars().collect();

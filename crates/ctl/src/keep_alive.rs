@@ -69,7 +69,7 @@ impl<'a> KeepAlive<'a> {
         }
     }
 
-    /// Renews the lease once, immediately. The response may be that it does not exist.
+    /// Renews the lease once, immediately. The response may report that the lease does not exist.
     pub(crate) async fn once(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
         self.next_at = now();
         self.renew().await

@@ -283,7 +283,8 @@ fn is_missing_verb(error: &clap::Error) -> bool {
     error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
 }
 
-/// The command whose subcommand is unknown. As in etcdctl, its help is printed; only an unknown command is an error.
+/// The command whose subcommand is unknown. As in etcdctl, an unknown subcommand prints that command's help; only an
+/// unknown top-level command is an error.
 fn group_of_unknown(
     error: &clap::Error,
     command: &clap::Command,

@@ -76,7 +76,7 @@ impl MetricsPage {
         is_full.then(|| format!("the disk of {name} is full: free some space on it"))
     }
 
-    /// The member's status as far as the page contains it. It lacks the cluster's id, the term and, on followers, the
+    /// The member's status, reconstructed from the page. It lacks the cluster's id, the term and, on followers, the
     /// leader.
     pub(crate) fn status(&self) -> StatusResponse {
         let number = |name| self.sum(name).unwrap_or_default();
@@ -109,7 +109,7 @@ impl MetricsPage {
     }
 }
 
-/// The pages of several members, as far as they arrive in time.
+/// The pages of several members, omitting those that do not arrive in time.
 pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<MetricsPage> {
     let read = async |dialer: Dialer| timeout(TIMEOUT, dialer.page("/metrics")).await;
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
@@ -130,7 +130,7 @@ pub(crate) async fn status_without_login(client: &Client, error: &Error) -> Opti
     Some(MetricsPage(client.page("/metrics").await.ok()?).status())
 }
 
-/// Whether a status comes from [`status_without_login`]. Then calls that need a login would fail, too.
+/// Whether a status comes from [`status_without_login`]. If so, calls that need a login would fail, too.
 pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
     status.raft_term == 0
 }

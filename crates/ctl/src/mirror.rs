@@ -93,7 +93,8 @@ pub(crate) async fn run(
                     choose one";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    // Unlike here, etcdctl ignores the prefix if --rev is set, and then writes to other keys than without --rev.
+    // If --rev is set, etcdctl ignores the prefix and so writes to different keys than without --rev. This command does
+    // not.
     let prefix = match args.no_dest_prefix || !args.dest_prefix.is_empty() {
         true => &args.dest_prefix,
         false => &args.prefix,

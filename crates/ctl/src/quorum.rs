@@ -1,4 +1,4 @@
-//! Explains a timeout: by full disks, a member without contact to the others, or a lost majority.
+//! Finds the likely cause of a timeout: full disks, a member that is cut off from the others, or a lost majority.
 //!
 //! A login needs a majority itself, so the reasons come from the pages `/metrics`, which need no login.
 
@@ -110,7 +110,7 @@ fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// A member of three.
+    /// A member of a three-member cluster.
     fn member(name: &str, has_leader: bool, is_full: bool) -> Report {
         Report::from_page(&MetricsPage(format!(
             "quorate_member_info{{name=\"{name}\"}} 1\netcd_server_has_leader {}\nquorate_disk_full {}\n\
@@ -120,7 +120,7 @@ mod tests {
         )))
     }
 
-    /// Regression: full disks, and a member without contact to the others, were reported as a lost majority.
+    /// Regression: full disks, and a member cut off from the others, were reported as a lost majority.
     #[test]
     fn lost_disks_are_mentioned_only_without_a_majority() {
         let lost = "2 of its 3 members must run";

@@ -23,7 +23,7 @@ pub(crate) fn ask_hidden(prompt: &str, out: &mut dyn Write) -> io::Result<String
     out.flush()?;
     let Some(line) = answer? else {
         raise(Signal::SIGINT)?;
-        // A command that handles the signal gets the error.
+        // Reached only if the command handles SIGINT.
         return Err(interrupted());
     };
     Ok(line.trim().to_owned())
@@ -67,8 +67,8 @@ impl Drop for BlockedSignals {
     }
 }
 
-/// Reads a line while `terminal` does not echo; `None` if the user pressed Ctrl-C. The key sends no signal meanwhile,
-/// because that would end the process before it restores the echo.
+/// Reads a line while `terminal` does not echo; `None` if the user pressed Ctrl-C. Ctrl-C raises no signal meanwhile,
+/// because a signal would end the process before echo is restored.
 fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Option<String>> {
     let Ok(shown) = tcgetattr(terminal) else {
         // There is no terminal, and therefore no echo.
@@ -123,7 +123,7 @@ impl Keys {
         if let Some(before) = &before {
             let mut changed = before.clone();
             changed.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON);
-            // If that fails, keys arrive with Enter.
+            // If that fails, keys arrive only after Enter.
             tcsetattr(&stdin, OptionalActions::Now, &changed).ok();
         }
         Keys { before, reading: None, has_ended: false }
@@ -154,7 +154,7 @@ impl Keys {
 impl Drop for Keys {
     fn drop(&mut self) {
         if let Some(before) = &self.before {
-            // A terminal that is gone needs no repair.
+            // A terminal that is gone does not need to be restored.
             tcsetattr(io::stdin(), OptionalActions::Now, before).ok();
         }
     }

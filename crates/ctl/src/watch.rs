@@ -259,7 +259,7 @@ async fn interact(
                 watchers.push(async move { follow(watcher, &command, ticks, screen).await });
             }
             Entry::Progress => {
-                // Watchers that have just been read are not started yet, but receive the tick.
+                // Watchers from the preceding lines may not have started yet, but still receive the tick.
                 let _sent = progress.send(());
             }
             Entry::Invalid(text) => eprintln!("{text}"),

@@ -80,7 +80,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// Requests the progress of the watcher, which is one of the next responses.
+    /// Requests the progress of the watcher, which arrives in one of the next responses.
     pub(crate) async fn request_progress(&mut self) {
         let request = wrap(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         self.needs_progress = match &self.open {
@@ -135,7 +135,8 @@ impl<'a> Watcher<'a> {
         }
         let session = match self.client.session(self.failed).await {
             Ok(session) => session,
-            // As without a login, a watcher that was connected waits for the cluster.
+            // A watcher that was connected before keeps waiting for the cluster, just as it would if no login were
+            // needed.
             Err(error) if pause && self.is_temporary(&error) => {
                 // Any endpoint may have refused the login, so each attempt prefers others.
                 let count = self.client.endpoints().count();
@@ -214,7 +215,8 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// Whether the session has an old token. After a failure there was a new login, and another one would not help.
+    /// Whether the session's token has expired and a new login would help. After a failure the session has just logged
+    /// in, so another login would not.
     fn needs_login(&self, status: &Status) -> bool {
         self.failed.is_none() && self.client.is_token_expired(status)
     }

@@ -55,7 +55,7 @@ pub(super) struct Script {
     key_space_size: usize,
     sequential: bool,
     serializable: bool,
-    /// Values are slices of this random block, which are cheap and do not compress.
+    /// Values are slices of this random block, so they are cheap to create and do not compress.
     block: Bytes,
     value_size: usize,
 }

@@ -32,7 +32,7 @@ manifest, checksums are verified first. Each line is an item, as `dynamodb scan`
 
 /// The largest batch that DynamoDB accepts.
 const BATCH_ITEMS_MAX: usize = 25;
-/// A batch with this much text gets no further items: small requests do not hold up others. A single item can have
+/// A batch is closed once it has this much text, because small requests do not hold up others. A single item can be
 /// several MB.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Batches that are being written at a time.
@@ -129,8 +129,8 @@ fn parse(line: &str) -> Result<Value, String> {
     if object.contains_key("NewImage") && object.contains_key("Keys") {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
-    // A bare item may have an attribute `Item`. If that is its only attribute, it is the key, which has no nested
-    // objects.
+    // A bare item may itself have an attribute named `Item`. If that is its only attribute, it must be the key, whose
+    // value has no nested objects.
     let is_item =
         |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
     let is_alone = object.len() == 1;
@@ -174,8 +174,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Writes `batches`, several at a time, and adds the number of their items to `count`. A batch waits for those before it
-/// that have a key in common with it, so that the last item with a key counts.
+/// Writes `batches`, several at a time, and adds the number of their items to `count`. A batch waits for earlier
+/// batches that share a key with it, so that the last item with a given key wins.
 async fn write_all<F: Future<Output = Result<usize, Error>>>(
     batches: impl Iterator<Item = Result<Vec<Sourced>, Error>>,
     key_names: &[&str],
@@ -220,7 +220,8 @@ async fn put_all(client: &Client, table: &str, batch: &[Sourced]) -> Result<(), 
         Err(Error::Rpc(status)) if is_refusal(status.code()) => {}
         result => return result.map(drop),
     }
-    // One of them is refused, or two have the same key. In the latter case the last one counts.
+    // An item was refused, or two items have the same key. Write them one by one; for a duplicate key, the last item
+    // wins.
     for one in batch {
         let written = call(client, "BatchWriteItem", &request(std::slice::from_ref(one))).await;
         written.map_err(|error| failed(&one.file, Some(one.line), error))?;

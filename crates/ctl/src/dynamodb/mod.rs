@@ -30,8 +30,8 @@ An access key belongs to a user and has its permissions. The table T corresponds
 `grant-permission ROLE readwrite dynamodb/T` may use it. A user can have two access keys, so that one can replace the \
 other without an interruption.";
 
-/// The maximum size of a request to DynamoDB's API. The default for etcd's is too small for some items: 400 KB can have
-/// several MB of JSON.
+/// The maximum size of a request to DynamoDB's API. The default for etcd's API is too small for some items: a 400 KB
+/// item can take several MB as JSON.
 const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// `dynamodb` and its subcommand.

@@ -138,12 +138,13 @@ pub(super) async fn copy(
     let mut seen = 0;
     let mut written = 0;
     while let Some(step) = step(&mut source, &mut target).await? {
-        // Reading a page can take longer than the TTL of a lease that the waiting changes need.
+        // Reading a page can take longer than the TTL of a lease that the pending changes need.
         leases.renew_due().await?;
         seen += 1;
         if seen % CHANGES as u64 == 0 {
             report(seen);
-            // Leases that the source no longer has are revoked, and the waiting changes may need them.
+            // Flush first: leases that the source no longer has are about to be revoked, and the pending changes may
+            // need them.
             changes.flush(to).await?;
             leases.renew().await?;
         }
@@ -161,7 +162,7 @@ pub(super) async fn copy(
     Ok(written)
 }
 
-/// Applies events to the target. Of several events of a key, only the last one is needed.
+/// Applies events to the target. Only the last event of each key is needed.
 pub(super) async fn replay(
     to: &Side,
     leases: &mut Leases<'_>,

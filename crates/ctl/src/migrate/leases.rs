@@ -41,20 +41,20 @@ impl<'a> Leases<'a> {
         // Many leases may be copied in succession, which can take longer than the TTL of the first ones.
         self.renew_due().await?;
         let lease = self.from.time_to_live(id).await?;
-        // A lease in its last second has 0, and may still be renewed.
+        // A lease in its last second reports a TTL of 0, and may still be renewed.
         if lease.ttl < 0 {
             return Ok(0);
         }
         let is_new = self.to.grant(id, lease.granted_ttl).await?;
         let ttl = Duration::from_secs(lease.granted_ttl.unsigned_abs());
-        // A lease that an interrupted migration has left may expire soon.
+        // A lease left behind by an interrupted migration may expire soon.
         let renew_at = if is_new { now() + ttl / 3 } else { now() };
         self.granted.insert(id, (ttl, renew_at));
         Ok(id)
     }
 
-    /// Copies all leases, including those without keys, and revokes those that the source no longer has. Changes with
-    /// leases must have been written before.
+    /// Copies all leases, including those without keys, and revokes those that the source no longer has. Pending
+    /// changes that use leases must be written first.
     pub(super) async fn copy_all(&mut self) -> Result<(), Error> {
         self.listed_at = now();
         let source: BTreeSet<i64> = self.from.leases().await?.into_iter().collect();
@@ -71,8 +71,8 @@ impl<'a> Leases<'a> {
         Ok(())
     }
 
-    /// Copies new leases from time to time, and renews all that are due. As for [`Leases::copy_all`], changes with leases
-    /// must have been written before.
+    /// Copies new leases from time to time, and renews all that are due. As for [`Leases::copy_all`], pending changes
+    /// that use leases must be written first.
     pub(super) async fn renew(&mut self) -> Result<(), Error> {
         if now() - self.listed_at >= LIST {
             self.copy_all().await?;
@@ -92,7 +92,8 @@ impl<'a> Leases<'a> {
             let expired = self.to.renew(ids).await?;
             for id in ids {
                 let Some((ttl, renew_at)) = self.granted.get_mut(id) else { continue };
-                // Changes that are not written yet may need the lease. The comparison at the end finds its lost keys.
+                // Grant an expired lease again, because pending changes may need it. The final comparison finds the
+                // keys that were lost with it.
                 if expired.contains(id) {
                     self.to.grant(*id, ttl.as_secs().cast_signed()).await?;
                 }

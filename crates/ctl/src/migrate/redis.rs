@@ -69,7 +69,8 @@ pub(super) async fn run(
     }
     let databases = copy.databases(from.database).await?;
     let (source, target) = copy.check_sizes(&databases, args.overwrite, &to.address).await?;
-    // An empty source is an error, unless the URL names a database: that may have become empty since the last copy.
+    // An empty source is an error, unless the URL names a database: that database may have become empty since the last
+    // copy.
     if from.database.is_none() {
         check_source(source, target, "key")?;
     }
@@ -120,7 +121,8 @@ async fn used_databases(server: &mut Connection) -> Result<BTreeSet<u32>, Error>
 
 impl Copy {
     /// Whether both connections lead to the same data: a server may have several addresses, and a cluster has several
-    /// members. The source then has a key that was just written to the target. False if a server refuses the commands.
+    /// members. The test is whether a key that was just written to the target appears in the source. False if a server
+    /// refuses the commands.
     async fn is_same_server(&mut self) -> Result<bool, Error> {
         let key = format!("quoratectl-{:016x}", fastrand::u64(..)).into_bytes();
         // It expires if the connection breaks before it is deleted.
@@ -139,8 +141,8 @@ impl Copy {
         }
     }
 
-    /// Names databases in which only the target has keys. They may be those of other programs, or have become empty in
-    /// the source since they were copied.
+    /// Names databases in which only the target has keys. They may belong to other programs, or may have been emptied
+    /// in the source since they were copied.
     async fn name_others(
         &mut self,
         copied: &BTreeSet<u32>,
@@ -257,7 +259,7 @@ impl Copy {
         }
         written.extend(self.copy_together(together).await?);
         for (key, reason) in self.to.finish().await? {
-            // Otherwise, the key has failed for another reason, too.
+            // A key that is not in `written` has already failed for another reason.
             if written.remove(&key) {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
             }
@@ -266,10 +268,11 @@ impl Copy {
         Ok(())
     }
 
-    /// Copies `keys`, given with their types. Reads the first pieces of all of them with one round trip. Returns the keys
-    /// that were written, unless the target refuses them.
+    /// Copies `keys`, given with their types. Reads the first pieces of all of them with one round trip. Returns the
+    /// keys whose writes were queued; the target may still refuse them.
     async fn copy_together(&mut self, keys: Vec<(Vec<u8>, String)>) -> Result<Vec<Vec<u8>>, Error> {
-        // The time to live is read first: a key that expires in between is gone, not permanent.
+        // The time to live is read first: a key that expires between the two reads is then skipped instead of becoming
+        // permanent.
         let read =
             keys.iter().flat_map(|(key, kind)| [command(&[b"PTTL", key]), first_piece(key, kind)]);
         let replies = self.from.pipeline(&read.collect::<Vec<_>>()).await?;
@@ -369,7 +372,7 @@ impl Copy {
             }
             piece = self.from.call(command(&[scan, key, &cursor, b"COUNT", ELEMENTS])).await?;
             if kind == "hash" && !self.with_expiring_fields(&[(key, &piece)]).await?.is_empty() {
-                // The fields before may have been written.
+                // Earlier fields may already have been written.
                 self.to.write(key, command(&[b"DEL", key])).await?;
                 return Ok(false);
             }

@@ -118,7 +118,8 @@ impl Side {
         let call = |session: crate::client::Session, _| {
             let all: Vec<_> = ids.iter().map(|id| LeaseKeepAliveRequest { id: *id }).collect();
             let count = all.len();
-            // The stream stays open until all responses have arrived, because a server may stop when it ends.
+            // The stream stays open until all responses have arrived, because a server may stop responding once the
+            // request stream ends.
             let all = session.request(stream::iter(all).chain(stream::pending()));
             async move {
                 let mut lease = LeaseClient::new(session.channel);

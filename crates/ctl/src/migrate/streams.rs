@@ -100,7 +100,7 @@ fn value(fields: &[(String, Reply)], name: &str) -> Vec<u8> {
     found.map(|(_, value)| value.clone().bytes()).unwrap_or_default()
 }
 
-/// An option with a counter, which Redis has since 7.0.
+/// An option with a counter, which Redis has supported since 7.0.
 fn counter(fields: &[(String, Reply)], name: &str, option: &[u8]) -> Command {
     match fields.iter().find(|(field, _)| field == name) {
         Some((_, Reply::Integer(count))) => command(&[option, count.to_string().as_bytes()]),

@@ -116,8 +116,8 @@ async fn key_that_fails_twice_is_counted_once() {
     assert_eq!(result, Err("not copied: 1 key".to_owned()));
 }
 
-/// Regression: without its type, the key of the target was deleted and counted as copied. Without its time to live, it
-/// became permanent, and a string that was deleted meanwhile became empty.
+/// Regression: if a key's type could not be read, the key was deleted at the target and counted as copied. If its time
+/// to live could not be read, it became permanent. A string that was deleted meanwhile became empty.
 #[tokio::test]
 async fn strings_that_cannot_be_read_change_nothing() {
     for (name, answer, is_success) in [

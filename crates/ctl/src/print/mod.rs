@@ -61,7 +61,7 @@ impl Format {
         }
     }
 
-    /// Whether to print JSON, for commands that refuse other formats than simple and json.
+    /// Whether to print JSON, for commands that refuse formats other than simple and json.
     pub(crate) fn is_json(self) -> Result<bool, Error> {
         match self {
             Self::Simple => Ok(false),

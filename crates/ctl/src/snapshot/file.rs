@@ -1,7 +1,7 @@
 //! Reads snapshot files, for `snapshot status` and `snapshot hashkv`.
 //!
-//! The results are those of etcdutl. `hashkv` computes the same checksum as `endpoint hashkv`, so equal ones prove that
-//! a file contains the data of a member.
+//! The results are those of etcdutl. `hashkv` computes the same checksum as `endpoint hashkv`, so equal checksums prove
+//! that a file contains the data of a member.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
@@ -103,7 +103,7 @@ pub(super) fn read_status(path: &Path) -> Result<Status, Error> {
 pub(super) fn status(path: &Path, format: Format, out: &mut dyn Write) -> Result<(), Error> {
     let status = read_status(path)?;
     if let Some(data) = status.other_data() {
-        // Not on stdout, whose content is that of etcdutl.
+        // Not on stdout, which must match etcdutl's output.
         eprintln!("The file also contains {data}.");
     }
     let Status { hash, revision, keys, bytes, version, .. } = status;
@@ -195,7 +195,7 @@ fn status_of<S: Source>(file: &Reader<S>) -> Result<Status, BoltError> {
 }
 
 /// The API that the record with this key belongs to; see docs/disk-format.md. Keys of other records, such as `level`,
-/// have another length.
+/// have a different length.
 fn owner(key: &[u8]) -> Option<&'static str> {
     let [prefix, _slot_and_sub @ ..]: &[u8; 13] = key.try_into().ok()?;
     match prefix {
@@ -221,8 +221,8 @@ fn hash_of<S: Source>(file: &Reader<S>, revision: i64) -> Result<Hash, BoltError
         Ok::<_, BoltError>(())
     })?;
     let revision = if revision == 0 { last.max(requested) } else { revision };
-    // As in etcd, records older than the compaction are included if they are live at the last revision or, if no record
-    // is, at the compaction.
+    // As in etcd, records older than the compaction are included if they are live at the last revision. If no record is
+    // live there, those that were live at the compaction are included instead.
     let mut live = live_at(file, revision)?;
     if live.is_empty() {
         live = live_at(file, requested)?;

@@ -235,7 +235,7 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
         }
         file.write_all(&part.blob)?;
         progress.inc(part.blob.len() as u64);
-        // The last bytes are the checksum of the others.
+        // The last bytes are the checksum of everything before them.
         last.extend_from_slice(&part.blob);
         let sure = last.len().saturating_sub(SUM_BYTES);
         sum.update(last.drain(..sure).as_slice());

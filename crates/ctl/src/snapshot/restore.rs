@@ -21,7 +21,7 @@ use crate::flags::{parse_int, parse_uint};
 /// The folder of an incomplete copy. The server knows the name, too.
 const PART: &str = "restore.part";
 
-/// Revisions are positive 64-bit integers. This leaves room for those of the snapshot, and of all later writes.
+/// Revisions are positive 64-bit integers. This leaves room for the snapshot's revisions and for all later writes.
 const BUMP_REVISION_MAX: u64 = 1 << 62;
 
 /// Arguments of `snapshot restore`: those of etcdutl.
@@ -98,7 +98,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     let created = first_missing(&data_dir).to_owned();
     create_private_dir(&part)?;
     if let Some(owner) = owner {
-        // Before the copy, so that another attempt finds the owner if this one is killed.
+        // Change the owner before copying, so that the next attempt finds the right owner if this one is killed.
         give(&created, owner)?;
     }
     let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {
@@ -115,7 +115,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         Ok(file.sync_all()?)
     });
     if let Err(error) = restored {
-        // The member does not start beside an incomplete copy.
+        // The member refuses to start while an incomplete copy exists.
         fs::remove_dir_all(&part).ok();
         return Err(error);
     }
@@ -130,7 +130,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// For root: the user and group of the nearest directory that exists, which is that of the service.
+/// When running as root: the user and group of the nearest existing directory, which are taken to be the service's.
 fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
     let parents =
         data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });

@@ -11,7 +11,7 @@ use crate::go;
 use crate::paint::{self, Paint};
 use crate::print::aligned;
 
-/// Together they fit on a terminal of 80 columns.
+/// Together, these columns fit on a terminal of 80 columns.
 const LOAD_COLUMNS: [&str; 9] =
     ["NAME", "ROLE", "RELEASE", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS", "MEMORY"];
 

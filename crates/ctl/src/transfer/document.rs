@@ -26,7 +26,7 @@ const BASE64: &str = "base64";
 /// YAML requires a `?` before longer keys. The limit is 1024 characters.
 const PLAIN_KEY_BYTES_MAX: usize = 1000;
 
-/// Plain words that YAML parsers take for something else than text.
+/// Plain words that YAML parsers read as something other than a string.
 const TYPED_WORDS: [&str; 10] =
     ["true", "false", "yes", "no", "on", "off", "y", "n", "null", "nan"];
 

@@ -224,7 +224,7 @@ async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<So
     connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))
 }
 
-/// Whether a server is a member of Quorate, which supports requests at which other servers close the connection.
+/// Whether a server is a member of Quorate, which supports requests that make other servers close the connection.
 pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &GlobalFlags) -> bool {
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }

@@ -96,7 +96,7 @@ pub(crate) async fn run(
     shown.and(closed)
 }
 
-/// The children of the znode in which `word` ends, for completion.
+/// Completes `word` with the children of its parent znode.
 pub(crate) async fn complete(flags: &GlobalFlags, word: &str) -> Result<Vec<String>, Error> {
     let folder = word.rsplit_once('/').map_or("", |(folder, _)| folder);
     let location = Location::parse(&Location::of_endpoints(flags))?;

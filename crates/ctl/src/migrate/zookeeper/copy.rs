@@ -94,7 +94,7 @@ impl Copy {
             let start = pending.len() - wanted.count();
             let directories = pending.split_off(start).into_iter().map(|(path, _)| path);
             let mut directories: Vec<String> = directories.collect();
-            // One that is empty in the source, but not at the target, may be pending twice.
+            // A directory that is empty in the source, but not at the target, may be pending twice.
             directories.sort_unstable();
             directories.dedup();
             self.directories(&directories, &mut pending).await?;

@@ -145,7 +145,7 @@ async fn finish(
     copy.from.connection.close().await
 }
 
-/// Marks the target. One that has znodes but no mark is refused unless `overwrites` is set.
+/// Marks the target. A target that has znodes but no mark is refused unless `overwrites` is set.
 async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
     let root = copy.to.location.absolute("");
     let children = copy.to.children().await?;
@@ -189,7 +189,7 @@ async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads which nodes are containers or have a TTL from the files of a server.
+/// Reads a server's data files to find out which nodes are containers or have a TTL.
 fn kinds(data_dir: &Path) -> Result<Kinds, Error> {
     let nested = data_dir.join("version-2");
     let folder = if nested.is_dir() { &nested } else { data_dir };

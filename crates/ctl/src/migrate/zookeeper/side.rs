@@ -143,7 +143,7 @@ fn node(data: Response<'_>, acl: Response<'_>) -> Result<Node, Code> {
 /// How many children the node ever had: the number that the next sequential one gets.
 ///
 /// Every creation and every deletion of a child raises `cversion` by one, so `cversion` plus the children that exist is
-/// twice the number. The sum has 32 bits, which is enough for ZooKeeper's sequence numbers: they end at 2³¹.
+/// twice that count. The sum has 32 bits, which is enough for ZooKeeper's sequence numbers: they end at 2³¹.
 pub(super) fn sequence(stat: &Stat) -> i64 {
     let twice = stat.cversion.cast_unsigned().wrapping_add(stat.num_children.cast_unsigned());
     i64::from(twice / 2)

@@ -248,7 +248,7 @@ async fn a_second_comparison_finds_no_difference_until_there_is_one() {
     assert_eq!((report.changed, report.failed.len()), (0, 0));
 }
 
-/// Regression: one of them ended the migration.
+/// Regression: an empty file aborted the migration.
 #[test]
 fn empty_files_of_a_data_directory_are_ignored() {
     let dir = tempfile::tempdir().unwrap();
