@@ -20,7 +20,7 @@ const STATE: u64 = 3;
 const CHECKSUM: u64 = 4;
 const SNAPSHOT: u64 = 5;
 
-/// The unit in which disks write: after a crash, a sector is complete or not written.
+/// The unit in which disks write: after a crash, a sector is either fully written or not at all.
 const SECTOR_BYTES: usize = 512;
 
 /// The maximum size of a record; etcd's are shorter.

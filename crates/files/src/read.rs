@@ -203,7 +203,7 @@ impl<S: Source> Reader<S> {
     }
 }
 
-/// The newer of the two meta pages, located like in bbolt.
+/// The newer of the two meta pages, located as bbolt does it.
 ///
 /// The position of the second one depends on the page size, which is in the first one. A value at another position can
 /// look like a meta page. So other positions are only tried if the first page is invalid, and then the lowest valid one

@@ -77,8 +77,9 @@ impl Tree {
         let mut level = self.children;
         while level.len() > 1 {
             let longest = level.iter().map(|child| child.first_key.len()).max().unwrap_or(0);
-            // Distributed evenly, so that each branch has at least two children. With a maximum of two, an odd number of
-            // children would leave one alone. Branches with long keys take several pages.
+            // Children are distributed evenly, so that each branch has at least two. A branch must fit three: with at
+            // most two, an odd number of children would leave one on its own. Branches with long keys take several
+            // pages.
             let fit = ((FILLED_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + longest)).max(3);
             let count = level.len().div_ceil(fit);
             let mut above = Vec::with_capacity(count);
@@ -185,7 +186,7 @@ impl File {
     }
 }
 
-/// Encodes a complete file, for small ones.
+/// Encodes a complete file at once; meant for small files.
 pub fn whole(small: &[(&str, Vec<Pair>)], large: &[(&str, &[Pair])]) -> Vec<u8> {
     let tree = |pairs: &[Pair]| {
         let mut tree = Tree::default();
