@@ -89,7 +89,7 @@ impl Resolver {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
                 }
-                // Without a connection to other name servers, a local one still knows the names in its own domains.
+                // Try the next name: a local name server that cannot reach other servers still knows its own domains.
                 Err(error) => reason = reason.or(Some(error)),
             }
         }
@@ -209,8 +209,8 @@ fn name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
             192.. => {
                 end = end.or(Some(at + 2));
                 let before = usize::from(number(bytes, at)? & 0x3fff);
-                // References must go backwards, so a chain of them ends. The length limit below ends cycles that
-                // contain labels.
+                // References must go backwards, so every chain of them terminates. The length limit below breaks cycles
+                // that contain labels.
                 at = Some(before).filter(|before| *before < at)?;
             }
             _ => return None,
