@@ -309,8 +309,8 @@ impl Work<'_> {
         answer.into()
     }
 
-    /// Executes a command of a script, whose number of arguments has been checked. If `is_short` is set, commands that
-    /// need memory are refused.
+    /// Executes a command called by a script. The number of arguments must already have been checked. If `is_short` is
+    /// set, commands that need memory are refused.
     pub(crate) fn call_within(&mut self, spec: &Spec, args: Args<'_>, is_short: bool) -> Reply {
         self.space.is_short = is_short;
         self.run(spec, args).into()

@@ -1,9 +1,9 @@
 //! Estimates how long commands take.
 //!
-//! A member applies a log entry as a whole, and no other entry meanwhile. A slow pipeline is therefore split into
-//! several entries, and a command that would block all members for so long that followers could start an election is
-//! refused. Scripts are charged for their commands. The estimates assume a slow machine. `UNITS` says for every command
-//! what its time depends on.
+//! A member applies a log entry as a whole, and applies no other entry in the meantime. A slow pipeline is therefore
+//! split into several entries, and a command that would block all members for so long that followers could start an
+//! election is refused. Scripts are charged for their commands. The estimates assume a slow machine. `UNITS` says for
+//! every command what its time depends on.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -30,10 +30,10 @@ const STEP_NANOS: u64 = 10;
 /// An element with more bytes counts as several.
 const ELEMENT_BYTES: u64 = 200;
 
-/// Commands that return or remove up to this number of elements take a short time, whatever the size of their keys.
+/// Commands that return or remove at most this many elements are fast, whatever the size of their keys.
 const FEW_ELEMENTS: u64 = 100;
 
-/// The time for a random element that may be returned several times.
+/// The time to pick one random element when repeats are allowed.
 const REPEATED_NANOS: u64 = 1200;
 
 /// What the time of a command depends on, with the nanoseconds per unit.
@@ -55,7 +55,8 @@ enum Unit {
     Page(u64),
     /// The elements that it removes and returns, according to COUNT.
     Popped(u64),
-    /// The elements of its key, if it returns many different random ones; the returned ones if they may repeat.
+    /// The elements of its key if it returns many distinct random elements, or only the returned elements if repeats
+    /// are allowed.
     Chosen(u64),
     /// The entries that it reads from streams.
     Read(u64),
@@ -250,8 +251,8 @@ impl View<'_> {
         }
     }
 
-    /// The estimated time of a command in nanoseconds, without that for its arguments. Their number must have been
-    /// checked.
+    /// The estimated time of a command in nanoseconds, excluding the time for its arguments. The number of arguments
+    /// must already have been checked.
     fn nanos(&self, unit: Unit, spec: &Spec, args: Args<'_>) -> u64 {
         let keys = || spec.keys_at(self.space.rules, args).into_iter();
         let entries = || keys().filter_map(|key| self.entry(key));
@@ -281,7 +282,7 @@ impl View<'_> {
                 (if count <= FEW_ELEMENTS { count } else { count.min(len_max()) }) * each
             }
             Unit::Chosen(each) => match count_at(2) {
-                // An error.
+                // The command fails with an error.
                 Some(count) if count < -commands::REPEATING_COUNT_MAX => 0,
                 Some(count) if count < 0 => count.unsigned_abs().saturating_mul(REPEATED_NANOS),
                 Some(count) if count > commands::DRAWN_MAX as i64 => elements() * each,
@@ -336,7 +337,7 @@ impl View<'_> {
             Unit::KibiByte(each) => text_bytes().sum::<u64>() / 1024 * each,
             Unit::StoredKibiByte { read, stored } => {
                 let written = || texts().map(Text::written_bytes);
-                // The inversion of a string has other empty parts.
+                // NOT turns the unwritten parts of a string into ones, so they have to be stored, too.
                 let is_inverted =
                     args.get(1).is_some_and(|operation| commands::is(operation, "NOT"));
                 let written = if is_inverted { usize::MAX } else { written().sum() } as u64;

@@ -198,7 +198,7 @@ impl Shape {
         let mut cells: Vec<Cell> = Vec::new();
         let beside = |to| match to {
             // At the eastern and northern edges of the map, the centre's cell is outside the grid and must not wrap
-            // around: the hashes of positions there are outside, too.
+            // around: positions on these edges also have hashes outside the grid.
             (0, 0) if rules >= Rules::Level2 => cell,
             to => cell.beside(to),
         };
@@ -224,7 +224,7 @@ impl Shape {
         (corner(-1.0), corner(1.0))
     }
 
-    /// The number of halvings after which a cell with its neighbours usually just covers the area.
+    /// The number of halvings at which a cell and its neighbours are usually just large enough to cover the area.
     fn steps(self, latitude: f64) -> u32 {
         let mut reach = match self {
             Shape::Circle { radius_meters } => radius_meters,

@@ -44,7 +44,7 @@ pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
-/// The length of the part of `pattern` that matches this one byte, if it does.
+/// If the first item of `pattern` matches `byte`, returns the length of that item.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [b'?', ..] => Some(1),

@@ -39,8 +39,8 @@ pub(crate) fn float_by(rules: Rules, text: &[u8]) -> Result<f64, Error> {
     })
 }
 
-/// Parses a score that limits a range. From feature level 2 on, it is read as `strtod` does in C: an empty text is 0, and
-/// a number that is out of range is infinite.
+/// Parses a score that limits a range. From feature level 2 on, it is parsed like `strtod` in C: an empty string is 0,
+/// and a number that is out of range is infinite.
 pub(crate) fn bound(rules: Rules, text: &[u8]) -> Option<f64> {
     if rules < Rules::Level2 {
         return float(text).ok();
@@ -53,8 +53,8 @@ pub(crate) fn bound(rules: Rules, text: &[u8]) -> Option<f64> {
     (len == text.len() && !number.is_nan()).then_some(number)
 }
 
-/// Parses a part of a stream's id from feature level 2 on. Unless it is written plainly, it is read as `strtoull` does in
-/// C, which accepts blanks, a sign and zeros before the number.
+/// Parses a part of a stream id from feature level 2 on. Anything but a plain integer is parsed like `strtoull` in C,
+/// which accepts leading whitespace, a sign and leading zeros.
 pub(crate) fn c_unsigned(text: &[u8]) -> Option<u64> {
     if let Ok(number) = integer(text) {
         return u64::try_from(number).ok();
@@ -236,8 +236,8 @@ pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<Strin
         }
         float_by(rules, text)?;
         let text = std::str::from_utf8(text).map_err(|_| Error::NOT_A_FLOAT)?;
-        // The parser requires an exponent in hexadecimal numbers. The text is a valid number, so it only fails for
-        // infinity, which it expects to be spelled differently.
+        // The parser requires an exponent in hexadecimal numbers. The text is known to be a valid number, so parsing
+        // fails only for infinity, which the parser spells differently.
         let lacks_exponent = text.contains(['x', 'X']) && !text.contains(['p', 'P']);
         let parsed = match lacks_exponent {
             true => format!("{text}p0").parse::<X87DoubleExtended>(),

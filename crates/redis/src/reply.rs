@@ -12,7 +12,7 @@ pub type Data = Arc<[u8]>;
 /// The reply to a command, or its error.
 pub type Answer = Result<Reply, Error>;
 
-/// An error with Redis's text. The first word is a code that clients evaluate.
+/// An error with Redis's text. The first word is a code that clients match on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error(pub Cow<'static, str>);
 
@@ -92,8 +92,8 @@ pub enum Reply {
     Boolean(bool),
     /// A message that is not a reply, as in pub/sub; in RESP2 an array.
     Push(Vec<Reply>),
-    /// A reply with the commands that this member has recorded for MONITOR and SLOWLOG: those that a script has
-    /// executed, and the slow command itself.
+    /// A reply together with the commands that this member recorded for MONITOR and SLOWLOG: those that a script
+    /// executed, and the command itself if it was slow.
     Traced(Box<Reply>, Vec<RecordedCall>),
 }
 
@@ -238,7 +238,7 @@ impl Reply {
         calls
     }
 
-    /// A status with the text of a script.
+    /// A status whose text comes from a script.
     pub(crate) fn script_status(text: Vec<u8>) -> Reply {
         match String::from_utf8(text) {
             Ok(text) => Reply::Status(text.into()),
@@ -246,7 +246,7 @@ impl Reply {
         }
     }
 
-    /// An error with the text of a script.
+    /// An error whose text comes from a script.
     pub(crate) fn script_error(text: Vec<u8>) -> Reply {
         match String::from_utf8(text) {
             Ok(text) => Reply::Error(text.into()),

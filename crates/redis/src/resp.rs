@@ -67,8 +67,8 @@ pub struct Reader {
     length: Option<usize>,
     /// Why the command is skipped.
     refusal: Option<Error>,
-    /// The number of bytes of an incomplete line that contain no line end. They are not searched again, so that a line
-    /// in many small pieces costs no more than a whole one.
+    /// The number of bytes of an incomplete line that were already searched for a line end. They are not searched
+    /// again, so a line that arrives in many small pieces costs no more than one that arrives whole.
     searched: usize,
 }
 
@@ -184,8 +184,8 @@ impl Reader {
         self.arguments = Vec::new();
     }
 
-    /// Discards the received part of an argument, of which `left` bytes and the end of its line are missing. Returns
-    /// false if more data has to arrive.
+    /// Discards the received part of an argument. `left` bytes of the argument and its line end are still to be
+    /// discarded. Returns false if more data has to arrive.
     fn pass_over(&mut self, left: usize, buffer: &mut BytesMut) -> bool {
         // The line end is only discarded once both of its bytes are here: `length` counts the argument's bytes only.
         let there = left.min(buffer.len());

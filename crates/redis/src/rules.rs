@@ -1,7 +1,7 @@
 //! The behaviour of commands at the cluster's feature level.
 
-/// The rules of a feature level. All members apply an entry by the same rules. So anything that a command computes or
-/// stores differently from an earlier release depends on them.
+/// The rules of a feature level. All members apply an entry by the same rules. So wherever a command computes or stores
+/// something differently from an earlier release, it must check these rules.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rules {
     /// The behaviour of release 0.2.0.

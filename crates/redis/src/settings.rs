@@ -1,7 +1,7 @@
 //! CONFIG: settings that all members share, and parameters that Redis's tools expect.
 //!
 //! Clients set some of Redis's parameters out of habit. Those that apply to Quorate take effect. The others are stored
-//! and returned, because their behaviour is always on or has no counterpart.
+//! and returned, because the behaviour that they control is always on or has no counterpart.
 
 use bytes::Bytes;
 
@@ -88,7 +88,8 @@ fn alias(name: &str) -> Option<&'static str> {
     names.find(|known| *known == other && *known != name)
 }
 
-/// The range of numbers that Redis accepts for a setting that has an effect on connections. Release 0.2.0 accepted all.
+/// The range of numbers that Redis accepts for a setting that has an effect on connections. Release 0.2.0 accepted any
+/// number.
 fn range(name: &str) -> Option<std::ops::RangeInclusive<i64>> {
     match name {
         "maxclients" => Some(1..=u32::MAX.into()),

@@ -55,7 +55,7 @@ fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
         "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
             (Effect::PopsFromFirst, count() > PART_ELEMENTS as i64)
         }
-        // A positive number requests different elements. A number that is out of range is an error.
+        // A positive count requests distinct elements. A count that is out of range is an error.
         "srandmember" | "hrandfield" | "zrandmember" => {
             let long = -commands::REPEATING_COUNT_MAX..-(PART_ELEMENTS as i64);
             (Effect::Reads, long.contains(&count()))
@@ -100,8 +100,8 @@ impl View<'_> {
                 match effect {
                     Effect::PopsFromFirst => {
                         let timeout = &args[..if name.starts_with('b') { 2 } else { 1 }];
-                        // The number of keys, the end, COUNT and its value. Other arguments are an error, and so is
-                        // a number like 01.
+                        // Expect exactly the number of keys, the keys, the end to pop from, COUNT and its value. Other
+                        // arguments are an error, and so is a number like 01.
                         let key_count = integer(&args[timeout.len()]).ok();
                         if args.len() != timeout.len() + keys.len() + 4
                             || key_count != Some(keys.len() as i64)
@@ -123,8 +123,8 @@ impl View<'_> {
     }
 }
 
-/// Splits a command that requests `count` elements with its argument `count_at`. The last part requests all that are
-/// left, because there may be more than `existing` elements by then.
+/// Splits a command whose argument at `count_at` requests `count` elements. The last part requests the whole remainder,
+/// because there may be more than `existing` elements by then.
 fn counted_parts(
     args: Args<'_>,
     count_at: usize,
@@ -160,7 +160,7 @@ impl Split {
             self.parts.clear();
         }
         match &mut self.reply {
-            // Elements that were popped before would be lost.
+            // Keep the reply so far, or the elements that were already popped would be lost.
             Some(_) if is_end && is_popping => {}
             Some(all) if !is_end => merge(self.effect, all, reply),
             _ => self.reply = Some(reply),

@@ -60,7 +60,8 @@ fn positions_at_the_edge_of_the_map_are_found() {
     }
 }
 
-/// Regression: rounding made the distance NaN. Storing it ended every member, and again after each restart.
+/// Regression: rounding made the distance NaN. Storing it crashed every member, and crashed it again after each
+/// restart.
 #[test]
 fn antipodal_positions_have_a_distance() {
     let add = "geoadd places -102.46745198965073 57.945777559266901 there 1 1 other";
@@ -275,7 +276,7 @@ fn searches_may_begin_at_position_0() {
     check_script("return string.match('ab', '%a', 0)", &Reply::Null, &Reply::text("a"));
 }
 
-/// Regression: the line was that of our own code.
+/// Regression: the error had a line number from our own code.
 #[test]
 fn errors_of_iterators_have_the_line_of_the_script() {
     let script = "local _, text = pcall(function()\nfor _ in string.gmatch('a', '[') do end end) return text";

@@ -10,10 +10,10 @@ use quorate_redis::reply::Reply;
 /// The number of elements of each collection.
 const ELEMENTS: usize = 4000;
 
-/// A command with more elements or records has to have a cost.
+/// A command that touches more elements or records than this must have a cost.
 const FREE_MAX: usize = 1000;
 
-/// For each command on keys, the call with the most work that a few arguments can cause. `$sha` is the checksum of a
+/// For each command on keys, the most expensive call that is possible with a few arguments. `$sha` is the checksum of a
 /// stored script, `$dump` a dumped list. The keys `text`, `list`, `set`, `hash`, `sorted` and `stream` are large.
 const WIDEST: &str = "
     append text x
@@ -223,7 +223,7 @@ impl Database {
         (reply, journal.added.len() + journal.removed.len() + journal.orphaned.len())
     }
 
-    /// Large keys, and for each a copy with a 0 after its name.
+    /// Creates large keys, and a copy of each with `0` appended to its name.
     fn new() -> Database {
         let mut database = Database { space: Keyspace::default(), entries: 0 };
         let all = |pair: &dyn Fn(usize) -> String| (1..=ELEMENTS).map(pair).collect::<String>();
@@ -307,7 +307,7 @@ fn command_with_much_work_is_never_free() {
     }
 }
 
-/// Regression: a consumer that read its own few pending entries was refused once the others had many.
+/// Regression: a consumer that read its own few pending entries was refused once other consumers had many.
 #[test]
 fn pending_entries_of_other_consumers_cost_nothing() {
     let database = Database::new();

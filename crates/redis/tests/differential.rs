@@ -330,7 +330,7 @@ fn settled(name: &str, tree: Tree) -> Tree {
         Tree::Many(kind, parts) if name == "zrange" => {
             Tree::Many(kind, parts.into_iter().map(|part| settled(name, part)).collect())
         }
-        // In Redis, the scores of a large sorted set have 17 digits here, and another order.
+        // In Redis, the scores of a large sorted set have 17 digits here, and come in a different order.
         Tree::Many(kind, mut parts) if name == "zscan" => {
             if let Some(Tree::Many(_, members)) = parts.get_mut(1) {
                 let pairs = members.chunks(2).map(|pair| match pair {

@@ -202,7 +202,8 @@ fn earlier_releases_refuse_it_and_so_does_their_level() {
     assert!(reply.contains("ERR unknown command 'dump'"), "{reply}");
 }
 
-/// Regression: after a correction of the wall clocks, restored entries of streams were idle for years, or never.
+/// Regression: after a correction of the wall clocks, restored stream entries appeared to have been idle for years, or
+/// not at all.
 #[test]
 fn idle_times_of_pending_entries_survive_on_clusters_with_other_clocks() {
     const UNIX_MS: u64 = 1_700_000_000_000;

@@ -90,8 +90,8 @@ fn idle_times_increase_without_writes() {
     assert_eq!(later.call(&words("object idletime s")), Reply::Integer(4));
 }
 
-/// Regression test: clients that waited for entries of a consumer group waited forever once its stream had another name
-/// or was in another database.
+/// Regression: clients blocked on a consumer group waited forever once its stream was renamed or moved to another
+/// database.
 #[test]
 fn blocked_consumers_are_woken_when_their_stream_is_gone() {
     for command in ["del s", "rename s t", "renamenx s t", "move s 1", "set s text"] {

@@ -1,4 +1,4 @@
-//! A long command in parts has the reply and the effect of the whole command.
+//! A long command that is split into parts has the same reply and effect as the whole command.
 
 use bytes::Bytes;
 use quorate_redis::reply::Reply;

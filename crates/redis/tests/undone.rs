@@ -123,7 +123,7 @@ fn script_that_exceeds_the_memory_limit_is_undone() {
     assert_eq!(member.call(&words(&["dbsize"])), Reply::Integer(0));
 }
 
-/// Regression: a script that moved a job while memory was full lost it.
+/// Regression: a script that moved a job while memory was full lost the job.
 #[test]
 fn full_memory_refuses_only_the_first_write_of_a_script() {
     let mut member = Member::new(100_000_000);
@@ -237,7 +237,8 @@ fn every_script_gets_a_different_time() {
     assert_eq!(replies[0], replies[2]);
 }
 
-/// Regression: the text contained the source location of our own code, so that members of 0.2.0 stored another text.
+/// Regression: the text contained the source location of our own code, so members running 0.2.0 stored a different
+/// text.
 #[test]
 fn caught_errors_have_the_same_text_as_in_0_2_0() {
     let mut member = Member::new(1_000_000);

@@ -5,7 +5,7 @@
 //! with `quorate` in the sources:
 //!
 //! - Tables hash objects by a number instead of their address, which would determine when a table grows.
-//! - `collectgarbage("work")` returns the work beyond the usual cost of the executed instructions: a single one may
+//! - `collectgarbage("work")` returns the work done on top of the usual cost per instruction: a single instruction may
 //!   copy, compare or convert megabytes.
 //! - `collectgarbage("begin")` begins a script with a memory limit. Memory is counted by what the script allocates, not
 //!   by what the allocator reports, so garbage of earlier scripts does not change the instruction at which the limit is

@@ -128,7 +128,7 @@ fn bitpos(view: &View<'_>, args: Args<'_>) -> Answer {
             at += 1;
         }
     }
-    // As in Redis, a string is followed by zeros if the range has no end.
+    // As in Redis, if the range has no end, the string is treated as padded with zeros.
     let goes_on = !wanted && end.is_none() && !found.is_empty();
     Ok(Reply::Integer(if goes_on { text.len() as i64 * 8 } else { -1 }))
 }
@@ -149,7 +149,7 @@ fn bitop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let sources = sources?;
     let lens = sources.iter().map(|source| source.map_or(0, Text::len));
     let len = lens.clone().max().unwrap_or(0);
-    // AND gives zeros where the shortest string has ended.
+    // AND yields zeros past the end of the shortest string.
     let shortest = if is(operation, "AND") { lens.min().unwrap_or(0) } else { len };
     if len == 0 {
         work.delete(to);

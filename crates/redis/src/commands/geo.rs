@@ -210,8 +210,9 @@ impl<'a> GeoSearchArgs<'a> {
         rest
     }
 
-    /// Whether an option may follow `earlier`, the value of the same option or of its alternative. Alternatives exclude
-    /// each other. As in Redis, the last value of a repeated option applies. At level 1, repeated options are refused.
+    /// Whether an option is allowed, given `earlier`, the value already parsed for the same option or its alternative.
+    /// Alternatives are mutually exclusive. As in Redis, the last value of a repeated option applies. At level 1,
+    /// repeated options are refused.
     fn may_follow<T>(&self, earlier: Option<&T>, is_same: impl Fn(&T) -> bool) -> bool {
         earlier.is_none_or(|earlier| self.rules >= Rules::Level2 && is_same(earlier))
     }

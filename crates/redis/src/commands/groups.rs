@@ -364,7 +364,7 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Named(found) })
 }
 
-/// Pending entries after `known` that were delivered to the consumer before.
+/// The entries after `known` that were already delivered to this consumer and are still pending.
 fn own_again(
     stream: &Stream,
     group: &mut Group,

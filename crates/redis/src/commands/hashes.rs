@@ -196,7 +196,7 @@ pub(super) fn chosen<T: Clone + PartialEq>(
     if may_repeat {
         return (0..count).map_while(|_| any(view.random())).collect();
     }
-    // A few elements of a large collection are drawn individually, because collecting all of them would take long.
+    // Draw a few elements of a large collection individually, because collecting all of them would be slow.
     if view.space.rules >= Rules::Level2 && (1..=DRAWN_MAX).contains(&count) && count < len / 4 {
         let mut drawn = Vec::with_capacity(count);
         for one in (0..count * 8).map_while(|_| any(view.random())) {

@@ -126,7 +126,7 @@ fn move_to(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if view.entry(key).is_none() || view.of(target).entry(key).is_some() {
         return Ok(false.into());
     }
-    // An entry that still exists there has expired.
+    // The target database may still hold an expired entry for this key.
     work.of(target).discard(key);
     work.relocate(key, target, key);
     work.notify(class::GENERIC, "move_from", key);
@@ -189,7 +189,7 @@ impl Condition {
     /// Whether the expiry may change from `before` (0 for none) to `at`.
     fn holds(&self, before: u64, at: i64) -> bool {
         let has_one = before != 0;
-        // No expiry counts as later than any other.
+        // A key without an expiry counts as expiring later than any given time.
         let order = if has_one { at.cmp(&before.cast_signed()) } else { Ordering::Less };
         !(self.if_none && has_one
             || self.if_some && !has_one

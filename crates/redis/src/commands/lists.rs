@@ -271,7 +271,8 @@ pub(super) fn affected(view: &View<'_>, args: Args<'_>) -> usize {
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (mut start, mut end) = (integer(&args[2]).ok()?, integer(&args[3]).ok()?);
     let len = view.get::<List>(&args[1]).ok().flatten()?.len();
-    // Whether the range is empty for every length. `start` 20000 with `end` -1 is not: other clients may add elements.
+    // Normalize a range that is empty for every list length. `start` 20000 with `end` -1 is not such a range: other
+    // clients may add elements.
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }
@@ -283,7 +284,8 @@ pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option
     let each = count_max as i64;
     let mut left = len as i64;
     let mut parts = Vec::new();
-    // An index counts from the same end as in the whole command, because other clients may add or remove elements.
+    // Each part indexes from the same end of the list as the original command, because other clients may add or remove
+    // elements.
     for _ in 0..(len - kept.end) / count_max {
         left -= each;
         parts.push([0, if end < 0 { -each - 1 } else { left - 1 }]);

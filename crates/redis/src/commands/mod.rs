@@ -115,14 +115,14 @@ pub(crate) fn unknown_part(command: &str, part: &str) -> Error {
     Error(format!("ERR {text} '{part}'. Try {command} HELP.").into())
 }
 
-/// The position of the option MAXLEN or MINID of XADD or XTRIM.
+/// The position of the MAXLEN or MINID option in XADD or XTRIM.
 fn trim_at(args: Args<'_>) -> Option<usize> {
     let mut options = args.iter().enumerate().skip(2);
     let (at, option) = options.find(|(_, arg)| !is(arg, "NOMKSTREAM"))?;
     (is(option, "MAXLEN") || is(option, "MINID")).then_some(at)
 }
 
-/// Whether XADD or XTRIM removes few entries: none, or with `~` a limited number.
+/// Whether XADD or XTRIM removes few entries: either none, or a limited number because of `~`.
 pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
     let is_about = |at: usize| {
         let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));
@@ -142,7 +142,7 @@ pub(crate) fn affected(view: &View<'_>, name: &str, args: Args<'_>) -> usize {
     }
 }
 
-/// The keys of a command whose arguments contain the number of keys, or keys after an option.
+/// The keys of a command with movable keys: either an argument gives their number, or they follow an option.
 pub(crate) fn movable_keys<'a>(rules: Rules, name: &str, args: Args<'a>) -> Vec<&'a Bytes> {
     // The position of the argument with the number of keys, and the positions of further keys.
     let (count_at, fixed): (usize, &[usize]) = match name {

@@ -157,8 +157,8 @@ struct RangeArgs<'a> {
 }
 
 impl<'a> RangeArgs<'a> {
-    /// Parses the arguments from the first end of the range on. `fixed` contains the order and the direction if the
-    /// name of the command implies them.
+    /// Parses the arguments, starting at the first bound of the range. `fixed` contains the order and the direction if
+    /// the name of the command implies them.
     fn read(
         rules: Rules,
         args: Args<'a>,
@@ -202,8 +202,7 @@ impl<'a> RangeArgs<'a> {
         Ok(RangeArgs { part, downwards, with_scores, offset, limit: limit.unwrap_or(-1) })
     }
 
-    /// The ranks of all members in the range, then what LIMIT leaves of them: the offset of the first member, and the
-    /// number of members.
+    /// Returns the ranks of all members in the range, followed by the offset and the count of those that LIMIT selects.
     fn found(&self, sorted: &Sorted) -> (std::ops::Range<usize>, usize, usize) {
         let found = self.part.ranks(sorted, self.downwards);
         let offset = if self.part.by == By::Rank { 0 } else { self.offset };
@@ -279,7 +278,7 @@ pub(crate) fn removals(
         // If other clients change the set between two parts, `start` moves relative to `end`.
         Ends::Ranks(start, end) if start < 0 && end >= 0 => return None,
         Ends::Ranks(start, end) => {
-            // A rank counts from the same end as in the whole command, because other clients may add members.
+            // Each part counts ranks from the same end as the original command, because other clients may add members.
             let ends = |removed: usize| {
                 let low = if start < 0 { start + removed as i64 } else { start };
                 let high = if removed + count_max >= count {

@@ -73,7 +73,8 @@ pub(super) fn keys_of<'a>(args: Args<'a>) -> Vec<&'a Bytes> {
     args.get(1).into_iter().chain(options.and_then(|options| options.store)).collect()
 }
 
-/// The value for `element` at the key that `pattern` describes: a string, or after `->` a field of a hash.
+/// Looks up the value for `element` at the key that `pattern` describes: a string, or a hash field if the pattern
+/// contains `->`.
 fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Option<Data> {
     if pattern == b"#" {
         return Some(Data::clone(element));
@@ -192,7 +193,7 @@ fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let options = SortArgs::read(&args[2..], true)?;
     let found = found(&work.view(), &args[1], &options)?;
     let Some(to) = options.store else { return Ok(replies(found)) };
-    // The elements count in full: they may share memory with their sources, but no longer after a restart.
+    // Count the full size of the elements: they may share memory with their sources now, but not after a restart.
     let bytes: usize = found.iter().flatten().map(|data| data.len()).sum();
     // With an eviction policy, memory is nearly always full, so a result may exceed the limit slightly. At level 1, it
     // may not.

@@ -275,7 +275,7 @@ fn decrby(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     add(work, &args[1], amount.ok_or(Error::new("ERR decrement would overflow"))?)
 }
 
-/// Parses a string as an integer. Text longer than `NUMBER_BYTES_MAX` is never one.
+/// Parses a string as an integer. Text longer than `NUMBER_BYTES_MAX` is always refused.
 pub(super) fn whole_number(text: Text<'_>) -> Result<i64, Error> {
     const NUMBER_BYTES_MAX: usize = 64;
     integer(&text.part(0..text.len().min(NUMBER_BYTES_MAX)))
@@ -323,7 +323,7 @@ fn strlen(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::count(view.string(&args[1])?.map_or(0, Text::len)))
 }
 
-/// Converts `start` and `end`, which is included, into a range of `len` elements. Negative values count from the end.
+/// Converts `start` and the inclusive `end` into a range within `len` elements. Negative values count from the end.
 pub(super) fn span(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let from_start = |at: i64| if at < 0 { (len + at).max(0) } else { at };

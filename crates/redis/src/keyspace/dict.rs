@@ -58,7 +58,7 @@ impl Part for f64 {
         let (bytes, rest) = from.split_first_chunk::<8>()?;
         *from = rest;
         let number = f64::from_be_bytes(*bytes);
-        // GEOSEARCHSTORE of release 0.2.0 could store the distance NaN, in place of which 0 is stored now.
+        // In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance. It now stores 0 instead.
         Some(if number.is_nan() { 0.0 } else { number })
     }
 
@@ -215,7 +215,7 @@ impl<V: Part> Dict<V> {
         });
         for (number, location) in emptied {
             journal.replaced(location);
-            // If there is a bucket with this number again, its new record already replaces the old one.
+            // If a bucket with this number exists again, its new record already replaces the old one.
             if number >= table.buckets() as u64 {
                 journal.ended(|| journal::part_head(owner, number));
             }

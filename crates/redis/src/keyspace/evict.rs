@@ -15,7 +15,7 @@ use super::{Database, Entry, Keyspace};
 
 /// The maximum number of keys that one command evicts.
 const REMOVED_FOR_ROOM_MAX: usize = 10_000;
-/// How many keys are examined at most to find one with an expiry.
+/// The maximum number of keys to examine when looking for one with an expiry.
 const LOOKED_AT_FOR_ONE: usize = 16;
 
 /// The order in which keys are evicted.
@@ -193,7 +193,7 @@ impl Work<'_> {
         }
     }
 
-    /// The next key to evict: the one of a sample that was written longest ago.
+    /// The next key to evict: the least recently written key in a sample.
     fn victim(&mut self, policy: Policy) -> Option<(usize, Box<[u8]>)> {
         let random = self.random();
         let (number, entries) = self.space.some_entries(policy, random, policy.samples);

@@ -37,8 +37,7 @@ pub struct Journal {
     pub added: Vec<(Slot, Vec<u8>)>,
     /// Outdated records with their lengths. If their removal is delayed, it has to keep this order.
     pub removed: Vec<(Slot, u32)>,
-    /// Like `removed`, for parts of deleted collections. They are ignored when they are loaded, so their order does not
-    /// matter.
+    /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so their order does not matter.
     pub orphaned: Vec<(Slot, u32)>,
     /// The slot of the next record.
     pub(crate) next_slot: u64,

@@ -17,21 +17,21 @@ use crate::Rules;
 
 /// The maximum number of elements in a row.
 const ROW_ELEMENTS: usize = 128;
-/// A row of this size gets no more elements.
+/// Once a row reaches this size, no more elements are added to it.
 const ROW_BYTES: usize = 4096;
 /// The approximate memory of an element besides its bytes.
 const ELEMENT_BYTES: usize = 32;
 /// The number of the first row, which leaves the same space on both sides.
 const FIRST_ROW: u64 = 1 << 62;
-/// The number of the first row of a list that is divided at feature level 2. Such lists leave numbers unused between
-/// their rows, for the new row when one is split.
+/// The number of the first row of a list that is divided into rows at feature level 2. Such lists leave gaps between
+/// row numbers, so that splitting a row can give the new row a number in between.
 const FIRST_SPACED_ROW: u64 = 3 << 61;
-/// Tells the two kinds of lists apart: rows have consecutive numbers below this one, and spaced numbers from it on. No
-/// list is long enough to reach it from either side.
+/// The boundary between the two kinds of lists: row numbers are consecutive below this value, and spaced at or above
+/// it. No list is long enough to reach it from either side.
 const SPACED_ROWS: u64 = 5 << 60;
 /// The distance between spaced numbers. A row can be split this many times at the same position.
 const ROW_DISTANCE: u64 = 1 << 10;
-/// The record with the tombstones of a row has the row's number plus this one.
+/// Added to a row's number to get the number of its tombstone record.
 const TOMBSTONES: u64 = 1 << 63;
 
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ struct Row {
     tombstones: Option<Box<Tombstones>>,
 }
 
-/// The elements in the record of a row that were removed.
+/// The elements that were removed from a row but are still in its record.
 #[derive(Debug, Clone, Default)]
 struct Tombstones {
     /// Their positions in the record, in ascending order.
@@ -308,9 +308,9 @@ impl List {
         }
     }
 
-    /// Splits a row into halves. Returns false if there is no number for another row. `at` is the index of the last
-    /// insertion. The new row takes the other half and the number farthest from `at`, because more insertions at the
-    /// same position are likely.
+    /// Splits a row in half. Returns false if no number is free for another row. `at` is the index of the last
+    /// insertion. More insertions at that position are likely, so the new row takes the half without `at` and the free
+    /// number farthest from the old row's.
     fn split_row(&mut self, row: usize, at: usize) -> bool {
         let Row { number, ref elements, .. } = self.rows[row];
         let half = elements.len() / 2;
@@ -318,7 +318,7 @@ impl List {
         let other = if is_before { row.checked_sub(1) } else { Some(row + 1) };
         let other = other.and_then(|other| self.rows.get(other)).map(|row| row.number);
         let new_number = match other {
-            // Unless the rows have their own records, they get new numbers later.
+            // Rows that do not have their own records yet are renumbered later.
             _ if !self.is_parted => number,
             _ if number < SPACED_ROWS => return false,
             Some(other) if other.abs_diff(number) == 1 => return false,
@@ -476,8 +476,8 @@ impl List {
         *from = rest;
         let mut list = List::default();
         if is_parted == 0 {
-            // A single row has to remain a single row, however full it is. Otherwise, this member would write other
-            // records than the other members.
+            // A single row has to remain a single row, however full it is. Otherwise, this member would write different
+            // records from the other members.
             let mut row = Row::new(FIRST_ROW);
             row.load(std::mem::take(from))?;
             list.add_stored(row);

@@ -147,7 +147,7 @@ impl Loader {
         }
         let orphans = self.parts.into_values().flat_map(BTreeMap::into_values);
         self.stale.extend(orphans.map(|part| (part.found.slot, part.found.len)));
-        // Deletion marks are removed last, because the records that they invalidate must never be found without them.
+        // Deletion marks are removed last: a record that a mark invalidates must never be found without that mark.
         self.stale.sort_unstable();
         Some((self.space, self.stale))
     }

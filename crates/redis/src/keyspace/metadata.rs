@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(Metadata::decode(&encoded), Some(metadata));
         assert_eq!(Metadata::decode(&encoded[..encoded.len() - 1]), None);
         assert_eq!(Metadata::decode(&[]), None);
-        // A manipulated file: valid slots are below 2^62.
+        // A tampered file: valid slots are below 2^62.
         let wrong = Metadata { next_slot: 1 << 63, ..Metadata::default() };
         assert_eq!(Metadata::decode(&wrong.encode()), None);
         // Records that are written later would count as flushed.

@@ -130,7 +130,7 @@ impl Garbage {
     }
 }
 
-/// The data of an abandoned keyspace that is in no record; see [`Keyspace::abandon`].
+/// The state of an abandoned keyspace that is not stored in any record; see [`Keyspace::abandon`].
 #[derive(Debug)]
 pub struct Remains {
     rules: Rules,
@@ -325,8 +325,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Whether a command of the transaction was refused because of the memory limit. The commands before it have to be
-    /// undone if [`Keyspace::is_torn`], and have changed nothing otherwise.
+    /// Whether a command of the transaction was refused because of the memory limit. If [`Keyspace::is_torn`] is true,
+    /// the commands before it have to be undone; otherwise they changed nothing.
     pub fn is_transaction_refused(&self) -> bool {
         self.transaction.is_some_and(|transaction| transaction.is_refused)
     }
@@ -359,7 +359,7 @@ impl Keyspace {
         }
     }
 
-    /// Continues in place of the abandoned keyspace, in its state after the last finished log entry.
+    /// Takes over from the abandoned keyspace, as of the last finished log entry.
     pub fn resume(&mut self, remains: Remains) {
         self.rules = remains.rules;
         self.script_steps = remains.script_steps;

@@ -1,4 +1,5 @@
-//! The versions of removed keys, for WATCH: a missing key has no version that shows whether it existed in between.
+//! The versions of removed keys, for WATCH: a missing key has no version of its own that would show whether it existed
+//! in the meantime.
 
 use super::metadata::Metadata;
 

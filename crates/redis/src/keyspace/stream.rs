@@ -11,7 +11,7 @@ use super::journal::{self, Journal};
 use super::list::{End, List, Place};
 use super::table::RecordLocation;
 
-/// The id of an entry: the time when it was added, in milliseconds of Unix time, and a sequence number within that
+/// The id of an entry: the Unix time in milliseconds at which it was added, and a sequence number within that
 /// millisecond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
@@ -51,7 +51,7 @@ impl Id {
         Id { ms: (both >> 64) as u64, number: both as u64 }
     }
 
-    /// The id in a form that sorts as the ids do.
+    /// The id as bytes that sort in the same order as the ids.
     pub(crate) fn bytes(self) -> [u8; Id::BYTES] {
         (u128::from(self.ms) << 64 | u128::from(self.number)).to_be_bytes()
     }
@@ -121,7 +121,7 @@ impl Stream {
         self.added += 1;
     }
 
-    /// The position of the first entry whose id is not lower.
+    /// The position of the first entry whose id is at least `id`.
     fn place(&self, id: Id) -> Place {
         self.entries.partition(|entry| Entry(entry).id() < id)
     }

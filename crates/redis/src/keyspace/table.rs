@@ -12,7 +12,8 @@ use siphasher::sip::SipHasher13;
 
 use super::Data;
 
-/// The number of bits in a hash. Clients that store numbers as floating point represent such a cursor exactly.
+/// The number of bits in a hash. Even clients that store numbers as floating point can represent a cursor of this size
+/// exactly.
 const HASH_BITS: u32 = 52;
 /// The average number of names in a bucket at which the table grows.
 const BUCKET_NAMES: usize = 8;
@@ -272,9 +273,9 @@ impl<T: Named> Table<T> {
         is_sound.then_some(())
     }
 
-    /// Removes any bucket with its elements; `None` if there are none left.
+    /// Removes an arbitrary bucket with its elements; `None` if there are none left.
     ///
-    /// Afterwards, the table can only be taken apart further.
+    /// Afterwards, the only valid operation on the table is to call this again.
     pub(crate) fn take_apart(&mut self) -> Option<(Vec<Item<T>>, RecordLocation)> {
         let bucket = self.buckets.pop()?;
         Some((bucket.items, bucket.location))

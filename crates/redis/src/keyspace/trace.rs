@@ -1,5 +1,5 @@
-//! Records commands: counts those of scripts for INFO, and keeps them for MONITOR, and slow ones for SLOWLOG. The trace
-//! is local to this member and does not affect results.
+//! Records commands: counts the commands of scripts for INFO and keeps them for MONITOR, and keeps slow commands for
+//! SLOWLOG. The trace is local to this member and does not affect results.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -70,7 +70,7 @@ pub(crate) struct Trace {
     last_error: Option<Error>,
     /// Whether all commands of scripts are kept.
     is_on: AtomicBool,
-    /// Returns the time since some fixed moment. It is provided by the member, and missing where nothing is recorded.
+    /// Returns the time since some fixed moment. The member provides it; it is unset if nothing is recorded.
     stopwatch: OnceLock<fn() -> Duration>,
     /// A command that takes at least this many microseconds is kept.
     slow_us: AtomicU64,
@@ -147,7 +147,7 @@ impl View<'_> {
         self.space.trace.stopwatch.get_or_init(|| stopwatch);
     }
 
-    /// Records what `before` has recorded, which this keyspace replaces.
+    /// Copies the recording settings from `before`, the keyspace that this one replaces.
     pub fn record_like(&self, before: &View<'_>) {
         let before = &before.space.trace;
         self.trace_scripts(before.is_on.load(Relaxed));

@@ -157,7 +157,7 @@ impl Value {
     }
 
     /// Marks all parts as saved. Between two log entries, they usually are. At feature level 1, however, SMOVE left
-    /// unsaved parts on members that have not restarted since, and those members would write other records than the
+    /// unsaved parts on members that have not restarted since, and those members would write different records from the
     /// rest.
     pub(crate) fn forget_marks(&mut self) {
         match self {

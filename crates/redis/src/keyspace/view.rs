@@ -122,7 +122,7 @@ impl<'a> View<'a> {
         number
     }
 
-    /// A short hash of `name`, which few other names share.
+    /// A short hash of `name`. Collisions are rare.
     pub fn key_hash(&self, name: &[u8]) -> u64 {
         self.space.hash(name)
     }
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(existed(&again, again.view(0, 1400, 1400, 0).newest()), [false, false]);
     }
 
-    /// Regression test: a clock that had once been a day ahead stayed so. `TIME` was wrong, and `EXAT` expired keys
+    /// Regression: once the clock had been a day ahead, it stayed ahead. `TIME` was wrong, and `EXAT` expired keys
     /// immediately.
     #[test]
     fn correcting_the_time_of_day_keeps_ttls() {

@@ -22,11 +22,12 @@ use crate::reply::Error;
 /// A value with more elements is freed later, on another thread.
 const TAKEN_APART_AT_ONCE: usize = 256;
 
-/// The maximum number of keys for which a flush notes each removal, as opposed to one for all names.
+/// The maximum number of keys for which a flush records each removal. A larger flush records a single removal that
+/// covers all names.
 const NOTED_AT_ONCE: usize = 1000;
 
-/// Whether a string is written as chunks at feature level 2. Scripts are not, because they are read as a whole for each
-/// execution.
+/// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as
+/// a whole for each execution.
 fn is_long(text: &[u8], database: usize) -> bool {
     text.len() > WHOLE_BYTES_MAX && database != SCRIPTS
 }
@@ -42,7 +43,8 @@ pub struct Work<'a> {
     pub(crate) number: usize,
 }
 
-/// The time to return at `now_us` if the last one was `last_us`: a later one, unless the clock has been corrected.
+/// The time to return at `now_us`, given that `last_us` was returned last. It is later than `last_us`, unless the clock
+/// has been corrected.
 pub fn unique_time_us(now_us: u64, last_us: u64) -> u64 {
     /// A larger difference means that the clock was wrong and has been corrected.
     const AHEAD_MAX_US: u64 = 10_000_000;
@@ -422,7 +424,7 @@ impl Work<'_> {
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
         self.space.metadata.places.swap(one, other);
-        // Keys have appeared under these numbers without a new version.
+        // The swap changes the keys in both databases without giving them a new version.
         if self.space.rules >= Rules::Level2 {
             let version = self.space.journal.reserve();
             self.space.removals.note_all(version);

@@ -61,8 +61,8 @@ pub(crate) fn value<'a>(from: &'a [u8], owner: u64, space: &Keyspace) -> Option<
     (reader.rest.is_empty() && value.len() > 0).then_some(Loaded::Collection(value))
 }
 
-/// The length of the value that `from` encodes after its listpacks and the like are decompressed: a few kilobytes can
-/// stand for a million elements.
+/// The length of the value that `from` encodes, after decompressing its listpacks and similar containers: a few
+/// kilobytes can expand to a million elements.
 pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     let Some((kind, rest)) = from.split_first() else { return 0 };
     let mut reader = Reader { rest, unpacked: 0, space };
@@ -86,7 +86,7 @@ enum Length {
 
 struct Reader<'a, 's> {
     rest: &'a [u8],
-    /// The length of all strings that were compressed. It is limited, because a few bytes can stand for many.
+    /// The total decompressed length of all compressed strings. It is limited, because a few bytes can expand to many.
     unpacked: usize,
     space: &'s Keyspace,
 }
@@ -144,7 +144,7 @@ impl<'a> Reader<'a, '_> {
             | kind::SORTED
             | kind::SORTED_TEXT => 0,
             kind::QUICKLIST | kind::QUICKLIST_2 => self.number()?,
-            // The id of its first entry precedes each listpack.
+            // Each listpack is preceded by the id of its first entry.
             kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.number()?.checked_mul(2)?,
             _ => 1,
         };
@@ -289,7 +289,7 @@ impl<'a> Reader<'a, '_> {
         let last = self.id()?;
         let read = match kind {
             kind::STREAM => stream.number_of(last),
-            // The highest number means that the number is unknown.
+            // The maximum value means that the number of entries read is unknown.
             _ => Some(self.number()?).filter(|read| *read != u64::MAX),
         };
         let mut group = Group::new(self.space.seed(), last, read);
@@ -301,7 +301,7 @@ impl<'a> Reader<'a, '_> {
             let name = self.text()?;
             let seen_ms = self.time()?;
             group.meet(&name, seen_ms.unwrap_or(0)).then_some(())?;
-            // Releases before 7.2 have one time for both.
+            // Redis before 7.2 stores a single time for both.
             let active_ms = if kind >= kind::STREAM_3 { self.time()? } else { seen_ms };
             if let Some(active_ms) = active_ms {
                 group.active(&name, active_ms);

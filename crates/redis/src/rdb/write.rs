@@ -8,12 +8,12 @@ use crate::keyspace::group::Group;
 use crate::keyspace::stream::{Id, Stream};
 use crate::keyspace::value::Value;
 
-/// The version of Redis 5, in which everything but streams is written.
+/// The format version of Redis 5, used for everything but streams.
 const VERSION: u16 = 9;
 /// The version of Redis 7.0.
 const VERSION_OF_STREAMS: u16 = 10;
 
-/// A listpack of a stream takes no further entry once it has this length or number of entries, as in Redis.
+/// As in Redis, a stream's listpack is full once it reaches this length or number of entries.
 const PIECE_BYTES_MAX: usize = 4096;
 const PIECE_ENTRIES_MAX: u64 = 100;
 

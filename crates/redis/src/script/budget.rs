@@ -1,8 +1,8 @@
 //! The budget of a script: execution steps and memory.
 //!
-//! A script is written to the log before it is executed. If it could run for long, it would block every member, and
-//! again after each restart. If its end depended on time or free memory, members would differ. So only quantities that
-//! are the same on every member are counted.
+//! A script is written to the log before it is executed. A long-running script would therefore block every member, and
+//! block it again after each restart. If scripts were aborted based on time or free memory, members would diverge. So
+//! only quantities that are the same on every member are counted.
 //!
 //! At feature level 1:
 //! - [`Budget::tick`] is called after every hundredth instruction. A single instruction may process a long string, so
@@ -56,7 +56,7 @@ pub(super) enum Reached {
 pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
 /// If memory grows by more than this between two checks, the likely cause is a single string.
 const LONG_BYTES: usize = 256 * 1024;
-/// For smaller growth, which is often that of a table, each instruction costs one more step per this number of bytes.
+/// Smaller growth is often caused by a table. It makes each instruction cost one extra step per this many bytes.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -71,7 +71,7 @@ pub(super) struct Budget {
     used: Cell<u64>,
     memory: Cell<usize>,
     longest: Cell<usize>,
-    /// The largest growth of the memory between two checks that a table may have caused.
+    /// The largest memory growth between two checks that may have been caused by a table.
     grown: Cell<usize>,
     reached: Cell<Option<Reached>>,
     /// The size of the reply so far, in bytes.
@@ -116,18 +116,18 @@ impl Budget {
         self.memory.set(memory);
     }
 
-    /// Records that the script has strings of `bytes`.
+    /// Records that the script has a string of length `bytes`.
     pub(super) fn meets(&self, bytes: usize) {
         self.longest.set(self.longest.get().max(bytes));
     }
 
-    /// Uses steps; returns false if there are none left.
+    /// Consumes steps; returns false if there are none left.
     pub(super) fn take(&self, steps: u64) -> bool {
         self.used.set(self.used.get().saturating_add(steps));
         !self.is_spent()
     }
 
-    /// Uses steps that take `factor` times as long as an instruction. Level 1 ignores the factor.
+    /// Consumes steps that each take `factor` times as long as an instruction. Level 1 ignores the factor.
     pub(super) fn take_slow(&self, steps: u64, factor: u64) -> bool {
         self.take(if self.is_exact { steps.saturating_mul(factor) } else { steps })
     }
@@ -158,7 +158,7 @@ impl Budget {
         self.answered.get()
     }
 
-    /// As [`Budget::has_room`], for a copy of a key with `bytes`, until [`Budget::drops_keys`].
+    /// As [`Budget::has_room`], for a copied key of `bytes` bytes. The copy counts until [`Budget::drops_keys`].
     pub(super) fn copies_key(&self, bytes: usize) -> bool {
         self.keys.set(self.keys.get() + bytes);
         self.has_room(self.keys.get())

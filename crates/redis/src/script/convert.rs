@@ -12,7 +12,7 @@ use crate::resp::on_one_line;
 /// The maximum depth of nested tables. A table may contain itself.
 const DEPTH_MAX: usize = 100;
 
-/// Converts `reply` to a Lua value; with `is_new` as in RESP3.
+/// Converts `reply` to a Lua value, using RESP3 conventions if `is_new` is set.
 pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_new: bool) -> Result<Value> {
     let table = |name: &str, value: Value| {
         let table = lua.create_table_with_capacity(0, 1)?;
@@ -142,7 +142,7 @@ fn line(message: &[u8], budget: &Budget) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// The reply for a table with a large number or with text for users.
+/// The reply for a table that represents a big number or a verbatim string.
 fn text_reply(table: &Table, budget: &Budget) -> Result<Option<Reply>> {
     if let Value::String(number) = table.raw_get("big_number")? {
         return Ok(Some(Reply::BigNumber(line(&number.as_bytes(), budget)?.into())));
@@ -216,7 +216,7 @@ mod tests {
     use crate::Rules;
     use crate::script::budget::Limits;
 
-    /// Regression: a table with a long message that a reply repeats could take all memory.
+    /// Regression: a reply that repeated a table with a long message could take all memory.
     #[test]
     fn message_in_a_reply_that_is_too_large_is_omitted_at_level_1() {
         let lua = Lua::new();

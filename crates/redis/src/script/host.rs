@@ -142,7 +142,7 @@ impl<'a, 'w> Host<'a, 'w> {
 
     /// Executes a command. An error is returned as text, after nil.
     fn call(&self, lua: &Lua, args: MultiValue) -> mlua::Result<(Value, Option<LuaString>)> {
-        // The function of the prelude is between this function and the script on the stack.
+        // On the stack, the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
         // Lua shares strings, but the arguments of a command are copies.
@@ -179,8 +179,8 @@ impl<'a, 'w> Host<'a, 'w> {
         }
     }
 
-    /// An error with the text of Redis 7.2. At level 1, the text is `before`, that of release 0.2.0, because scripts
-    /// can store it.
+    /// An error with Redis 7.2's text. At level 1, it has release 0.2.0's text, `before`, because scripts can store the
+    /// text.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }

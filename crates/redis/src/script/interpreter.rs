@@ -32,7 +32,7 @@ const COUNTED: [(&str, &[&str]); 4] = [
     ("table", &["concat", "insert", "maxn", "remove", "sort"]),
 ];
 
-/// The garbage of earlier executions that an interpreter may contain. It should fit in the cache of a processor.
+/// The maximum garbage that earlier executions may leave in an interpreter. It should fit in the CPU cache.
 const GARBAGE_BYTES_MAX: usize = 512 << 10;
 /// The memory of a thread's unused interpreters.
 const UNUSED_BYTES_MAX: usize = 32 << 20;
@@ -157,13 +157,15 @@ fn load_prelude(lua: &Lua, host_table: &Table) -> mlua::Result<()> {
     counted.into_iter().try_for_each(|(library, name, function)| library.raw_set(name, function))
 }
 
-/// Charges for the instructions of scripts, and for what they copy, compare and convert beyond the usual amount.
+/// Charges for the instructions of scripts, and for any copying, comparing and converting beyond an instruction's usual
+/// cost.
 fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result<()> {
     let interval = budget.limits().interval;
     let budget = Rc::clone(budget);
     let every = HookTriggers::new().every_nth_instruction(interval);
     lua.set_global_hook(every, move |_, _| {
-        // This also collects garbage if there may be much. The result is negative if the script uses too much memory.
+        // This also collects garbage if a lot may have accumulated. The result is negative if the script uses too much
+        // memory.
         let work: i64 = control.call("work")?;
         budget.has_checked_memory();
         match u64::try_from(work) {

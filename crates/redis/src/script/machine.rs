@@ -89,8 +89,8 @@ pub(super) fn placed<T>(lua: &Lua, result: mlua::Result<T>) -> mlua::Result<T> {
     placed_at(lua, 1, result)
 }
 
-/// As [`placed`], for a function that the prelude calls on behalf of a script. At level 1, the position is that in the
-/// prelude.
+/// As [`placed`], for a function that the prelude calls on behalf of a script. At level 1, the error points into the
+/// prelude instead.
 fn placed_in_script<T>(lua: &Lua, budget: &Budget, result: mlua::Result<T>) -> mlua::Result<T> {
     placed_at(lua, if budget.is_exact { 2 } else { 1 }, result)
 }

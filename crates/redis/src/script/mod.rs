@@ -76,8 +76,8 @@ static BEGINNING: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("pr
 /// Runs before the prelude, from level 2 on.
 static LIMITS: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("limits.lua")));
 
-/// The name of our own code in stack traces. At level 1, scripts can store stack traces, so the name is that of release
-/// 0.2.0.
+/// The name of our own code in stack traces. At level 1, scripts can store stack traces, so the name must be the same
+/// as in release 0.2.0.
 const OWN_NAME: &str = "@redis/src/script/mod.rs:53";
 
 fn own_code(source: &str) -> Vec<u8> {
@@ -172,7 +172,8 @@ fn is_full(scripts: &Work<'_>, more_bytes: usize) -> bool {
     database.table.len() >= SCRIPTS_MAX || database.bytes + more_bytes > STORE_BYTES_MAX
 }
 
-/// Deletes the first script that EVAL has stored, or any other if there is none. Returns false if the store is empty.
+/// Deletes the oldest script stored by EVAL or, if there is none, any other script. Returns false if the store is
+/// empty.
 fn forget_one(scripts: &mut Work<'_>) -> bool {
     let random = scripts.random();
     let view = scripts.view();

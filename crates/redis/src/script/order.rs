@@ -115,8 +115,8 @@ impl Drop for Copied<'_> {
 }
 
 enum Keys<'a> {
-    /// At level 1, with their values. Lua has about 8000 slots for references from Rust, and each string or object here
-    /// takes one.
+    /// The keys with their values, at level 1. Lua has about 8000 slots for references from Rust, and each string or
+    /// object here takes one.
     Pairs(Vec<(Value, Value)>),
     Places(Vec<Place>, Objects<'a>, Copied<'a>),
 }

@@ -1,7 +1,7 @@
 //! Lua's patterns, with a matcher that counts its steps.
 //!
-//! The time of Lua's own matcher depends on the pattern, and it cannot be interrupted. This matcher stops at the same
-//! step on every member.
+//! The running time of Lua's own matcher depends on the pattern, and that matcher cannot be interrupted. This one stops
+//! at the same step on every member.
 
 /// The maximum number of captures.
 const CAPTURES_MAX: usize = 32;
@@ -37,8 +37,8 @@ enum Len {
 #[derive(Debug)]
 pub(super) struct Steps {
     pub(super) left: u64,
-    /// From level 2 on, a step takes about as long as an instruction of Lua. At level 1, all steps count the same, and
-    /// the length of a set does not count.
+    /// Set from level 2 on, where a step takes about as long as a Lua instruction. At level 1, all steps count the
+    /// same, and the length of a set does not count.
     pub(super) is_exact: bool,
 }
 

@@ -6,7 +6,7 @@ use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value, Va
 use super::budget::Budget;
 use super::pattern::{self, Capture, Failure, Steps};
 
-/// Calls `look` with the remaining steps, and charges those that it uses.
+/// Calls `look` with the remaining steps, and charges for the steps that it uses.
 fn counted<T>(
     budget: &Budget,
     look: impl FnOnce(&mut Steps) -> std::result::Result<T, Failure>,

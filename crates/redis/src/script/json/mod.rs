@@ -1,7 +1,7 @@
 //! `cjson`: converts tables to JSON and back. This file contains the library and its settings; `encode`, `decode` and
 //! `level_1` contain the conversions.
 //!
-//! From level 2 on, everything that lua-cjson 2.1.0 has works as in Redis, except that the keys of objects are sorted.
+//! From level 2 on, all of lua-cjson 2.1.0 works as in Redis, except that the keys of objects are sorted.
 
 mod decode;
 mod encode;
@@ -34,7 +34,7 @@ enum Invalid {
 pub(super) struct Config {
     /// Whether an array that is too sparse becomes an object. Otherwise it is refused.
     sparse_convert: bool,
-    /// An array is too sparse if its length exceeds its number of elements this many times; 0 means never.
+    /// An array is too sparse if its length is more than this many times its number of elements; 0 means never.
     sparse_ratio: i64,
     /// Arrays up to this length are never too sparse.
     sparse_safe: i64,
