@@ -64,8 +64,8 @@ impl Id {
         }
     }
 
-    /// Whether `auth` in an ACL includes this identity. It includes all that the client has authenticated, but not its
-    /// address.
+    /// Whether `auth` in an ACL includes this identity. `auth` covers every identity that the client has authenticated
+    /// as, but not its address.
     fn is_authenticated(&self) -> bool {
         matches!(self.scheme.as_str(), "digest" | "sasl" | "x509")
     }

@@ -20,7 +20,7 @@ pub enum Code {
     NoNode = -101,
     /// The ACL does not permit it.
     NoAuth = -102,
-    /// The node has another version than expected.
+    /// The node's version is not the expected one.
     BadVersion = -103,
     /// Ephemeral nodes may not have children.
     NoChildrenForEphemerals = -108,
@@ -34,7 +34,7 @@ pub enum Code {
     InvalidAcl = -114,
     /// The client could not be authenticated.
     AuthFailed = -115,
-    /// The session is connected elsewhere by now.
+    /// The session has moved to another connection.
     SessionMoved = -118,
     /// A write was sent to a read-only server.
     NotReadOnly = -119,

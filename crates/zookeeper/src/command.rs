@@ -15,8 +15,8 @@ pub struct Caller {
     pub session: i64,
     /// The epoch of the connection, from the [`Grant`](crate::Grant) that established it.
     pub epoch: i32,
-    /// The identities of the connection: its address as `ip`, and what it has authenticated. `super` passes every
-    /// check.
+    /// The identities of the connection: its address as `ip`, and those that it has authenticated as. `super` passes
+    /// every check.
     pub ids: Vec<Id>,
     /// The server's settings.
     pub rules: Rules,
@@ -83,7 +83,7 @@ pub enum Command<'a> {
         /// The negotiated timeout in milliseconds.
         timeout_ms: i32,
     },
-    /// Moves a session to a new connection. Requests of the old one that come later are refused.
+    /// Moves a session to a new connection. Later requests from the old connection are refused.
     MoveSession {
         /// The session.
         session: i64,
@@ -107,7 +107,7 @@ pub enum Command<'a> {
     Write {
         /// The connection.
         caller: Caller,
-        /// The requests; each has its own reply, and each but [`Write::Read`] its own zxid.
+        /// The requests. Each gets its own reply and, except for [`Write::Read`], its own zxid.
         writes: Vec<Write<'a>>,
     },
     /// Deletes a container or TTL node if it is still due.

@@ -52,7 +52,8 @@ pub struct IdleNode {
     pub kind: IdleKind,
 }
 
-/// The container and TTL nodes in a snapshot or log. The file may still grow. `None` if it is neither, or compressed.
+/// The container and TTL nodes in a snapshot or log, which may still be growing. `None` if the file is neither, or is
+/// compressed.
 pub fn idle_nodes(file: &[u8]) -> Option<Vec<IdleNode>> {
     let (magic, rest) = file.split_at_checked(4)?;
     let from = &mut &*rest;
@@ -61,7 +62,7 @@ pub fn idle_nodes(file: &[u8]) -> Option<Vec<IdleNode>> {
     let mut found = Vec::new();
     match magic {
         SNAPSHOT => {
-            // A server that was killed leaves a snapshot without its end.
+            // A server that was killed leaves a truncated snapshot.
             let _end = read_snapshot(from, &mut found);
         }
         LOG => while read_transaction(from, &mut found).is_some() {},

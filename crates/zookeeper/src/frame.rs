@@ -9,7 +9,7 @@ pub const PASSWORD_BYTES: usize = 16;
 pub type Password = [u8; PASSWORD_BYTES];
 
 /// The length of the frame that follows these four bytes. `None` if it is negative or above `bytes_max`, which is
-/// ZooKeeper's `jute.maxbuffer`: then the connection is closed.
+/// ZooKeeper's `jute.maxbuffer`. In that case, the connection is closed.
 pub fn frame_len(head: [u8; 4], bytes_max: usize) -> Option<usize> {
     usize::try_from(i32::from_be_bytes(head)).ok().filter(|len| *len <= bytes_max)
 }

@@ -54,7 +54,7 @@
 //! When a session ends, its ephemeral nodes are deleted at one zxid in the same entry. If it has more than 4,000, the
 //! rest are deleted in further steps, because an entry must not take long. Until the last one is gone the session is
 //! *closing*: it refuses all requests and `due_sessions` returns it. Its end is reported with [`Notice::SessionEnded`],
-//! and only then `closeSession` is answered.
+//! and only then is `closeSession` answered.
 //!
 //! # Order
 //!
@@ -67,8 +67,8 @@
 //!
 //! # Differences from ZooKeeper
 //!
-//! - Sequence numbers continue after 2^31 - 1, where ZooKeeper's stop.
-//! - A quota counts the earlier operations of the same `multi`, and the nodes below that have a quota of their own.
+//! - Sequence numbers continue past 2^31 - 1; in ZooKeeper, they stop there.
+//! - A quota counts the earlier operations of the same `multi`, and descendants that have a quota of their own.
 //! - `setWatches` reports no events for nodes that the client may not read.
 //! - An ACL has at most 1,000 entries.
 //! - `getChildren` lists names in order.

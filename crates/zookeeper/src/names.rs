@@ -92,12 +92,12 @@ impl Names {
         let place = next.map_or(page.len(), |next| next.at);
         let is_last = at + 1 == self.pages.len() && place == page.len();
         if is_last && page.len() + added.len() > PAGE_BYTES {
-            // Sequential nodes are created in the order of their names, and fill their pages this way.
+            // Sequential nodes are created in name order, so starting a new page leaves their pages full.
             return self.pages.push(added.into());
         }
         let joined = [&page[..place], &added, &page[place..]].concat();
         let half = joined.len() / 2;
-        // Splits before or after the entry in the middle. So a very long name gets its own page, and is not copied with
+        // Splits before or after the middle entry, so that a very long name gets its own page, and is not copied with
         // each change of its neighbours.
         let middle = entries(&joined).find(|entry| entry.end() >= half);
         let split = middle.map(|it| if it.end() < joined.len() { it.end() } else { it.at });
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(Children::read(&mut &out[..]), Some(listing));
     }
 
-    /// Regression: every change of a neighbour copied a name of a megabyte.
+    /// Regression: a 1 MB name was copied whenever one of its neighbours changed.
     #[test]
     fn a_long_name_gets_a_page_of_its_own() {
         let mut names = Names::default();

@@ -37,7 +37,7 @@ pub struct Change {
     pub path: Arc<str>,
     /// The zxid of the change.
     pub zxid: i64,
-    /// The ACL of the node; of a deleted one, the last it had.
+    /// The ACL of the node; for a deleted node, its last ACL.
     pub acl: AclList,
     /// The ACL of its parent.
     pub parent_acl: AclList,

@@ -36,7 +36,7 @@ pub mod op {
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
     pub const CLOSE_SESSION: i32 = -11;
-    /// Only Quorate has it. ZooKeeper's numbers end at 107, and those of ClickHouse Keeper begin at 500.
+    /// A Quorate extension. ZooKeeper's numbers end at 107, and ClickHouse Keeper's begin at 500.
     pub const RAISE_COUNTERS: i32 = 20_001;
     /// A failed operation among the results of a `multi`, and the end of a list of operations.
     pub const ERROR: i32 = -1;
@@ -161,7 +161,7 @@ impl<'a> Write<'a> {
             op::MULTI => Write::Multi(take_operations(from, |op, from| {
                 let is_part = !matches!(op, op::MULTI | op::SET_ACL | op::RAISE_COUNTERS);
                 let write = is_part.then(|| Write::take_record(op, from))??;
-                // As in ZooKeeper, which refuses such a request as a whole.
+                // As in ZooKeeper, a `multi` with invalid create flags is refused as a whole.
                 let has_flags =
                     |create: &Create<'_>| (0..=flag::TTL_SEQUENTIAL).contains(&create.flags);
                 let is_valid = match &write {
@@ -422,7 +422,8 @@ pub struct RequestHeader {
 }
 
 impl<'a> Request<'a> {
-    /// Decodes a frame without its length. `None` if it is too short for a header: then the connection is closed.
+    /// Decodes a frame without its length. Returns `None` if it is too short for a header, in which case the connection
+    /// is closed.
     ///
     /// The error is the code to send to the client: [`Code::Unimplemented`], after which the connection is closed, or
     /// [`Code::MarshallingError`].

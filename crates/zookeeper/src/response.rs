@@ -106,10 +106,10 @@ pub enum Response<'t> {
     Users(Vec<Id>),
     /// `sasl`; `None` is null.
     Token(Option<Vec<u8>>),
-    /// A `multi` that succeeded, or a `multiRead`, of which each operation may have failed.
+    /// A `multi` that succeeded, or a `multiRead`, whose operations can fail individually.
     Multi(Vec<Result<Response<'t>, Code>>),
-    /// A `multi` of `len` operations of which none was applied, because operation number `at` failed. The reply's
-    /// header has no error.
+    /// A `multi` of `len` operations that was not applied because operation `at` failed. The reply's header has no
+    /// error.
     Failed { len: usize, at: usize, code: Code },
 }
 

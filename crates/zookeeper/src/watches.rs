@@ -1,7 +1,7 @@
 //! The watches of a set of connections, such as those of one worker thread.
 //!
 //! The table is not replicated, and watches end with their connection. A watch stores the zxid of the state that it was
-//! set on and ignores changes up to it. So a request can read the tree first and set its watch afterwards, while
+//! set on and ignores changes up to that zxid. So a request can read the tree first and set its watch afterwards, while
 //! notices are still queued.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -46,7 +46,7 @@ impl Watch {
         matches!(self, Watch::Data | Watch::Exist | Watch::Child)
     }
 
-    /// Whether it reports `kind` of its own path.
+    /// Whether the watch reports events of this `kind` for its own path.
     fn reports(self, kind: EventKind) -> bool {
         match kind {
             EventKind::Created | EventKind::DataChanged => self != Watch::Child,
@@ -81,7 +81,7 @@ impl Watch {
 #[derive(Debug, Clone, Copy)]
 struct Watcher {
     connection: u64,
-    /// Changes up to this one are not reported.
+    /// Changes up to and including this zxid are not reported.
     zxid: i64,
     watch: Watch,
 }
@@ -144,8 +144,8 @@ impl Watches {
         self.add(connection, path, watch, zxid);
     }
 
-    /// Restores the watches of a client that reconnected. Returns the events that they have missed, and sets the
-    /// others.
+    /// Restores the watches of a client that reconnected. Returns the events that the watches have missed, and sets the
+    /// remaining watches.
     pub fn restore<'a>(
         &mut self,
         connection: u64,
@@ -306,8 +306,9 @@ impl Watches {
         }
     }
 
-    /// After notices were lost, for example because the member installed a snapshot: reports what one-shot watches
-    /// missed. Returns the connections with persistent watches, which have to be closed, because their events are lost.
+    /// Reports what one-shot watches missed after notices were lost, for example because the member installed a
+    /// snapshot. Returns the connections with persistent watches, which have to be closed, because their events are
+    /// lost.
     pub fn catch_up(&mut self, tree: &Tree, deliver: &mut dyn FnMut(u64, &Event<'_>)) -> Vec<u64> {
         let mut lost = BTreeSet::new();
         let paths: BTreeSet<_> = self.paths.keys().cloned().collect();

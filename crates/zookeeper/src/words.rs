@@ -61,9 +61,9 @@ impl Display for Average {
 pub struct Followers {
     /// All other members.
     pub learners: u64,
-    /// Those that keep up.
+    /// The members that are in sync.
     pub synced: u64,
-    /// Calls of `sync` that wait.
+    /// Pending calls of `sync`.
     pub pending_syncs: u64,
 }
 

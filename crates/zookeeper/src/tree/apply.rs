@@ -11,15 +11,15 @@ use crate::request::Write;
 use crate::response::{Reply, Response};
 
 /// The maximum number of ephemeral nodes that one command deletes; fewer if their paths are very long. A session with
-/// more is closing until further commands have deleted the rest.
+/// more stays in the closing state until further commands have deleted the rest.
 pub(super) const EPHEMERALS_AT_ONCE: usize = 4000;
 /// The maximum size of the data and ACLs that the reads in one command return. Once it is exceeded, the rest of the
 /// command is not executed.
 const DATA_READ_MAX: usize = 1024 * 1024;
-/// The memory that an entry of an ACL takes besides its texts. The same on all members: they apply the same limit.
+/// The memory that an ACL entry takes besides its strings. It is a constant, so that all members apply the same limit.
 const ACL_ENTRY_BYTES: usize = 100;
-/// The number of bits in a zxid below the Unix time at which the leader's term began. They suffice for a million
-/// changes per millisecond.
+/// The number of low bits in a zxid, below the Unix time at which the leader's term began. They are enough for a
+/// million changes per millisecond.
 const ZXID_TIME_SHIFT: u32 = 20;
 /// A wall clock beyond the year 2109 is wrong, and does not raise the zxid further.
 const UNIX_MS_MAX: i64 = 1 << 42;
@@ -43,7 +43,7 @@ pub enum Refusal {
     /// The session has ended, or the password is wrong. A client that connects gets the default
     /// [`ConnectResponse`](crate::ConnectResponse); one that was connected is disconnected without a reply.
     Expired,
-    /// The session belongs to another connection by now. This one is closed without a reply.
+    /// The session has moved to another connection. This connection is closed without a reply.
     Moved,
     /// The session has ended, but some of its ephemeral nodes still exist. The connection is closed without a reply, so
     /// that the client does not see the end before it is visible to others.
@@ -136,7 +136,7 @@ impl Tree {
     }
 
     fn create_session(&mut self, password: Password, timeout_ms: i32) -> Grant {
-        // The zxid of its creation is the session's id: no other session ever gets it.
+        // A session's id is the zxid of its creation, so no other session ever gets the same id.
         self.facts.zxid += 1;
         let id = self.facts.zxid;
         let session = Session {

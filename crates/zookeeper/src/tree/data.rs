@@ -20,7 +20,7 @@ pub struct Tree {
     pub(super) nodes: Slab<PackedNode>,
     pub(super) acls: Acls,
     pub(super) sessions: Sessions,
-    /// Containers and TTL nodes without children, by the Unix time from which on they may be deleted.
+    /// Containers and TTL nodes without children, ordered by the earliest Unix time at which they may be deleted.
     pub(super) idle: BTreeSet<(i64, u32)>,
     pub(super) ephemerals: usize,
     /// The lengths of all paths.

@@ -9,11 +9,11 @@ use super::packed::{Content, PackedNode};
 use super::record::Tombstone;
 use super::undo::Undo;
 
-/// The total size of paths from which on [`first_paths`] returns no more.
+/// [`first_paths`] stops once the paths reach this total size.
 const PATHS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The first of `paths`, at least one. A name can have a megabyte, so the paths of a few thousand nodes below it would
-/// take gigabytes.
+/// The leading items of `paths`, at least one. A name can be a megabyte long, so the paths of a few thousand nodes
+/// below it would take gigabytes.
 pub(super) fn first_paths(paths: impl Iterator<Item = String>) -> Vec<String> {
     let mut bytes = 0;
     let is_within = |path: &String| {
@@ -140,7 +140,7 @@ impl Tree {
         self.acls.add_node(node.acl);
         let Node { owner, czxid, .. } = node;
         if owner.ttl_ms().is_some() {
-            // The leader needs its path when it is due.
+            // The leader needs the path of a TTL node when the node is due.
             packed.open_directory(|| Directory::new(place.clone(), czxid));
         }
         if let Some(session) = owner.session() {

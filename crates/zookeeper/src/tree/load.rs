@@ -1,6 +1,6 @@
 //! Rebuilds a tree from its records.
 //!
-//! Records come in the order of their slots, so the last one of an object counts. Data that has no records of its own
+//! Records come in the order of their slots, so the last record of an object wins. Data that has no records of its own
 //! is derived at the end.
 
 use quorate_data_model::{Slot, Stored};
@@ -138,8 +138,8 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Whether this can be the number of a node or an ACL. Each of them took a slot, except those that were created and
-    /// deleted by the same log entry.
+    /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has used up a slot, except those
+    /// that were created and deleted by the same log entry.
     fn is_number(&self, index: u32) -> bool {
         let numbers = self.tree.facts.next_slot + u64::from(SYSTEM_NODES + CREATED_AT_ONCE_MAX);
         u64::from(index) < numbers

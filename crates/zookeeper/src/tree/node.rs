@@ -83,7 +83,7 @@ impl Node<'_> {
         self.directory.map_or(none, |directory| directory.counters)
     }
 
-    /// The Unix time from which on a container or TTL node may be deleted, if nothing happens to it.
+    /// The earliest Unix time at which a container or TTL node may be deleted, unless it changes before then.
     pub(super) fn idle_from_ms(&self) -> Option<i64> {
         if self.owner.0 >= 0 || self.children() > 0 {
             return None;

@@ -60,7 +60,7 @@ impl Tree {
     pub(super) fn quota_stats(&self, path: &str) -> Option<String> {
         let path = path.strip_prefix(PREFIX)?.strip_suffix(STATS)?.strip_suffix('/')?;
         if !path.is_empty() && !path.starts_with('/') {
-            // Only the name of the node begins like that of the quotas.
+            // The path is not below the quota node; it only begins with the same characters.
             return None;
         }
         let usage = self.locate(path).map_or(Usage::default(), |at| self.usage(at.index));

@@ -181,7 +181,7 @@ impl Translation {
     }
 }
 
-/// Times differ, and the order of names is free.
+/// Times differ, and names may come in any order.
 fn normalize(response: &mut Response<'_>) {
     let clear = |stat: &mut Stat| (stat.ctime_ms, stat.mtime_ms) = (0, 0);
     match response {
@@ -359,7 +359,7 @@ impl Comparison {
             result.iter_mut().for_each(normalize);
         }
         assert_eq!(expected, reply, "{own:?}");
-        // What another connection watches arrives before its next reply.
+        // Events for another connection's watches arrive before that connection's next reply.
         for (client, expected) in self.clients.iter_mut().zip(&mut self.local.events) {
             client.call(&Request::Ping);
             let mut events = std::mem::take(&mut client.events);
@@ -387,7 +387,7 @@ impl Comparison {
         self.local.member.entry(&[Command::CloseSession { session, epoch: 1 }]);
         self.local.report(&self.clients);
         self.clients[1].call(&Request::Ping);
-        // ZooKeeper deletes ephemeral nodes in no order.
+        // ZooKeeper deletes ephemeral nodes in no particular order.
         let sorted = |events: &Events| {
             let mut events: Vec<_> =
                 events.iter().map(|(kind, path, _)| (*kind, path.clone())).collect();

@@ -1,4 +1,4 @@
-//! Where implementations of ZooKeeper's protocol usually go wrong, one test each.
+//! Cases that implementations of ZooKeeper's protocol often get wrong, one per test.
 //!
 //! What depends on connections (the order of replies, closing them, heartbeats) is up to the server.
 
@@ -62,7 +62,7 @@ fn t3_zxids_rise_by_one_and_never_go_back() {
     let writes = [create("/a"), create("/a"), set("/a", b""), delete("/missing"), delete("/a")];
     let zxids: Vec<_> = member.write_all(&caller, &writes).iter().map(|it| it.zxid).collect();
     assert_eq!(zxids, (first + 1..first + 6).collect::<Vec<_>>());
-    // A backup from before is restored, and a new leader begins.
+    // An earlier backup is restored, and a new leader begins its term.
     let mut restored = Member { clock_ms: 1_700_000_000_000, ..Member::default() };
     let unix_ms = 1_700_000_001_000;
     restored.entry(&[Command::StartTerm { unix_ms }]);
@@ -118,7 +118,7 @@ fn t6_each_change_has_its_events_in_order() {
     let set_acl = Write::SetAcl { path: "/a", acl: open_acl(), version: -1 };
     member.write(&caller, set_acl).unwrap();
     assert_eq!(report(&member, &mut watches), []);
-    // The same data again is a change.
+    // Setting the same data again counts as a change.
     member.write(&caller, set("/a", b"data")).unwrap();
     assert_eq!(report(&member, &mut watches), [event(1, DataChanged, "/a")]);
     all(&member, &mut watches);
@@ -225,7 +225,7 @@ fn t10_events_and_exists_need_the_permission_to_read() {
     let exists = Read::Exists { path: "/a", watch: true };
     assert_eq!(member.tree.read(&caller, &exists), Err(Code::NoAuth));
     assert!(member.tree.read(&owner, &exists).is_ok());
-    // The event of a deleted node is subject to the ACL that the node had, that of its parent to the parent's ACL.
+    // A deleted node's event is subject to the node's last ACL. The parent's event is subject to the parent's ACL.
     member.write(&owner, delete("/a")).unwrap();
     let Notice::Changed(change) = &member.notices[0] else { panic!("a change") };
     assert!(!change.event().is_visible_to(&caller.ids));
@@ -256,7 +256,7 @@ fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
     assert_eq!(created(next(&mut member, "/q/m-")), "/q/m-0000000003");
     let mut member = member.restarted();
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-0000000004");
-    // ZooKeeper sticks at 2^31 - 1.
+    // ZooKeeper's counter stops at 2^31 - 1.
     let raise = |version, creates| Write::RaiseCounters { path: "/q", version, creates };
     assert_eq!(member.write(&caller, raise(0, (1 << 31) - 1)), Ok(Response::Empty));
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-2147483647");
@@ -731,7 +731,7 @@ fn a_tree_is_unused_until_its_first_command() {
     assert!(!tree.is_unused() && journal.added.is_empty() && notices.is_empty());
 }
 
-/// Regression: the number of the remaining node was taken for damage, and the member did not start again.
+/// Regression: the number of the remaining node was mistaken for damage, and the member could not restart.
 #[test]
 fn nodes_may_be_created_and_deleted_by_one_entry() {
     let mut member = Member::default();

@@ -226,7 +226,7 @@ fn any_bytes_are_decoded_without_panic_and_commands_made_of_them_are_applied() {
     assert!(applied > 10_000, "{applied} commands were sound");
 }
 
-/// Regression: a request of less than a megabyte overflowed the stack, which ended the member.
+/// Regression: a request of less than a megabyte overflowed the stack, which crashed the member.
 #[test]
 fn nested_multis_are_refused_without_recursion() {
     let headers = |op: i32| {
