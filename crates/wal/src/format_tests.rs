@@ -21,8 +21,9 @@ fn format_of_newest(disk: &SimDisk) -> u8 {
     disk.files()[&Segment::name(newest(disk))][8]
 }
 
-/// A value full of records for the next segments, as a client that knows the ids can forge them. Each claims that the
-/// log has durable records which it does not contain. One of eight alignments matches that of the log.
+/// A value filled with records for the next segments, forged as a client that knows the ids could forge them. Each
+/// claims that the log has durable records that it does not actually contain. One of the eight alignments matches the
+/// log's.
 fn forgeries(bytes: usize, next_lsn: u64, newest: u64) -> Vec<u8> {
     let mut out = vec![0; 4];
     for number in 0.. {
@@ -54,8 +55,8 @@ fn attack(format: u32) -> Result<(), WalError> {
     let options = Options { format, segment_bytes: 32 * 1024, ..options(&disk) };
     for round in 0..20 {
         let wal = Wal::open(&options, |_| Ok(()))?;
-        // Each entry gets a segment of its own. Three files are reused in turn, so the small entry is in another file
-        // each round. A purge and a vote follow each entry.
+        // Each entry gets a segment of its own. Three files are reused in turn, so the small entry lands in a different
+        // file each round. A purge and a vote follow each entry.
         let forged = forgeries(24_000, 1 + 12 * round, newest(&disk));
         let small = vec![b's'; 5000];
         for (index, value) in (4 * round..).zip([&forged, &forged, &forged, &small]) {

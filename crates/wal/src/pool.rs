@@ -25,7 +25,7 @@ const ZERO_CHUNK_BYTES: usize = 16 * 1024;
 const SYNC_BYTES: u64 = 4 * 1024 * 1024;
 /// The interval of checks for disk space.
 const RETRY: Duration = Duration::from_secs(1);
-/// The writer checks the disk space whenever it has written this many bytes, if not sooner.
+/// The writer checks the disk space at least once per this many written bytes.
 const CHECK_BYTES: u64 = 1024 * 1024;
 /// Upper bound of the reserve, the disk space that is kept free for the state. The reserve is a quarter of the segment
 /// size, up to this limit. Spare files never use it, and new writes are refused once any of it is used. Deletions,
@@ -191,7 +191,7 @@ impl SegmentPool {
         self.changed.notify();
     }
 
-    /// Ends the thread, and a writer that waits for space.
+    /// Stops the pool thread, and the writer if it is waiting for space.
     pub(super) fn close(&self) {
         self.state.lock().closed = true;
         self.changed.notify();
@@ -355,7 +355,8 @@ impl SegmentPool {
         state.next_number += 1;
         let keep = state.spares.len() < SPARES_MAX && segment.bytes == self.segment_bytes;
         drop(state);
-        // The queue and this function hold a reference. A further one means that a reader still needs the old entries.
+        // The queue and this function each hold a reference. Any other reference means that a reader still needs the
+        // old entries.
         let disposed = if keep && Arc::strong_count(&segment) == 2 {
             let name = format!("{number}{SUFFIX_READY}");
             fail::fail_point!("spare_before_reuse");

@@ -2,8 +2,8 @@
 //!
 //! Records are acknowledged only after a flush, and a batch is written only after the previous one was flushed. So a
 //! crash can tear nothing but the last batch. Each record contains the number of the last record that was durable when
-//! it was written. That tells damage from a torn write: an unreadable record at or below this number is lost data, one
-//! above it is assumed to belong to a batch that was never acknowledged.
+//! it was written. This distinguishes damage from a torn write: an unreadable record at or below this number is lost
+//! data, while one above it is assumed to belong to a batch that was never acknowledged.
 //!
 //! A refused log is left unchanged, because it may have been written by a later release.
 
@@ -133,7 +133,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         }
     }
 
-    /// Applies the checkpoint of the oldest segment. Those of later segments repeat what was replayed.
+    /// Applies the checkpoint of the oldest segment. The checkpoints of later segments only repeat what was already
+    /// replayed.
     fn start_segment(
         &mut self,
         segment: &Arc<Segment>,

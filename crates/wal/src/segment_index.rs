@@ -91,7 +91,8 @@ impl SegmentIndex {
         unused
     }
 
-    /// The segment and offset from which to read entry `index`, and the index after the last entry that follows there.
+    /// The segment and offset from which to read entry `index`, and the index after the last entry that can be read
+    /// contiguously from there.
     pub(super) fn locate(&self, index: u64) -> Option<(Arc<Segment>, u64, u64)> {
         let after = self.points.partition_point(|point| point.index <= index);
         let point = self.points.get(after.checked_sub(1)?)?;

@@ -3,8 +3,8 @@
 //! It models what a real disk may do between two flushes:
 //! - After a power loss, each 512-byte sector written since the last successful flush of its file has either its old or
 //!   its new content.
-//! - A file that was renamed since the last flush of the directory has any of its names since then, independently of
-//!   other files.
+//! - A file that was renamed since the last flush of the directory may end up with any name that it has had since then,
+//!   independently of other files.
 //! - If only the process ends, reads still see data that is not durable, and a later power loss can still lose it.
 //! - A failed flush loses the dirty sectors, although reads still see them. Linux does the same.
 //!

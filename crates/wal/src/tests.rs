@@ -423,7 +423,7 @@ impl WalObserver for Flushes {
     }
 }
 
-/// Regression: only writes that the flush itself made were measured, and there are none.
+/// Regression: the write time covered only writes made by the flush itself, which makes none.
 #[test]
 fn write_time_includes_all_writes() {
     let flushes = Arc::new(Flushes::default());
@@ -435,7 +435,7 @@ fn write_time_includes_all_writes() {
     let flushes = flushes.0.lock();
     let [.., small, large] = &flushes[..] else { panic!("each commit flushes") };
     assert!(small.bytes < 1000 && large.bytes > 32 * 1024 * 1024);
-    // No memory copies that much in less time.
+    // No machine can copy that much memory in less time.
     assert!(large.write_time > Duration::from_micros(100), "{:?}", large.write_time);
 }
 
@@ -502,8 +502,8 @@ fn spare_file_leaves_free_space() {
     drop(wal);
 }
 
-/// Regression: while a spare file was written, the state took the space that was free before. The disk was full then,
-/// and the member could neither delete keys nor elect a leader after a restart.
+/// Regression: while a spare file was being written, the state used up the remaining free space. With the disk full,
+/// the member could neither delete keys nor elect a leader after a restart.
 #[test]
 fn spare_file_is_given_up_if_the_state_needs_its_space() {
     let disk = SimDisk::new();
@@ -520,7 +520,7 @@ fn spare_file_is_given_up_if_the_state_needs_its_space() {
     assert_eq!(disk.free_bytes().unwrap(), 12 * 1024);
 }
 
-/// Regression: the space for what the state had not written yet counted as free.
+/// Regression: the space that the state needed for its unwritten data counted as free.
 #[test]
 fn backlog_of_the_state_needs_space() {
     let disk = SimDisk::new();

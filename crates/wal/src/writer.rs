@@ -106,7 +106,7 @@ impl Writer {
         }
     }
 
-    /// The main loop as a task, which waits between write and flush for as long as `pace` returns.
+    /// The main loop as a task. Between write and flush, it waits for the duration that `pace` returns.
     pub(super) async fn run_as_task(mut self, pace: Arc<dyn Fn() -> Duration + Send + Sync>) {
         let mut batch = Batch::default();
         while self.shared.take_async(&mut batch).await {
@@ -411,7 +411,7 @@ impl Op {
     }
 }
 
-/// A flush of nothing.
+/// Statistics of an empty flush.
 impl Default for FlushStats {
     fn default() -> Self {
         Self { write_time: Duration::ZERO, sync_time: Duration::ZERO, records: 0, bytes: 0 }
