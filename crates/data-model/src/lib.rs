@@ -13,7 +13,7 @@
 pub struct Slot {
     /// Rises with each change, by the same amount on every member.
     pub main: u64,
-    /// 0, or more for tombstones, which only those members write that keep outdated records.
+    /// Usually 0. It is higher for tombstones, which are written only by members that keep outdated records.
     pub sub: u32,
 }
 
@@ -25,7 +25,7 @@ pub type Stored = (Slot, u32);
 pub struct Journal {
     /// New records.
     pub added: Vec<(Slot, Vec<u8>)>,
-    /// Outdated records. While a snapshot is being read they stay, and are removed later in this order.
+    /// Outdated records. While a snapshot is being read, they are kept, and removed later in this order.
     pub removed: Vec<Stored>,
     /// Outdated records that may be removed in any order, because the object that they belong to is gone.
     pub orphaned: Vec<Stored>,
@@ -77,9 +77,9 @@ pub trait Loader: Sized {
 
 /// Writes the journals of log entries for a model in which each object has one record.
 ///
-/// An object keeps the [`Stored`] of its record. A change adds a record and outdates the one before, so the newest
-/// record of an object counts. While a snapshot is being read, outdated records stay; then the deletion of an object
-/// adds a last record, its tombstone, which is outdated at once and removed after all others.
+/// An object keeps the [`Stored`] of its record. A change adds a record that supersedes the previous one, so the newest
+/// record of an object wins. While a snapshot is being read, outdated records are kept. Deleting an object during that
+/// time adds a final record, its tombstone, which is immediately outdated and is removed after all others.
 #[derive(Debug, Default)]
 pub struct Writer {
     journal: Journal,
@@ -168,7 +168,7 @@ mod tests {
         let (next_kept, kept) = write(true);
         assert_eq!((next.0, next), (11, next_kept));
         assert_eq!((plain.added.len(), kept.added.len()), (3, 4));
-        // The tombstone goes last, so that its object never comes back.
+        // The tombstone is removed last, so that its object never comes back.
         assert_eq!(kept.removed[..2], plain.removed[..]);
         assert_eq!(kept.removed[2], (Slot { main: 9, sub: 1 }, 1));
     }
