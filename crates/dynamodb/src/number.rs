@@ -90,8 +90,8 @@ impl Number {
         if high.digits == 0 || low.digits == 0 {
             return Ok(if high.digits == 0 { low } else { high });
         }
-        // `low` has no zeros at its end, so the sum extends to its last digit. If `scaled` overflows, the sum has more
-        // than 38 digits.
+        // `low` has no trailing zeros, so the sum extends to the last digit of `low`. If `scaled` overflows, the sum
+        // has more than 38 digits.
         let distance = (i32::from(high.exponent) - i32::from(low.exponent)).unsigned_abs();
         let factor = 10u128.checked_pow(distance).ok_or(NumberError::Overflow)?;
         let scaled = high.digits.checked_mul(factor).ok_or(NumberError::Overflow)?;
@@ -264,7 +264,7 @@ pub(crate) fn put_text(out: &mut Vec<u8>, encoded: &[u8]) {
     if number.power <= 0 {
         out.extend_from_slice(b"0.");
     }
-    // Digits of base 100 from the first on either side of the point to the last.
+    // Write the base-100 digits, with zeros filling any gap between them and the point.
     for at in number.power.min(0)..number.power.max(len) {
         if at == number.power && at > 0 {
             out.push(b'.');

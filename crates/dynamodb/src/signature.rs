@@ -179,7 +179,7 @@ impl<'a> Signature<'a> {
         if names().count() > SIGNED_HEADERS_MAX {
             return Err(invalid(format!("More than {SIGNED_HEADERS_MAX} headers are signed.")));
         }
-        // An unsigned header could be replaced on the way. These two decide the server and the operation.
+        // An unsigned header could be replaced in transit. These two headers select the server and the operation.
         for required in ["host", "x-amz-target"] {
             let is_there = required == "host" || request.header(required).is_some();
             if is_there && !names().any(|name| name.eq_ignore_ascii_case(required)) {
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn a_request_of_an_sdk_is_verified() {
         assert_eq!(verify(&request(&HEADERS, BODY), SECRET, NOW), Ok(()));
-        // A comma alone separates the parts, too. Blanks in headers do not matter.
+        // A comma without a space also separates the parts. Whitespace in headers does not matter.
         let compact = AUTHORIZATION.replace(", ", ",");
         let mut headers = HEADERS;
         headers[4].1 = &compact;

@@ -384,7 +384,7 @@ mod tests {
         assert!(shown.starts_with("[\"é") && shown.ends_with("é…]"), "{shown}");
     }
 
-    /// Regression: a value took up to 600 bytes.
+    /// Regression: each tiny value took up to 600 bytes.
     #[test]
     fn tiny_values_take_little_memory() {
         for tiny in [r#"{"NULL":true}"#, r#"{"S":""}"#, "{}", "0", r#"{"b":0,"a":0}"#] {

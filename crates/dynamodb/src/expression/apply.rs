@@ -112,8 +112,8 @@ fn evaluate<'a>(term: &'a Term, values: &Values<'_>) -> Result<New<'a>, Error> {
     }
 }
 
-/// The result of a sum as a value. Like DynamoDB, reports every failure as an overflow, also an underflow or too many
-/// digits.
+/// Converts the result of a sum to a value. Like DynamoDB, reports every failure as an overflow, even an underflow or
+/// too many digits.
 fn number_of(sum: Result<Number, NumberError>) -> Result<Value, Error> {
     sum.map(Value::from).map_err(|_| Error::number(NumberError::Overflow, ""))
 }

@@ -53,7 +53,7 @@ enum Part {
     Operand(Arg),
 }
 
-/// An operand; `None` if it has a fault, which has been noted.
+/// An operand; `None` if it is invalid, in which case the fault has already been recorded.
 type Arg = Option<Operand>;
 
 /// A [`Part`], and whether it is in parentheses itself.
@@ -68,7 +68,7 @@ impl From<Condition> for Parsed {
     }
 }
 
-/// Takes the place of a condition whose fault has been noted.
+/// A placeholder for a condition whose fault has already been recorded.
 fn faulty() -> Condition {
     Condition::Or(Vec::new())
 }
@@ -138,7 +138,8 @@ impl Parser<'_, '_> {
             || ["BETWEEN", "IN"].iter().any(|keyword| self.lexer.is_keyword(keyword));
         let a = match first.part {
             Part::Operand(operand) if is_operator => operand,
-            // Only a closing parenthesis can follow an operand without an operator.
+            // An operand without an operator can only be followed by a closing parenthesis or the end of the
+            // expression.
             Part::Operand(_) if next.text != ")" && next.kind != TokenKind::End => {
                 return self.fail();
             }

@@ -83,7 +83,7 @@ impl<'a> Node<'a> {
     }
 
     /// Removes the value at `steps`, if there is one. Remove elements of a list only after all values have been set,
-    /// and in descending order, because a removal shifts the elements behind it.
+    /// and in descending order, because a removal shifts the elements after it.
     pub(crate) fn remove(&mut self, steps: &[Step]) -> Result<(), NoSuchPath> {
         match self.parent(steps) {
             Some((Node::List(list, len), Step::Index(index))) => {

@@ -11,7 +11,8 @@ use crate::number::Number;
 use crate::value::item::Item;
 use crate::value::{Kind, Value, ValueRef, put_attribute};
 
-/// From this item size and this number of paths on, one pass over the item finds the values of all paths.
+/// If the item size and the number of paths both reach these thresholds, a single pass over the item finds the values
+/// of all paths.
 const ONE_PASS_BYTES: usize = 1024;
 const ONE_PASS_PATHS: usize = 8;
 
@@ -242,7 +243,7 @@ fn put_projected(value: ValueRef<'_>, projection: &Projection, put: impl FnOnce(
             Step::Index(_) => found.put(&mut payload),
             Step::Name(name) => put_attribute(&mut payload, name, found),
         };
-        // Without `dyn`, each level of the recursion would need a new closure type, without end.
+        // Without `dyn`, each level of the recursion would need a new closure type, so instantiation would never end.
         let put_child: &mut dyn FnMut(ValueRef<'_>) = &mut put_child;
         put_projected(found, rest, put_child);
     }

@@ -133,8 +133,8 @@ fn check_unused(parameter: &str, keys: Vec<&str>) -> Result<(), Error> {
     )))
 }
 
-/// The class and part of a fault. Of several faults, the one with the lowest class is reported; among these, the one in
-/// the earliest test, then the one with the lowest part, then the first.
+/// The priority of a fault, as (class, part). The fault with the lowest class is reported. Ties go to the earliest
+/// test, then to the lowest part, then to the fault that was found first.
 pub(crate) type Rank = (u8, u8);
 
 /// The differences between the kinds of expressions besides their syntax.
@@ -209,7 +209,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         }
     }
 
-    /// Notes a fault that is reported unless there is a more important one.
+    /// Records a fault, which is reported unless another one takes priority.
     pub(crate) fn note(&mut self, (class, part): Rank, message: String) {
         self.faults.push(((class, self.tests, part), message));
     }
@@ -218,7 +218,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         Err(self.lexer.syntax_error())
     }
 
-    /// Takes `sign`. Another token is a syntax error.
+    /// Takes `sign`. Any other token is a syntax error.
     pub(crate) fn expect(&mut self, sign: &str) -> Syntax<()> {
         if self.lexer.takes(sign) { Ok(()) } else { self.fail() }
     }
@@ -238,7 +238,8 @@ impl<'a, 'b> Parser<'a, 'b> {
         Ok(name)
     }
 
-    /// Takes a `:value` and returns what it stands for. An undefined one is noted; another token is a syntax error.
+    /// Takes a `:value` and returns what it stands for. An undefined placeholder is recorded as a fault; any other
+    /// token is a syntax error.
     pub(crate) fn value(&mut self) -> Syntax<Option<Value>> {
         if self.lexer.peek().kind != TokenKind::ValueRef {
             return self.fail();
@@ -260,7 +261,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         Ok(None)
     }
 
-    /// Takes a document path. Another token is a syntax error.
+    /// Takes a document path. Any other token is a syntax error.
     pub(crate) fn path(&mut self) -> Syntax<Path> {
         let mut steps = vec![Step::Name(self.name()?)];
         loop {

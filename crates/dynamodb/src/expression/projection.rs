@@ -37,11 +37,12 @@ pub(crate) struct Overlap {
     pub(crate) message: String,
 }
 
-/// Finds two paths that overlap, since one leads to the other, or else two paths that conflict.
+/// Finds two paths that overlap (one is a prefix of the other) or, failing that, two paths that conflict.
 pub(crate) fn find_overlap<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Option<Overlap> {
     let mut sorted: Vec<(usize, &Path)> = paths.into_iter().enumerate().collect();
     sorted.sort_by_key(|(_, path)| *path);
-    // A path sorts before all that it leads to, and indexes sort before names. So comparing neighbours is enough.
+    // A path sorts before every path that it is a prefix of, and indexes sort before names. So comparing neighbours is
+    // enough.
     let fault = |pair: &[(usize, &Path)]| {
         let one = pair[0];
         let two = pair[1];

@@ -254,7 +254,7 @@ fn long_and_deep_expressions_end() {
     assert!(parse_condition(&list(100)).is_ok());
     let message = "Invalid ConditionExpression: The IN operator is provided with too many operands; number of operands: 101";
     assert_eq!(parse_condition(&list(101)), Err(message.to_owned()));
-    // As SDKs join conditions.
+    // The way SDKs nest conditions when they join them.
     let nested = format!("{}n=:n{}", "(".repeat(149), " OR n=:n)".repeat(149));
     let condition = parse_condition(&nested).unwrap();
     assert!(evaluate::holds(&condition, Some(&Kept::new(&sample()).item())));
@@ -436,7 +436,7 @@ fn updates_with_faults() {
         ("SET a", r#"Syntax error; token: "<EOF>", near: "a""#),
         ("SET a = :n + :n + :n", r#"Syntax error; token: "+", near: ":n + :n""#),
         ("SET a = if_not_exists(a, :n + :n)", r#"Syntax error; token: "+", near: ":n + :n""#),
-        // A sum is no operand, not even in parentheses.
+        // A sum cannot be an operand, not even in parentheses.
         ("SET a = :n + (:n + :n)", r#"Syntax error; token: "+", near: ":n + :n""#),
         ("SET a = (:n - :n) + :n", r#"Syntax error; token: "+", near: ") + :n""#),
         ("SET _x = :n", r#"Syntax error; token: "_", near: "SET _x""#),
@@ -513,7 +513,7 @@ fn placeholders_are_checked() {
     );
 }
 
-/// Parsers and decoders return for any input.
+/// Parsers and decoders terminate without panicking on any input.
 #[test]
 fn random_input_ends_in_a_result() {
     let mut random = crate::tests::random();

@@ -214,7 +214,7 @@ impl Update {
         paths
     }
 
-    /// The attributes that are written with a known type, whatever the item is.
+    /// The attributes whose new type is known regardless of the item.
     pub(crate) fn known_kinds(&self) -> impl Iterator<Item = (&str, Kind)> {
         let sets = self.sets.iter().filter_map(|(path, term)| Some((path, term.kind()?)));
         let adds = self.adds.iter().map(|(path, value)| (path, value.view().kind));

@@ -59,7 +59,7 @@ pub(crate) fn parse<'a>(
     })
 }
 
-/// A term; `None` if it has a fault, which has been noted.
+/// A term; `None` if it is invalid, in which case the fault has already been recorded.
 type Arg = Option<Term>;
 
 impl Parser<'_, '_> {

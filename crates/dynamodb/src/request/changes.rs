@@ -18,7 +18,7 @@ use crate::value::write::put_attributes;
 
 /// The maximum number of changes in a response.
 const CHANGES_MAX: u64 = 1000;
-/// Once a response has this many bytes, it gets no further changes.
+/// Once a response reaches this size, no more changes are added.
 const PAGE_BYTES: usize = 1 << 20;
 /// How long an iterator is valid, the same as in AWS.
 const ITERATOR_LIFETIME_MS: u64 = 15 * 60 * 1000;
@@ -45,7 +45,7 @@ pub(crate) struct ShardIterator {
     /// The id of the table, and the first slot of the stream.
     pub(crate) table: u64,
     pub(crate) first: u64,
-    /// The slot from which on changes are read; 0 for the oldest.
+    /// The first slot to read changes from; 0 for the oldest.
     pub(crate) position: u64,
     /// When the iterator was issued.
     pub(crate) unix_ms: u64,

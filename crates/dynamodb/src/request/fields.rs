@@ -25,7 +25,7 @@ impl<'a> Fields<'a> {
         Ok(Fields { object: read::object(json)?, place: String::new(), faults: Vec::new() })
     }
 
-    /// The members of a structure. The caller has to return its faults with [`Fields::absorb`].
+    /// The members of a structure. The caller has to merge their faults back with [`Fields::absorb`].
     pub(crate) fn inner(&self, name: &str, json: Json<'a>) -> Result<Fields<'a>, Error> {
         let place = format!("{}{}.", self.place, first_lower(name));
         Ok(Fields { object: read::object(json)?, place, faults: Vec::new() })

@@ -19,7 +19,7 @@ use crate::value::{Value, read};
 /// `AttributesToGet` has fewer.
 const PATHS_MAX: usize = 200_000;
 
-/// Refuses projections that are too long together.
+/// Refuses projections whose combined length is too large.
 pub(crate) fn check_projections(lookups: &[Lookup]) -> Result<(), Error> {
     if lookups.iter().map(|lookup| lookup.selection.paths.len()).sum::<usize>() > PATHS_MAX {
         return Err(Error::validation("The request names more than 200,000 attributes to get"));

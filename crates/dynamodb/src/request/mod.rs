@@ -50,7 +50,7 @@ pub struct Call<'a> {
     pub operation: &'a str,
     /// The JSON.
     pub body: &'a [u8],
-    /// The access key that signed the request, or an empty text. Tokens and invocation ids are separate for each
+    /// The access key that signed the request, or an empty string. Tokens and invocation ids are separate for each
     /// caller.
     pub caller: &'a str,
     /// The region of the signature, which ARNs in the response contain; `us-east-1` without a signature.

@@ -17,10 +17,11 @@ use crate::value::item::Item;
 use crate::value::write::put_attributes;
 
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// The number of items that are copied in one step, during which writes wait. A step takes half a millisecond, or one
-/// if the items are found through an index.
+/// The number of items that are copied in one step, during which writes wait. A step takes half a millisecond, or a
+/// full millisecond if the items are found through an index.
 const ROWS_AT_ONCE: usize = 500;
-/// A step ends early after items of this size. Through an index that projects little, they are searched, not copied.
+/// A step ends early once its items reach this total size. If an index projects few attributes, most of these bytes are
+/// searched rather than copied.
 const BYTES_AT_ONCE: usize = 4 << 20;
 /// The maximum number of bytes that the filter searches for a page. Each path in the filter may search a large part of
 /// an item.
@@ -46,8 +47,8 @@ pub(crate) struct Page {
     index_bytes: usize,
     searched_bytes: usize,
     pub(crate) is_complete: bool,
-    /// Whether the range could contain items after the page, regardless of the items that exist. Like AWS, the response
-    /// then has a `LastEvaluatedKey`.
+    /// Whether the range could contain items after the page, regardless of the items that exist. As in AWS, the
+    /// response then has a `LastEvaluatedKey`.
     goes_on: bool,
 }
 
@@ -84,7 +85,7 @@ impl Search {
     /// Copies the next items.
     ///
     /// # Errors
-    /// When the table or the index was deleted since the last ones.
+    /// When the table or the index was deleted since the previous step.
     pub(crate) fn select_more(&self, tables: &Tables, page: &mut Page) -> Result<(), Error> {
         let source = self.source(page.copies.table(tables, self.table.name())?)?;
         if *source.keys != page.keys {

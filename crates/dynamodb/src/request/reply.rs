@@ -153,7 +153,7 @@ fn consumed<'a>(
     tables
 }
 
-/// What a transaction consumes that was carried out before, by table.
+/// What a repeat of an already executed transaction consumes, by table.
 fn consumed_by_repetition(writes: &[ManyWrite]) -> Vec<(&TableName, Consumed)> {
     let mut tables = Vec::new();
     for write in writes {

@@ -314,8 +314,8 @@ impl Search {
         Err(Error::validation(fault))
     }
 
-    /// Refuses attributes that the index does not project, in the filter of a Query and in the projection of a read
-    /// from a global index. In the filter of a Scan they count as absent.
+    /// Refuses attributes that the index does not project if they occur in the filter of a Query or in the projection
+    /// of a read from a global index. In the filter of a Scan, they count as absent.
     fn check_projected(
         &self,
         filter: &[&Path],
@@ -375,7 +375,7 @@ impl Search {
     }
 }
 
-/// The attributes at the beginning of `paths` that are not `visible`.
+/// The top-level attributes of `paths` that are not `visible`.
 fn hidden<'a>(
     paths: impl IntoIterator<Item = &'a Path>,
     visible: &[String],

@@ -166,7 +166,7 @@ fn find<'a>(tables: &'a Tables, arn: &str) -> Result<(&'a Table, &'a Stream), Er
     found.ok_or_else(|| not_found(format_args!("Stream: {arn}")))
 }
 
-/// The slot from which on a client reads. 0 stands for the oldest change at the time of the read.
+/// The first slot that a client reads. 0 stands for the oldest change at the time of the read.
 fn position(stream: &StreamDefinition, start: &Start, next_slot: u64) -> Result<u64, Error> {
     let (number, skipped) = match start {
         Start::Oldest => return Ok(0),

@@ -14,7 +14,7 @@ use crate::value::Kind;
 
 const LOCAL_INDEXES_MAX: usize = 5;
 const UNITS_MAX: u64 = 1_000_000_000_000;
-/// Parameters of UpdateTable that are accepted without an effect, also for an index.
+/// Parameters of UpdateTable that are accepted but have no effect, on a table or on an index.
 const WITHOUT_EFFECT: [&str; 3] = ["SSESpecification", "OnDemandThroughput", "WarmThroughput"];
 
 /// Elements of `KeySchema`: the name, and whether it is the partition key.
@@ -335,7 +335,7 @@ fn indexes(
     }
     let counts = (locals.len(), globals.len());
     let mut indexes: Vec<SecondaryIndex> = Vec::new();
-    // Each index is compared with all before it, so at most one beyond the limit is checked.
+    // Each index is compared with all earlier ones, so check at most one index more than the limit allows.
     let locals = locals.into_iter().take(LOCAL_INDEXES_MAX + 1).map(|it| (it, true));
     let globals = globals.into_iter().take(GLOBAL_INDEXES_MAX + 1).map(|it| (it, false));
     for (fields, is_local) in locals.chain(globals) {
@@ -412,8 +412,8 @@ pub(crate) fn tags(fields: &mut Fields<'_>) -> Result<Option<BTreeMap<String, St
     Ok(Some(tags.into_iter().collect()))
 }
 
-/// UpdateTable. Also returns the names of global indexes for which only parameters without an effect are given. These
-/// indexes have to exist nevertheless.
+/// UpdateTable. Also returns the names of global indexes for which the request has only parameters that have no effect.
+/// These indexes must still exist.
 pub(crate) fn update(mut fields: Fields<'_>) -> Result<(Body, Vec<String>), Error> {
     let table = fields.table(1)?;
     let (is_on_demand, throughput) = billing(&mut fields)?;

@@ -23,15 +23,15 @@ pub(crate) const GLOBAL_INDEXES_MAX: usize = 20;
 pub(crate) const INCLUDED_ATTRIBUTES_MAX: usize = 100;
 /// The maximum number of tags per table.
 pub(crate) const TAGS_MAX: usize = 50;
-/// The maximum number of access keys per user: one in use, and the next one.
+/// The maximum number of access keys per user: one in use, and one to rotate to.
 const ACCESS_KEYS_MAX: usize = 2;
 /// The maximum number of expired items that one command removes.
 const EXPIRED_AT_ONCE: usize = 500;
 /// Once a command has added this many bytes to streams, the remaining expired items wait for the next command.
 const EXPIRED_BYTES_MAX: usize = 4 << 20;
-/// Items that expired longer ago than this are not removed, the same as in AWS: five years.
+/// As in AWS, items that expired more than five years ago are not removed.
 const EXPIRY_SECONDS_MAX: u64 = 5 * 365 * 24 * 60 * 60;
-/// The maximum number of old requests that one step forgets.
+/// The maximum number of old requests that one step discards.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 fn limit_exceeded(message: &str) -> Error {
@@ -338,8 +338,8 @@ impl Tables {
     /// Whether there is background work at `time_ms` on the cluster's clock. If so, the leader proposes
     /// [`super::Command::work`] until there is none.
     pub fn has_work(&self, time_ms: u64) -> bool {
-        /// New requests forget old ones, so steps are needed only when no new ones have come for this long. For changes
-        /// in streams, the delay makes steps rarer and larger.
+        /// Each new request discards some old ones, so steps are needed only if no request has arrived for this long.
+        /// For changes in streams, the delay makes steps rarer and larger.
         const IDLE_MS: u64 = 60_000;
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
         // Each step also frees some memory of removed indexes.

@@ -162,7 +162,7 @@ pub(crate) enum Body {
     },
 }
 
-/// An attempt of a client to send a write.
+/// One attempt by a client to send a write.
 ///
 /// Attempts may arrive in any order, so a write is skipped if another attempt of its call was carried out. If the same
 /// attempt number arrives again, it belongs to a new call, because some clients use one id for all calls.

@@ -1,7 +1,7 @@
 //! Requests that were carried out recently, so that a retry is recognized: transactions with a token, and writes that
 //! could do harm if they were repeated.
 //!
-//! A request is forgotten after its lifetime on the cluster's clock. Each new request forgets a few old ones.
+//! A request is forgotten after its lifetime on the cluster's clock. Adding a request also discards a few old ones.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use super::records::{self, gone};
 use crate::codec::{Reader, put_number};
 use crate::digest::Digest;
 
-/// The maximum number of old requests that a new one forgets.
+/// The maximum number of old requests that are discarded when a new one is added.
 const FORGOTTEN_BESIDE: usize = 4;
 
-/// The maximum number of requests that a new one evicts if the limit is reached. A response can be larger than
-/// thousands of others.
+/// The maximum number of requests that a new one evicts if the limit is reached. One response can be larger than
+/// thousands of others combined.
 const EVICTED_BESIDE: usize = 1000;
 
 /// A request that was executed.

@@ -24,8 +24,8 @@ pub(crate) const GONE: u8 = 0x40;
 
 /// The record of an item.
 pub(crate) fn item(table: u64, key: &[u8], attributes: &[u8]) -> Vec<u8> {
-    // The record is freed soon, by another thread, while the item in memory, of the same size, stays. With a quarter
-    // more capacity, records use other pages of the allocator than items, and these pages become free again.
+    // Another thread soon frees the record, while the in-memory item of the same size stays. With a quarter more
+    // capacity, records land on different allocator pages from items, so those pages can become free again.
     let len = item_len(table, key.len(), attributes.len());
     let mut record = Vec::with_capacity(len + len / 4);
     record.push(ITEM);

@@ -80,7 +80,7 @@ pub(crate) struct StreamDefinition {
     /// Changes before this slot were removed.
     pub(crate) start: u64,
     pub(crate) view: View,
-    /// When it was enabled. No other stream of a table with this name has the same time.
+    /// When it was enabled. No other stream of a table with this name was enabled at the same time.
     pub(crate) created_ms: u64,
     /// When it was disabled.
     pub(crate) ended_ms: Option<u64>,

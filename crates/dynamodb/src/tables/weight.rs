@@ -10,7 +10,7 @@ use super::key::Placed;
 use super::state::Tables;
 use crate::error::Error;
 
-/// A command that searches more bytes is not previewed. Searching this many takes about 10 ms.
+/// A command that searches more bytes than this is not previewed. Searching this many bytes takes about 10 ms.
 const PREVIEW_BYTES_MAX: u64 = 8 << 20;
 
 /// A transaction that searches more bytes is refused, since all other writes would wait for about a second. 100 items

@@ -34,7 +34,7 @@ pub(crate) fn random() -> fastrand::Rng {
 pub(crate) struct Member {
     pub(crate) tables: Tables,
     records: BTreeMap<Slot, Vec<u8>>,
-    /// Whether a snapshot is being read. Then outdated records stay.
+    /// Whether a snapshot is being read, in which case outdated records are kept.
     is_read: bool,
     outdated: Vec<Stored>,
 }
@@ -142,7 +142,7 @@ impl Cluster {
                 let (command, responder) = write.prepare(&self.leader.tables)?;
                 let outcome = match self.leader.tables.preview(&command) {
                     Some(outcome) => {
-                        // As a log entry, the command has the same result and changes nothing.
+                        // Applied as a log entry, the command must have the same result and change nothing.
                         let before = self.follower.tables.encode_metadata();
                         let logged = self.follower.apply(self.now_ms, &[command]).remove(0);
                         assert_eq!(logged, outcome);

@@ -172,7 +172,7 @@ fn pages_end_at_their_limit_even_if_the_filter_refuses_all() {
     assert_eq!(first["LastEvaluatedKey"], attributes(json!({"pk": "a", "sk": 3})));
     let last = cluster.call("Query", page(4, first["LastEvaluatedKey"].clone())).unwrap();
     assert_eq!((&last["Count"], last.get("LastEvaluatedKey")), (&json!(0), None));
-    // An empty page in the middle, behind a key without an item.
+    // An empty page in the middle, after a key that has no item.
     let middle = cluster.call("Query", page(1, attributes(json!({"pk": "a", "sk": 0.5})))).unwrap();
     assert_eq!(middle["Items"], json!([]));
     assert_eq!(middle["LastEvaluatedKey"], attributes(json!({"pk": "a", "sk": 1})));

@@ -115,7 +115,7 @@ fn the_actions_of_a_transaction_share_the_limit_for_repeated_values() {
     cluster.refuse_invalid("TransactWriteItems", request(4), "exceed 16 MB, counting each use");
 }
 
-/// Regression: all writes waited for ten seconds until the conditions of one transaction were evaluated.
+/// Regression: all writes waited ten seconds while the conditions of one transaction were evaluated.
 #[test]
 fn the_conditions_of_a_transaction_search_at_most_1_gb() {
     let mut cluster = Cluster::with_table("pk S");
@@ -135,7 +135,7 @@ fn the_conditions_of_a_transaction_search_at_most_1_gb() {
     cluster.refuse_invalid("TransactWriteItems", request(99), "search more than 1 GB");
 }
 
-/// Regression: a request of 2 KB copied an item hundreds of times, which took a second, before its result was refused.
+/// Regression: a 2 KB request spent a second copying an item hundreds of times before its result was refused.
 #[test]
 fn an_update_ends_once_its_result_is_too_large() {
     let mut cluster = Cluster::with_table("pk S");
@@ -156,7 +156,7 @@ fn an_update_ends_once_its_result_is_too_large() {
     }
 }
 
-/// Regression: all that a command writes was decoded to estimate what its conditions search.
+/// Regression: everything that a command writes was decoded just to estimate how much its conditions search.
 #[test]
 fn estimates_ignore_what_is_written() {
     let mut cluster = Cluster::with_table("pk S");

@@ -97,7 +97,7 @@ fn update_indexes(updates: &Json) -> Json {
     request
 }
 
-/// Regression: of two deletions, one was forgotten without an error.
+/// Regression: one of two deletions was silently ignored.
 #[test]
 fn one_index_is_added_or_removed_at_a_time() {
     let mut cluster = Cluster::with_table("pk S");
@@ -147,7 +147,7 @@ fn requests_that_add_data_need_memory() {
     assert!(!needs("UpdateTable", update_indexes(&delete)));
 }
 
-/// Regression: these names could have megabytes, which counted towards no limit.
+/// Regression: these names could be megabytes long and did not count towards any limit.
 #[test]
 fn names_that_an_index_projects_have_255_characters_at_most() {
     let mut cluster = Cluster::with_table("pk S");
@@ -517,7 +517,7 @@ fn commands_and_records_keep_their_bytes() {
     );
 }
 
-/// A manipulated backup: all members would have panicked at the first write.
+/// A tampered backup: all members would have panicked at the first write.
 #[test]
 fn impossible_counts_are_refused() {
     use quorate_data_model::Loader as _;

@@ -333,7 +333,7 @@ fn a_batch_is_checked_as_a_whole_and_leaves_nothing_unprocessed() {
     assert_eq!(read, json!({"Responses": {"table": [{"pk": {"S": "a"}}]}, "UnprocessedKeys": {}}));
 }
 
-/// Regression: the other items were written.
+/// Regression: the batch's other items were still written.
 #[test]
 fn batch_with_an_item_that_no_index_can_hold_writes_nothing() {
     let mut cluster = with_indexes();
@@ -488,7 +488,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(count(&mut cluster, Some(("one", "attempt=2; max=4"))), "1");
     assert_eq!(count(&mut cluster, Some(("two", "attempt=1; max=4"))), "2");
     assert_eq!(count(&mut cluster, Some(("three", "1/100/500"))), "3");
-    // As PHP's SDK shows the second attempt.
+    // The format in which PHP's SDK marks the second attempt.
     assert_eq!(count(&mut cluster, Some(("three", "1/50"))), "3");
     assert_eq!(cluster.entries, entries);
     cluster.check();
@@ -505,7 +505,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(cluster.leader.records.len(), records);
 }
 
-/// Terraform and Laravel release their locks without a condition, PHP's sessions by removing an attribute.
+/// Terraform and Laravel release their locks without a condition. PHP sessions release theirs by removing an attribute.
 #[test]
 fn a_release_that_an_sdk_repeats_removes_no_newer_lock() {
     let mut cluster = Cluster::with_table("pk S");

@@ -98,7 +98,7 @@ impl Kind {
         matches!(self, Kind::S | Kind::N | Kind::B)
     }
 
-    /// Whether this is a type of sets.
+    /// Whether this is a set type.
     pub(crate) fn is_set(self) -> bool {
         matches!(self, Kind::Ss | Kind::Ns | Kind::Bs)
     }

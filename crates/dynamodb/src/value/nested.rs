@@ -22,12 +22,13 @@ struct Head {
     /// Its position in [`Nested::bytes`].
     at: usize,
     kind: Kind,
-    /// The length of the payload. Until [`Nested::end`], the value of [`Nested::heads_len`] at [`Nested::begin`].
+    /// The length of the payload. Between [`Nested::begin`] and [`Nested::end`], it temporarily holds the value that
+    /// [`Nested::heads_len`] had at the beginning.
     len: usize,
 }
 
 impl Nested {
-    /// Begins a list or map. [`Nested::end`] takes what this returns.
+    /// Begins a list or map. Pass the result to [`Nested::end`].
     pub(super) fn begin(&mut self, kind: Kind) -> usize {
         self.heads.push(Head { at: self.bytes.len(), kind, len: self.heads_len });
         self.heads.len() - 1
