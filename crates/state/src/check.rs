@@ -99,7 +99,7 @@ fn txn_ops(request: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
 struct Changes<'a> {
     /// For each key that is put, the operation that puts it.
     puts: BTreeMap<&'a [u8], usize>,
-    /// The puts among them that keep the value or the lease of their key.
+    /// The subset of `puts` that keep the value or the lease of their key.
     keeps: BTreeMap<&'a [u8], usize>,
     /// For each operation that deletes all keys from some key on, the lowest such key.
     deletes_from: BTreeMap<usize, &'a [u8]>,
@@ -112,9 +112,9 @@ struct Changes<'a> {
 /// Two deletions may overlap, because the second one finds nothing. So may the two branches of a nested Txn, because
 /// only one is executed.
 ///
-/// As in etcd, two conflicts are not detected, so that a key can change twice in one revision: a deletion of all keys
-/// from some key on (`range_end` is a zero byte) with a put; and a put in a nested Txn with a deletion in a later
-/// nested Txn.
+/// As in etcd, two kinds of conflict go undetected, so a key can change twice in one revision. One is a put together
+/// with an open-ended deletion (`range_end` is a zero byte). The other is a put in a nested Txn followed by a deletion
+/// in a later nested Txn.
 ///
 /// Unlike in etcd, such an open-ended deletion does conflict with a put that keeps the value or the lease of its key,
 /// because there might be nothing left to keep. etcd's members crash in that case.

@@ -86,8 +86,8 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
     }
 }
 
-/// An estimate of the time to apply `command`: the number of keys that could be deleted in this time. 0 for commands
-/// that are always fast.
+/// An estimate of the time to apply `command`, expressed as the number of keys that could be deleted in that time. 0
+/// for commands that are always fast.
 pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c Body) -> u64 {
     let state = kv.state;
     match command {

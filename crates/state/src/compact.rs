@@ -21,8 +21,8 @@ use super::schema::{self, COMPACT, damaged};
 use super::write::PendingWrites;
 use quorate_storage::{Backend, Batch, StorageError};
 
-/// A step ends once it has deleted records of this size: the storage rewrites the leaves around them in one flush, for
-/// which a full disk must have enough space.
+/// A step ends once the records that it has deleted reach this total size. The storage rewrites the leaves around them
+/// in one flush, and even a full disk must have enough space for that.
 const STEP_BYTES_MAX: usize = 256 * 1024;
 
 /// The compact revision before the first compaction, as in etcd.
@@ -135,7 +135,7 @@ impl<B: Backend> State<B> {
         self.pins.on_raised(wake);
     }
 
-    /// Scans for about `keys_max` unreadable records, or deletes as many; fewer if they are long.
+    /// Scans for about `keys_max` unreadable records, or deletes about that many; fewer if they are long.
     ///
     /// Call it from time to time while it returns [`CompactStep::More`].
     pub fn compact_step(&mut self, keys_max: usize) -> Result<CompactStep, StorageError> {

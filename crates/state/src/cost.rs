@@ -63,7 +63,7 @@ impl<B: Backend> State<B> {
     pub(crate) fn dynamodb_cost(&self, encoded: &[u8]) -> u64 {
         let written = encoded.len() as u64;
         if written / ITEM_BYTES_PER_KEY > KEYS_MAX {
-            // Decoding would delay heartbeats, too.
+            // Do not decode the command: that alone would delay heartbeats.
             return written / ITEM_BYTES_PER_KEY;
         }
         let searched = self.dynamodb.model.searched_bytes(encoded);
@@ -96,7 +96,7 @@ mod tests {
         Command::from(Body::Redis(RedisCommands { commands, ..RedisCommands::default() }))
     }
 
-    /// Regression: 600 kB of checks of a node with a long ACL took two seconds on the raft thread.
+    /// Regression: 600 kB of `check` operations on a node with a long ACL took two seconds on the raft thread.
     #[test]
     fn long_acls_make_zookeeper_commands_expensive() {
         use quorate_zookeeper::{Acl, Caller, Id, Write};

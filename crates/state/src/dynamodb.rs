@@ -42,7 +42,7 @@ impl<B: Backend> State<B> {
     /// Checks whether `caller` has the permissions for `accesses`.
     ///
     /// # Errors
-    /// With AWS's error if it may not.
+    /// With AWS's error if it does not.
     pub fn permits_dynamodb(&self, caller: &Caller, accesses: &[Access]) -> Result<(), Error> {
         let user = match caller {
             Caller::Member => return Ok(()),

@@ -25,10 +25,10 @@ const CLOCK_MS: u64 = 1;
 /// The latest time that a backup can contain: the year 10,000.
 const CLOCK_MS_MAX: u64 = 253_402_300_800_000;
 
-/// The size of records that are committed together.
+/// The total size of the records in one commit.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The size of unwritten commits beyond which the import waits for the disk.
+/// The import waits for the disk once unwritten commits exceed this size.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 /// The position of an imported state, as if one log entry without a leader had created it. It is higher than that of
@@ -380,8 +380,8 @@ mod tests {
         assert_eq!(state.lease(7).unwrap().expires_at_ms(), 25_000);
     }
 
-    /// Regression: a put with `ignore_lease` crashed every member if the key's lease was missing. A later lease with
-    /// the same id had the key on some members only.
+    /// Regression: a put with `ignore_lease` crashed every member if the key's lease was missing. If a lease with the
+    /// same id was granted later, the key was attached to it on some members only.
     #[test]
     fn keys_may_name_a_missing_lease() {
         let put = |ignore_lease, lease| {

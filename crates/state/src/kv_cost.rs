@@ -17,8 +17,8 @@ use crate::mvcc::index::Traversal;
 use crate::range::Query;
 use crate::txn::needs_pair;
 
-/// The number of keys that an entry may delete or read on the raft thread, where heartbeats wait: about ten
-/// milliseconds.
+/// The number of keys that an entry may delete or read on the raft thread, where it delays heartbeats. This takes about
+/// ten milliseconds.
 pub(crate) const KEYS_MAX: u64 = 10_000;
 
 /// Reading a pair from the storage takes as long as deleting this number of keys.
@@ -33,7 +33,7 @@ const SCANNED_PER_KEY: u64 = 8;
 /// The number of earlier Puts that an estimate compares with a range in the time that one key takes.
 const SEARCHED_PUTS_PER_KEY: u64 = 100;
 
-/// If an entry writes no value of more bytes than this, reads of single keys do not search its Puts.
+/// If no value that an entry writes is larger than this, estimates for single-key reads do not search the entry's Puts.
 const SMALL_VALUE_BYTES: usize = 16 * 1024;
 
 /// Estimates the requests of one log entry, in order.
@@ -144,7 +144,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         }
         let query = Query::new(request);
         let range = KeyRange::new(&request.key, &request.range_end);
-        // A read at an earlier revision counts the keys by scanning them, those deleted since included.
+        // A read at an earlier revision counts the keys by scanning them, including those that have been deleted since.
         let revision = Some(request.revision).filter(|&revision| revision != 0);
         let scanned = match revision {
             Some(_) => self.keys_with_history(range),
@@ -204,8 +204,8 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         puts.iter().copied().filter(move |put| range.contains(&put.key))
     }
 
-    /// The cost of [`KvEstimate::puts_in`]. It counts like the request itself, so an estimate that has to search many
-    /// Puts for many ranges soon ends with the result that the entry is expensive.
+    /// The cost of [`KvEstimate::puts_in`]. It is added to the cost of the request itself, so an estimate that has to
+    /// search many Puts for many ranges stops early and reports the entry as expensive.
     fn search_cost(&self, range: KeyRange<'_>) -> u64 {
         if self.searches_puts(range) { self.puts.len() as u64 / SEARCHED_PUTS_PER_KEY } else { 0 }
     }

@@ -120,8 +120,8 @@ impl Leases {
         Some(lease.info(id))
     }
 
-    /// Attaches `key`, which is being put, to a lease, or to none if the id is 0. The lease exists, unless an imported
-    /// key keeps one that does not.
+    /// Attaches `key`, which is being put, to a lease, or to none if the id is 0. The lease exists, unless the put
+    /// keeps the lease of an imported key and that lease is missing.
     pub(super) fn attach(&mut self, key: &[u8], lease_id: i64) {
         if lease_id == 0 {
             return self.detach(key);

@@ -39,7 +39,7 @@ impl ModelSums {
     pub(super) fn note(&mut self, time_ms: u64, sum: u32) {
         let moment_ms = time_ms / INTERVAL_MS * INTERVAL_MS;
         let before_ms = self.passed_ms.replace(moment_ms);
-        // Not after a start: `sum` may already include log entries after `moment_ms`.
+        // Skip the first call after a start: `sum` may already include log entries after `moment_ms`.
         if before_ms.is_some_and(|before_ms| before_ms < moment_ms) {
             self.saved.push_back((moment_ms, sum));
             if self.saved.len() > SUMS_MAX {

@@ -33,10 +33,10 @@ use quorate_storage::{Backend, StorageError};
 /// no more. Calls with a larger response are refused, and watch streams are canceled.
 pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The size of pairs after which a Range releases the state's lock for a moment.
+/// A Range briefly releases the state's lock after collecting this many bytes of pairs.
 pub const RANGE_STEP_BYTES_MAX: usize = 1024 * 1024;
 
-/// The number of keys after which a Range releases the state's lock for a moment.
+/// A Range briefly releases the state's lock after this many keys.
 pub const RANGE_STEP_KEYS_MAX: usize = 4096;
 
 /// The index at a revision.
@@ -447,8 +447,8 @@ impl Query {
             }
             (SortOrder::Descend, SortTarget::Key) => Order::Key { backwards: true },
             (SortOrder::None, target) => {
-                // As in etcd, the limit applies in key order if there is no sort order. The keys within the limit are
-                // sorted together with the first one beyond it, which sets `more`.
+                // As in etcd, if there is no sort order, the limit is applied in key order. Only the keys within the
+                // limit are sorted, plus the first key beyond it, which sets `more`.
                 if filter.is_open() {
                     items_max = limit.saturating_add(1);
                 }
@@ -614,8 +614,8 @@ mod tests {
         }
     }
 
-    /// Regression: a plan that continued in the state of a later snapshot missed the keys that this state had
-    /// compacted.
+    /// Regression: a plan that continued in a state installed from a later snapshot missed the keys that the new state
+    /// had compacted.
     #[test]
     fn plan_belongs_to_one_state() {
         let state = state_of_one();

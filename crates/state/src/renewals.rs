@@ -34,8 +34,8 @@ const BYTES_MAX: usize = 2 * 1024 * 1024;
 const BYTES_MAX_PER_LEASE: usize = 32;
 /// The approximate cost of a record besides its ids.
 const RECORD_OVERHEAD_BYTES: usize = 96;
-/// The number of writes in one step of a fold, in addition to two for each new id, so that a fold finishes before much
-/// is added.
+/// The base number of writes in one step of a fold. Each new id adds two more, so that a fold finishes before many
+/// renewals accumulate.
 const STEP_WRITES: usize = 128;
 /// The number of leases that one step of a fold examines for each of its writes.
 const STEP_LEASES_PER_WRITE: usize = 8;
@@ -180,7 +180,7 @@ impl Leases {
                 return;
             };
             fold.after = Some(id);
-            // Other leases were written earlier, or have a newer renewal that stays.
+            // Any other lease was either written earlier, or has a newer renewal that is kept.
             let bounds = [first_ms, last_ms].map(|at_ms| expiry_ms(at_ms, lease.ttl_seconds()));
             if (bounds[0]..=bounds[1]).contains(&lease.expires_at_ms()) {
                 let (key, value) = stored(&lease.info(id));

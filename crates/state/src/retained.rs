@@ -24,8 +24,8 @@ pub(super) struct RetainedRecords {
 /// The size of records that are read at a time. Starting a scan costs as much as reading a thousand records.
 const READ_BYTES: usize = 4 << 20;
 
-/// The same while the state is locked: slightly less than a scan of the storage reads at once, so that one read is
-/// enough.
+/// The size that is read at a time while the state is locked. It is slightly less than a storage scan reads at once, so
+/// that one read is enough.
 const LOCKED_READ_BYTES: usize = 224 << 10;
 
 /// Reads the records of a history ahead of their use.
@@ -64,7 +64,7 @@ impl RecordReader {
         if is_settled { self.fill(backend, READ_BYTES) } else { Ok(()) }
     }
 
-    /// Reads the next records, unless some are left.
+    /// Reads the next records, unless some are still buffered.
     fn fill<B: Backend>(&mut self, backend: &B, bytes_max: usize) -> Result<(), StorageError> {
         if self.returned < self.records.len() {
             return Ok(());

@@ -1,8 +1,8 @@
 //! Txn: compares select a branch of operations.
 //!
-//! All compares, also those of nested Txns, see the store as it was before the Txn. They determine the operations that
-//! will run. These are then checked and executed, and cannot fail any more, so a Txn takes effect completely or not at
-//! all.
+//! All compares, including those of nested Txns, see the store as it was before the Txn. They determine the operations
+//! that will run. These are then checked and executed, and cannot fail any more, so a Txn takes effect completely or
+//! not at all.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -203,7 +203,7 @@ impl CompareScan {
             ControlFlow::Break(())
         });
         if !self.found && matches!(result, Ok(Some(true))) {
-            // As in etcd, a missing key has no value, so that no compare with a value succeeds; its other fields are 0.
+            // As in etcd, a missing key has no value, so every compare of its value fails. Its other fields are 0.
             let is_value = compare.target == i32::from(CompareTarget::Value);
             return Ok(Some(!is_value && holds_for(compare, &Pair::default())));
         }

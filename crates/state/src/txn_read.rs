@@ -2,7 +2,7 @@
 //!
 //! [`State::plan_txn`] evaluates the compares and then plans the reads of the selected branch. Each call examines a
 //! limited number of keys, so that a Txn with large ranges does not delay writes. Between two steps,
-//! [`TxnRead::test_unread`] reads from the storage what the compares need.
+//! [`TxnRead::test_unread`] reads the pairs that the compares need from the storage.
 
 use std::convert::Infallible;
 
@@ -228,7 +228,8 @@ mod tests {
         assert!(plan.succeeded);
     }
 
-    /// Regression: a compare that held after it was read from the storage replaced the result of one that had failed.
+    /// Regression: a compare that succeeded once its pair was read from the storage overwrote the result of a compare
+    /// that had failed.
     #[test]
     fn failed_compare_is_final() {
         let memory = Arc::new(Memory::new());

@@ -260,8 +260,8 @@ impl<B: Backend> Permissions<'_, B> {
     }
 
     /// As in etcd, an empty range whose end equals its start requires the permission for that key. Before feature level
-    /// 2, and still if the end is before the start,
-    /// [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range) decides.
+    /// 2, or if the end is before the start, the decision is left to
+    /// [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range).
     fn corrected<'r>(&self, range: KeyRange<'r>) -> KeyRange<'r> {
         match range {
             KeyRange::Span { start, end: Some(end) }
@@ -273,8 +273,8 @@ impl<B: Backend> Permissions<'_, B> {
         }
     }
 
-    /// As in etcd, attaching a key to a lease requires the permission to revoke the lease, because that deletes the
-    /// key.
+    /// As in etcd, attaching a key to a lease requires the permission to revoke the lease, because revoking it deletes
+    /// the key.
     fn put(&self, request: &PutRequest) -> bool {
         let key = KeyRange::Key(&request.key);
         self.write(key) && self.write_all_of(request.lease) && (!request.prev_kv || self.read(key))

@@ -60,7 +60,7 @@ impl AuthChanges<'_> {
         }
         self.auth.is_enabled = true;
         if level >= level::V0_3 {
-            // Disabling auth has increased the revision, so each activation has a different one.
+            // Disabling auth increases the revision, so each activation gets a different revision.
             self.auth.enabled_at = self.auth.revision;
             if let Some((key, value)) = self.auth.stored_enabled_at() {
                 self.batch.put(key, value);

@@ -107,7 +107,7 @@ impl Auth {
 
     /// The hash to verify a password of `user`; `None` if the user cannot log in with a password.
     ///
-    /// As etcd does, an empty hash is stored for an empty password.
+    /// As in etcd, an empty password is stored as an empty hash.
     pub fn login_hash(&self, user: &str) -> Option<&Bytes> {
         self.password_hash(user).filter(|hash| !hash.is_empty())
     }

@@ -211,8 +211,8 @@ impl RequiredAccess {
                 is_prefix: true,
                 ..RequiredAccess::default()
             },
-            // DBSIZE needs no permission for all keys, because INFO shows the same number to all users. At level 1, it
-            // does need one.
+            // DBSIZE needs no permission for all keys, because INFO shows the same number to all users. At level 1,
+            // DBSIZE does need that permission.
             "dbsize" if rules >= Rules::Level2 => RequiredAccess::to_any_key(),
             "keys" | "scan" | "randomkey" | "dbsize" => {
                 let pattern = pattern_of_keys(spec.name, arguments);
@@ -230,7 +230,8 @@ impl RequiredAccess {
                     ..RequiredAccess::default()
                 }
             }
-            // Every command that a script calls is checked separately. But scripts take time and memory on all members.
+            // Every command that a script calls is checked separately. The script itself still needs a permission,
+            // because it takes time and memory on all members.
             "eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "script" => RequiredAccess {
                 needs_any_key: rules >= Rules::Level2,
                 ..RequiredAccess::default()

@@ -1,7 +1,7 @@
 //! The range of create revisions in a subtree, and searches by create revision.
 //!
-//! A key cannot be subtracted from such a range: when a key at one of its ends is removed, the range is computed again
-//! from the entries or children of the node, of which there are at most 64.
+//! A key cannot be subtracted from such a range. When a key at either end is removed, the range is recomputed from the
+//! node's entries or children, of which there are at most 64.
 
 /// The lowest and the highest create revision of live keys. `min` is above `max` if there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! A leaf of the tree: entries in key order, and a hash of each key to find it.
 //!
-//! Comparing a key with that of an entry can miss the CPU cache twice, for the entry and for its key, and a binary
-//! search does so six times. Each key therefore has a tag, a hash of one byte, and the tags of a leaf are contiguous: a
-//! lookup compares only the one or two keys whose tags match.
+//! Comparing a key with an entry's key can miss the CPU cache twice, once for the entry and once for its key, and a
+//! binary search makes six such comparisons. Each key therefore has a tag, a one-byte hash, and the tags of a leaf are
+//! contiguous: a lookup compares only the one or two keys whose tags match.
 //!
 //! **Invariant:** the tag and the entry of a key have the same position.
 

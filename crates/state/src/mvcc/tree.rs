@@ -1,8 +1,9 @@
 //! A B+-tree of [`Entry`] that counts live keys.
 //!
 //! Each inner node keeps a [`Summary`] of every child. So counting the live keys before a key takes O(log n), and
-//! traversals skip subtrees: reads at the current revision skip those with tombstones only, compaction those without
-//! garbage, eviction those without cached pairs, and searches by create revision those without a better match.
+//! traversals can skip subtrees. Reads at the current revision skip subtrees that have only tombstones, compaction
+//! skips those without garbage, eviction skips those without cached pairs, and searches by create revision skip those
+//! without a better match.
 //!
 //! A split at the end of a leaf leaves that leaf full, so that keys that arrive in order, which is common, fill the
 //! leaves.

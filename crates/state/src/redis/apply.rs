@@ -14,7 +14,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 use quorate_storage::{Backend, Batch, StorageError};
 
-/// The second number in a [`Place`](super::Place) that refers to a whole transaction instead of one command.
+/// Used as the second number of a [`Place`](super::Place) to refer to a whole transaction instead of one command.
 const TRANSACTION: usize = usize::MAX;
 
 /// The reply of EXEC to a transaction that was refused because of `error`.
@@ -204,8 +204,8 @@ impl<B: Backend> State<B> {
     }
 
     /// Undoes a script or a transaction that has reached a limit: restores the keys as they were before the log entry,
-    /// and executes the entry's Redis commands again without it. `commands` are those of the entry up to the one that
-    /// is undone, and `applied` has the results of the ones before it.
+    /// and executes the entry's Redis commands again without it. `commands` are the entry's commands up to the undone
+    /// one, and `applied` holds the results of the commands before it.
     ///
     /// The result is a function of the log, so every member gets the same one, immediately or after a restart. This
     /// takes as long as loading the keys at a start. But scripts rarely reach a limit, and those that have changed
@@ -429,7 +429,7 @@ mod tests {
         Body::Redis(RedisCommands { commands, is_transaction: true, ..Default::default() }).into()
     }
 
-    /// Regression: a transaction that moved a job while memory was full lost it.
+    /// Regression: a transaction that moved a job while memory was full lost the job.
     #[test]
     fn transactions_are_executed_completely_or_not_at_all() {
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
