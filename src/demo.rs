@@ -81,7 +81,7 @@ pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
         drop(write!(io::stderr(), "quorate demo takes no arguments, but got {argument}\n{HELP}"));
         return ExitCode::from(2);
     }
-    match Demo::start(&mut out).and_then(|mut demo| demo.attend(&mut out)) {
+    match Demo::start(&mut out).and_then(|mut demo| demo.supervise(&mut out)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             drop(writeln!(io::stderr(), "quorate demo: {error}"));
@@ -214,7 +214,7 @@ impl Demo {
     }
 
     /// Restarts members that ended, until the user stops the demo.
-    fn attend(&mut self, out: &mut dyn Write) -> io::Result<()> {
+    fn supervise(&mut self, out: &mut dyn Write) -> io::Result<()> {
         while !self.is_stopping.load(Relaxed) {
             sleep(PAUSE);
             for at in 0..MEMBERS {

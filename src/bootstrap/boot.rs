@@ -35,7 +35,7 @@ const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 /// A member without data may have been replaced: the running cluster then has a new member with the same URLs. The
 /// search for that member times out after the election timeout divided by this number, because the members of a new
 /// cluster cannot respond yet.
-const REPLACEMENT_PARTS: u32 = 5;
+const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// The files of a member, which may not exist yet.
 pub trait MemberFiles: Send {
@@ -336,7 +336,7 @@ impl<P: MemberFiles> Boot<P> {
             return Ok(initial);
         }
         let replacement = find_replacement(connector, name, &listed, *identity);
-        let timeout = election_timeout / REPLACEMENT_PARTS;
+        let timeout = election_timeout / REPLACEMENT_TIMEOUT_DIVISOR;
         let replacement = tokio::time::timeout(timeout, replacement).await;
         Ok(replacement.ok().flatten().unwrap_or(initial))
     }

@@ -227,7 +227,8 @@ fn check_same_member(
     let has_changed = log.last_log_id().is_none()
         || log.has_changed_members()
         || !state.removed_members().is_empty();
-    let is_described = config.is_member_given && config.initial_cluster_state == ClusterState::New;
+    let is_described =
+        config.has_explicit_identity && config.initial_cluster_state == ClusterState::New;
     if !is_described || has_changed || member_id == found.member_id {
         return Ok(());
     }

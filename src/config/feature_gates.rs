@@ -27,7 +27,10 @@ pub(super) const GATES: [Gate; 11] = [
     alpha("AllAlpha", None),
     Gate {
         is_on: false,
-        ..beta("AllBeta", Some("each of them is enabled anyway, or has no meaning here"))
+        ..beta(
+            "AllBeta",
+            Some("every beta feature is either always enabled or does not apply to Quorate"),
+        )
     },
     alpha("CompactHashCheck", None),
     beta(

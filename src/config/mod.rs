@@ -124,7 +124,7 @@ pub struct Config {
     pub initial_cluster: InitialCluster,
     /// Whether `--initial-cluster` was given, so that the flags identify this member. The advertised URLs are not
     /// enough, because the member's id also depends on the cluster's token.
-    pub is_member_given: bool,
+    pub has_explicit_identity: bool,
     /// How a member without data finds the initial cluster, if not by `--initial-cluster`.
     pub discovery: Option<Discovery>,
     /// `--initial-cluster-state`.
@@ -336,7 +336,7 @@ impl Config {
             host_whitelist: host_whitelist(values),
             initial_advertise_peer_urls,
             initial_cluster,
-            is_member_given: values.is_given("initial-cluster"),
+            has_explicit_identity: values.is_given("initial-cluster"),
             discovery: Discovery::of(values)?,
             initial_cluster_state: ClusterState::from_flag(&values.text("initial-cluster-state")),
             initial_cluster_token: values.text("initial-cluster-token"),

@@ -20,9 +20,9 @@ impl HistorySource for StateHistory {
     fn read(
         &self,
         from: i64,
-        prev_of: &dyn Fn(&[u8]) -> bool,
+        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
-        let read = self.read_pinned(from, prev_of);
+        let read = self.read_pinned(from, needs_prev_kv);
         // The read may have delayed a compaction.
         self.compactor.wake();
         read.inspect_err(|error| (self.on_fatal)(&error.to_string()))
@@ -33,7 +33,7 @@ impl StateHistory {
     fn read_pinned(
         &self,
         from: i64,
-        prev_of: &dyn Fn(&[u8]) -> bool,
+        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
         let (mut walk, backend, compact) = {
             let state = self.replica.state.read();
@@ -49,7 +49,7 @@ impl StateHistory {
             bytes_max: limits::WATCH_CHUNK_BYTES_MAX,
         };
         let mut events = walk.next_events(&*backend, step)?.unwrap_or_default();
-        let is_wanted = |event: &&mut Event| !event.is_create() && prev_of(&event.key);
+        let is_wanted = |event: &&mut Event| !event.is_create() && needs_prev_kv(&event.key);
         walk.find_prev(&self.replica.state.read(), events.iter_mut().filter(is_wanted));
         walk.read_prev(&*backend, &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact })

@@ -232,7 +232,7 @@ impl Member {
     async fn read_state(&self) -> RwLockReadGuard<'_, Store> {
         let lock = &self.node.replica().state;
         if lock.is_readable()
-            && let Some(state) = lock.read_briefly()
+            && let Some(state) = lock.try_read_briefly()
         {
             return state;
         }

@@ -352,7 +352,7 @@ pub(crate) async fn receive_snapshot(
     };
     let space = Arc::clone(&replica.snapshot_space);
     if !space.begin() {
-        return Err(Status::resource_exhausted("the snapshot does not fit on its disk"));
+        return Err(Status::resource_exhausted("the receiver has too little disk space"));
     }
     tracing::info!(revision = header.revision, "receiving database snapshot");
     let (vote, meta) = read_header(&header, from)?;

@@ -11,7 +11,7 @@
 //! | thread | lock the state with |
 //! |---|---|
 //! | raft thread | `read_async`, `write_async` |
-//! | worker thread | `read_for_client`; in functions that are not async, `read_briefly` or `summarize` |
+//! | worker thread | `read_for_client`; in functions that are not async, `try_read_briefly` or `summarize` |
 //! | any, if the work can be skipped | `try_read` |
 //! | blocking thread | `read`, `write` |
 //!
@@ -189,7 +189,7 @@ impl StateLock {
     pub async fn read_for_client(&self) -> RwLockReadGuard<'_, Store> {
         loop {
             self.wait_readable().await;
-            if let Some(state) = self.read_briefly() {
+            if let Some(state) = self.try_read_briefly() {
                 return state;
             }
             // The state has become busy.
@@ -199,7 +199,7 @@ impl StateLock {
 
     /// Locks for reading in a function that cannot await, on a worker thread. Returns `None` if the lock is not free
     /// within a few milliseconds, usually because an expensive entry is being applied.
-    pub fn read_briefly(&self) -> Option<RwLockReadGuard<'_, Store>> {
+    pub fn try_read_briefly(&self) -> Option<RwLockReadGuard<'_, Store>> {
         self.state.try_read_for(LOCK_TIMEOUT)
     }
 
@@ -364,7 +364,7 @@ mod tests {
         let long_apply = lock.begin_long_apply(&lock.read());
         let state = lock.write();
         assert!(lock.read_for_client().now_or_never().is_none());
-        assert!(lock.read_briefly().is_none());
+        assert!(lock.try_read_briefly().is_none());
         assert_eq!(what_is_read(), "summary");
         drop((state, long_apply));
         assert!(lock.read_for_client().now_or_never().is_some());

@@ -112,7 +112,7 @@ impl Server {
     /// # Errors
     /// A port is in use, or the data directory is locked, of a newer format, or belongs to another member.
     pub fn open(mut config: Config) -> Result<Server, ServerError> {
-        signals::stop_first_process();
+        signals::handle_signals_as_pid_1();
         raise_file_limit();
         single_threaded()?.block_on(discovery::find_cluster(&mut config))?;
         let metrics = Metrics::new(METHODS, config.extensive_metrics, config.features.clone());

@@ -54,7 +54,7 @@ pub fn unblock() {
 
 /// Lets signals stop a member that runs as PID 1 of a container while it is still waiting for other members. The kernel
 /// delivers a signal to PID 1 only if it has a handler.
-pub(super) fn stop_first_process() {
+pub(super) fn handle_signals_as_pid_1() {
     if std::process::id() != 1 {
         return;
     }

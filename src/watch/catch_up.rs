@@ -23,14 +23,17 @@ const LINEAR_SEARCH_MAX: usize = 8;
 /// Reads past events.
 pub trait HistorySource: Send + Sync + 'static {
     /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. Events whose key matches
-    /// `prev_of` include the previous pair.
+    /// `needs_prev_kv` include the previous pair.
     ///
     /// Must be called where blocking is allowed.
     ///
     /// # Errors
     /// The storage failed, and the member cannot continue.
-    fn read(&self, from: i64, prev_of: &dyn Fn(&[u8]) -> bool)
-    -> Result<HistoryRead, StorageError>;
+    fn read(
+        &self,
+        from: i64,
+        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<HistoryRead, StorageError>;
 }
 
 /// The result of reading a [`HistorySource`].
@@ -61,7 +64,7 @@ pub(super) struct ReadPlan {
     /// The watchers that receive the events.
     watchers: Vec<WatcherRef>,
     /// The keys whose events need previous pairs.
-    prev_of: Vec<Keys>,
+    needs_prev_kv: Vec<Keys>,
 }
 
 impl ReadPlan {
@@ -70,7 +73,7 @@ impl ReadPlan {
     }
 
     pub(super) fn wants_prev(&self, key: &[u8]) -> bool {
-        self.prev_of.iter().any(|keys| keys.contains(key))
+        self.needs_prev_kv.iter().any(|keys| keys.contains(key))
     }
 }
 
@@ -163,14 +166,14 @@ impl Inner {
         let slots = || registry.unsynced.iter().filter(needs);
         let nexts = slots().map(|slot| registry.watcher(*slot).next);
         let from = if highest_first { nexts.max() } else { nexts.min() }?;
-        let mut plan = ReadPlan { from, watchers: Vec::new(), prev_of: Vec::new() };
+        let mut plan = ReadPlan { from, watchers: Vec::new(), needs_prev_kv: Vec::new() };
         let reach = from.saturating_add(limits::WATCH_CHUNK_EVENTS_MAX as i64);
         let slots = slots().filter(|slot| (from..reach).contains(&registry.watcher(**slot).next));
         for &slot in slots.take(WATCH_CHUNK_WATCHERS_MAX) {
             let watcher = registry.watcher(slot);
             plan.watchers.push(watcher.at(slot));
-            if watcher.wants_prev() && !plan.prev_of.contains(&watcher.keys) {
-                plan.prev_of.push(watcher.keys.clone());
+            if watcher.wants_prev() && !plan.needs_prev_kv.contains(&watcher.keys) {
+                plan.needs_prev_kv.push(watcher.keys.clone());
             }
         }
         Some(plan)

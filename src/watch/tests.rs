@@ -33,7 +33,7 @@ impl HistorySource for Member {
     fn read(
         &self,
         from: i64,
-        prev_of: &dyn Fn(&[u8]) -> bool,
+        needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
         let state = self.state.lock();
         let Ok(mut walk) = History::resume(&state, from) else {
@@ -43,7 +43,7 @@ impl HistorySource for Member {
         };
         let step = HistoryLimits { events_max: 3, bytes_max: 1000 };
         let mut events = walk.next_events(&**state.backend(), step)?.unwrap_or_default();
-        walk.find_prev(&state, events.iter_mut().filter(|event| prev_of(&event.key)));
+        walk.find_prev(&state, events.iter_mut().filter(|event| needs_prev_kv(&event.key)));
         walk.read_prev(&**state.backend(), &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact: state.compact_revision() })
     }

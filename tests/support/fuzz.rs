@@ -78,7 +78,7 @@ pub(crate) fn fuzz(
             return;
         }
         let file = std::env::temp_dir().join(format!("{target}-{seed:x}.fuzz"));
-        fs::write(&file, input).expect("the temporary directory takes a file");
+        fs::write(&file, input).expect("the temporary directory is writable");
         eprintln!(
             "{target}: {} bytes fail after {took:?}; again: QUORATE_FUZZ_INPUT={} cargo test {replay}",
             input.len(),
@@ -104,7 +104,7 @@ pub(crate) fn fuzz(
         let input = mutator.draw();
         if is_long {
             // Keeps the last input for failures that do not panic, such as an abort or a stack overflow.
-            fs::write(&last, &input).expect("the temporary directory takes a file");
+            fs::write(&last, &input).expect("the temporary directory is writable");
         }
         one(&input);
         runs += 1;

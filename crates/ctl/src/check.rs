@@ -26,7 +26,7 @@ use crate::signals::Signals;
 use crate::{client_and_format, go};
 
 /// Timeout for deleting the keys, for compacting their history and for defragmenting an endpoint.
-const CLEANING: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The metric with the memory of a member.
 const MEMORY: &str = "process_resident_memory_bytes";
@@ -418,7 +418,7 @@ async fn clean(client: &Client, prefix: &str) -> Result<i64, Error> {
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
     let session = client.session(None).await?;
     let mut kv = KvClient::new(session.channel.clone());
-    let answer = timeout(CLEANING, kv.delete_range(session.request(request))).await;
+    let answer = timeout(CLEANUP_TIMEOUT, kv.delete_range(session.request(request))).await;
     let response = answer.map_err(|_| Error::Deadline)??.into_inner();
     Ok(response.header.map_or(0, |header| header.revision))
 }
@@ -428,7 +428,7 @@ async fn compact(client: &Client, revision: i64, out: &mut dyn Write) -> Result<
     let session = client.session(None).await?;
     let mut kv = KvClient::new(session.channel.clone());
     let request = CompactionRequest { revision, physical: true };
-    let answer = timeout(CLEANING, kv.compact(session.request(request))).await;
+    let answer = timeout(CLEANUP_TIMEOUT, kv.compact(session.request(request))).await;
     answer.map_err(|_| Error::Deadline)??;
     writeln!(out, "Compacted with revision {revision}")?;
     Ok(())
@@ -444,7 +444,7 @@ async fn defragment(
         writeln!(out, "Defragmenting {quoted}")?;
         let flags = GlobalFlags {
             endpoints: vec![endpoint.clone()],
-            command_timeout: CLEANING,
+            command_timeout: CLEANUP_TIMEOUT,
             ..flags.clone()
         };
         let client = client.like(&flags)?;

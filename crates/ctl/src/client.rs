@@ -21,7 +21,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, TimeoutExpired};
 
-use crate::dial::{Address, Dialer, Secrecy};
+use crate::dial::{Address, Dialer, TlsMode};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::metrics::{self, MetricsPage};
@@ -543,13 +543,13 @@ fn targets(addresses: &[&str], flags: &GlobalFlags) -> Result<Vec<Target>, Error
         if tls::is_for_domain(flags) {
             address.name.clone_from(&flags.discovery_srv);
         }
-        if address.secrecy == Secrecy::Always && settings.is_none() {
+        if address.tls_mode == TlsMode::Always && settings.is_none() {
             settings = Some(tls::settings(flags)?);
         }
-        let is_secret = match address.secrecy {
-            Secrecy::Always => true,
-            Secrecy::Never => false,
-            Secrecy::AsFlagsSay => tls::is_wanted(flags),
+        let is_secret = match address.tls_mode {
+            TlsMode::Always => true,
+            TlsMode::Never => false,
+            TlsMode::FromFlags => tls::is_wanted(flags),
         };
         let dialer = Dialer::new(address, settings.clone().filter(|_| is_secret))?;
         let settings = dialer

@@ -198,7 +198,7 @@ pub(crate) async fn complete(
 
 fn parse(words: &[String]) -> Line {
     let (last, before) = words.split_last().map_or(("", words), |(last, before)| (last, before));
-    let mut command = flags::with_go_habits(Cli::command());
+    let mut command = flags::with_pflag_syntax(Cli::command());
     // Adds the global flags to all commands.
     command.build();
     let mut path = Vec::new();

@@ -30,13 +30,13 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Whether the scheme of an endpoint decides on TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Secrecy {
+pub(crate) enum TlsMode {
     /// With TLS.
     Always,
     /// Without TLS, whatever the flags say.
     Never,
     /// The flags decide.
-    AsFlagsSay,
+    FromFlags,
 }
 
 /// The address of a socket.
@@ -51,7 +51,7 @@ enum Place {
 pub(crate) struct Address {
     place: Place,
     /// Whether connections use TLS.
-    pub(crate) secrecy: Secrecy,
+    pub(crate) tls_mode: TlsMode,
     /// The name that its certificate must contain.
     pub(crate) name: String,
 }
@@ -62,24 +62,24 @@ impl Address {
         let invalid = |reason: &str| {
             Err(Error::BadArgs(format!("invalid endpoint {text:?}: {reason}, want host:port")))
         };
-        for (scheme, secrecy) in [("unix:", Secrecy::AsFlagsSay), ("unixs:", Secrecy::Always)] {
+        for (scheme, tls_mode) in [("unix:", TlsMode::FromFlags), ("unixs:", TlsMode::Always)] {
             let Some(path) = text.strip_prefix(scheme) else { continue };
             let path = path.strip_prefix("//").unwrap_or(path);
             // As in etcd, the certificate must be for the last part of the path, up to a colon.
             let name = path.rsplit('/').next().unwrap_or_default();
             let name = name.split(':').next().unwrap_or_default().to_owned();
-            return Ok(Address { place: Place::Unix(path.to_owned()), secrecy, name });
+            return Ok(Address { place: Place::Unix(path.to_owned()), tls_mode, name });
         }
         let scheme = text.split_once("://").map(|(scheme, rest)| (scheme.to_lowercase(), rest));
-        let (secrecy, rest) = match &scheme {
-            Some((scheme, rest)) if scheme == "http" => (Secrecy::Never, *rest),
-            Some((scheme, rest)) if scheme == "https" => (Secrecy::Always, *rest),
+        let (tls_mode, rest) = match &scheme {
+            Some((scheme, rest)) if scheme == "http" => (TlsMode::Never, *rest),
+            Some((scheme, rest)) if scheme == "https" => (TlsMode::Always, *rest),
             Some((scheme, _)) => {
                 return invalid(&format!("the scheme {scheme:?} is not supported"));
             }
-            None => (Secrecy::AsFlagsSay, text),
+            None => (TlsMode::FromFlags, text),
         };
-        let authority = if secrecy == Secrecy::AsFlagsSay {
+        let authority = if tls_mode == TlsMode::FromFlags {
             rest
         } else {
             let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -96,7 +96,7 @@ impl Address {
         // As in Go, an empty host means this machine.
         let host = if host.is_empty() { "localhost" } else { host };
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        Ok(Address { place: Place::Tcp { host: name.clone(), port }, secrecy, name })
+        Ok(Address { place: Place::Tcp { host: name.clone(), port }, tls_mode, name })
     }
 
     /// The authority of HTTP requests.
@@ -246,21 +246,21 @@ mod tests {
 
     #[test]
     fn endpoints_can_have_a_scheme() {
-        for (text, authority, secrecy, name) in [
-            ("127.0.0.1:2379", "127.0.0.1:2379", Secrecy::AsFlagsSay, "127.0.0.1"),
-            ("http://localhost:1", "localhost:1", Secrecy::Never, "localhost"),
-            ("https://localhost:1/", "localhost:1", Secrecy::Always, "localhost"),
-            ("HTTP://localhost:1", "localhost:1", Secrecy::Never, "localhost"),
-            ("Https://user:p%40ss@localhost:1/x", "localhost:1", Secrecy::Always, "localhost"),
-            ("http://u@[::1]:1?x", "[::1]:1", Secrecy::Never, "::1"),
-            ("[::1]:2379", "[::1]:2379", Secrecy::AsFlagsSay, "::1"),
-            (":2379", "localhost:2379", Secrecy::AsFlagsSay, "localhost"),
-            ("unix:///run/etcd.sock", "localhost", Secrecy::AsFlagsSay, "etcd.sock"),
-            ("unixs://localhost:7", "localhost", Secrecy::Always, "localhost"),
+        for (text, authority, tls_mode, name) in [
+            ("127.0.0.1:2379", "127.0.0.1:2379", TlsMode::FromFlags, "127.0.0.1"),
+            ("http://localhost:1", "localhost:1", TlsMode::Never, "localhost"),
+            ("https://localhost:1/", "localhost:1", TlsMode::Always, "localhost"),
+            ("HTTP://localhost:1", "localhost:1", TlsMode::Never, "localhost"),
+            ("Https://user:p%40ss@localhost:1/x", "localhost:1", TlsMode::Always, "localhost"),
+            ("http://u@[::1]:1?x", "[::1]:1", TlsMode::Never, "::1"),
+            ("[::1]:2379", "[::1]:2379", TlsMode::FromFlags, "::1"),
+            (":2379", "localhost:2379", TlsMode::FromFlags, "localhost"),
+            ("unix:///run/etcd.sock", "localhost", TlsMode::FromFlags, "etcd.sock"),
+            ("unixs://localhost:7", "localhost", TlsMode::Always, "localhost"),
         ] {
             let address = Address::parse(text).unwrap();
             assert_eq!(address.authority(), authority, "{text}");
-            assert_eq!((address.secrecy, &address.name[..]), (secrecy, name), "{text}");
+            assert_eq!((address.tls_mode, &address.name[..]), (tls_mode, name), "{text}");
         }
         for bad in ["localhost", "foo bar:1", "ftp://h:1", "h:port", "h:70000", "", "h/x:1"] {
             assert!(Address::parse(bad).is_err(), "{bad}");

@@ -109,7 +109,7 @@ pub(crate) fn help(command: &Command) -> String {
 }
 
 /// Makes all commands parse their flags as pflag does. The help of a command does not repeat the global flags.
-pub(crate) fn with_go_habits(command: Command) -> Command {
+pub(crate) fn with_pflag_syntax(command: Command) -> Command {
     let more = "`quoratectl options` lists the flags that every command takes.";
     let command = with_go_flags(command).mut_subcommands(|inner| inner.after_help(more));
     command.mut_args(|arg| {
@@ -230,7 +230,7 @@ pub(crate) fn verb<'a>(command: &'a Command, arguments: &[OsString]) -> Option<&
 /// The global flags of the environment and of `words`, which need not be a complete command line; `None` if a value is
 /// invalid.
 pub(crate) fn of_words(words: &[String]) -> Option<GlobalFlags> {
-    let command = with_go_habits(crate::Cli::command());
+    let command = with_pflag_syntax(crate::Cli::command());
     let mut given = vec!["quoratectl".to_owned()];
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -390,7 +390,7 @@ mod tests {
     use crate::Cli;
 
     fn command() -> Command {
-        with_go_habits(Cli::command())
+        with_pflag_syntax(Cli::command())
     }
 
     fn parse(line: &[&str]) -> Result<Cli, String> {

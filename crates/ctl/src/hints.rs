@@ -66,7 +66,7 @@ pub(crate) fn for_command_line(error: &clap::Error) -> Option<String> {
         ErrorKind::InvalidSubcommand => {
             let word = best(ContextKind::InvalidSubcommand)?.to_lowercase();
             let known = OTHER_TOOLS.iter().find(|(name, _)| *name == word);
-            let similar = || exchanged(&word).or_else(|| best(ContextKind::SuggestedSubcommand));
+            let similar = || find_anagram(&word).or_else(|| best(ContextKind::SuggestedSubcommand));
             let command = known.map(|(_, ours)| (*ours).to_owned()).or_else(similar)?;
             format!("quoratectl {command}")
         }
@@ -77,7 +77,7 @@ pub(crate) fn for_command_line(error: &clap::Error) -> Option<String> {
 }
 
 /// The command that is an anagram of `word`; clap ranks such matches too low.
-fn exchanged(word: &str) -> Option<String> {
+fn find_anagram(word: &str) -> Option<String> {
     let letters = |text: &str| {
         let mut letters: Vec<char> = text.chars().collect();
         letters.sort_unstable();
@@ -115,7 +115,7 @@ mod tests {
     use crate::{Cli, flags};
 
     fn hint(line: &[&str]) -> Option<String> {
-        let command = flags::with_go_habits(Cli::command());
+        let command = flags::with_pflag_syntax(Cli::command());
         let error = command.try_get_matches_from(["quoratectl"].iter().chain(line)).unwrap_err();
         for_command_line(&error)
     }
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn suggested_commands_exist() {
-        let command = flags::with_go_habits(Cli::command());
+        let command = flags::with_pflag_syntax(Cli::command());
         for (other, ours) in OTHER_TOOLS {
             assert!(command.find_subcommand(other).is_none(), "{other} is a command");
             let mut words = ours.split(' ').filter(|word| !word.starts_with('-'));

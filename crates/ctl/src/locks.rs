@@ -76,7 +76,8 @@ pub(crate) async fn run(
     let mut queues: BTreeMap<Vec<u8>, Vec<Waiter>> = BTreeMap::new();
     let mut pages = Pages::of_prefix(&client, &prefix, 0);
     while let Some(page) = pages.next().await? {
-        let keys: Vec<_> = page.into_iter().map(|kv| kv.key).filter(|key| may_wait(key)).collect();
+        let keys: Vec<_> =
+            page.into_iter().map(|kv| kv.key).filter(|key| has_lease_suffix(key)).collect();
         for key in read_keys(&client, &keys).await?.into_iter().flatten() {
             let Some(name) = queue_of(&key).map(<[u8]>::to_vec) else { continue };
             let ttl = lease::time_to_live(&client, key.lease, false).await?.ttl;
@@ -111,7 +112,7 @@ pub(crate) async fn run(
 }
 
 /// Whether a key ends with the number of a lease. Pages do not contain the lease itself.
-fn may_wait(key: &[u8]) -> bool {
+fn has_lease_suffix(key: &[u8]) -> bool {
     let last = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     (1..=16).contains(&last.len())
         && last.len() < key.len()
@@ -172,7 +173,12 @@ mod tests {
         assert_eq!(queue_of(&key("a/b/1f", 31, "")), Some(&b"a/b"[..]));
         assert_eq!(queue_of(&key("a/b/1f", 30, "")), None);
         assert_eq!(queue_of(&key("a/0", 0, "")), None);
-        assert!(may_wait(b"a/b/1f") && !may_wait(b"a/b/x") && !may_wait(b"1f") && !may_wait(b"a/"));
+        assert!(
+            has_lease_suffix(b"a/b/1f")
+                && !has_lease_suffix(b"a/b/x")
+                && !has_lease_suffix(b"1f")
+                && !has_lease_suffix(b"a/")
+        );
     }
 
     #[test]

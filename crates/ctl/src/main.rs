@@ -254,7 +254,7 @@ fn main() -> ExitCode {
 
 /// Parses the command line; `None` if it asked for help, which is then written.
 fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
-    let command = flags::with_go_habits(Cli::command());
+    let command = flags::with_pflag_syntax(Cli::command());
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.is_empty() {
         arguments.push(OsString::from("quoratectl"));
@@ -304,7 +304,7 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(out, "API version: 3.7")?;
         return Ok(());
     }
-    let command = || flags::with_go_habits(Cli::command());
+    let command = || flags::with_pflag_syntax(Cli::command());
     match &cli.verb {
         Verb::Options { .. } => return Ok(write!(out, "{}", flags::help(&command()))?),
         Verb::Help { arguments } => {

@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use crate::client::Repeat;
 use crate::error::Error;
-use crate::flags::{GlobalFlags, with_go_habits};
+use crate::flags::{GlobalFlags, with_pflag_syntax};
 use crate::kv::{self, DelArgs, GetArgs, PutArgs};
 use crate::print::Answer;
 use crate::{client_and_format, go, printer};
@@ -142,7 +142,7 @@ fn parse_request(line: &str) -> Result<RequestOp, Error> {
         return Err(Error::InvalidInput(format!("invalid txn compare request: {line}")));
     }
     let invalid = |_| Error::InvalidInput(format!("invalid txn request: {line}"));
-    let command = with_go_habits(Line::command());
+    let command = with_pflag_syntax(Line::command());
     let matches = command.try_get_matches_from(words).map_err(invalid)?;
     let operation = match Line::from_arg_matches(&matches).map_err(invalid)?.request {
         LineRequest::Get(args) => Operation::RequestRange(kv::range_request(&args)?),

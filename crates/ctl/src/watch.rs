@@ -300,7 +300,7 @@ fn parse_line(line: &str, environment: &Environment) -> Result<Entry, Error> {
         let text = format!("Invalid command {line} (command type or key is not provided)");
         return Ok(Entry::Invalid(text));
     }
-    let command = flags::with_go_habits(Line::command());
+    let command = flags::with_pflag_syntax(Line::command());
     let bad = |error: clap::Error| Error::BadArgs(flags::usage(&error).to_string());
     let matches = command.try_get_matches_from(words).map_err(bad)?;
     let args = Line::from_arg_matches(&matches).map_err(bad)?.args;

@@ -298,7 +298,7 @@ impl Work<'_> {
                 self.make_room();
             }
             if self.space.transaction.is_some() {
-                self.space.is_short &= self.space.is_overfull();
+                self.space.is_out_of_memory &= self.space.is_overfull();
             }
             let answer = self.run(spec, args);
             if spec.is(flag::DENYOOM) && answer == Err(Error::OUT_OF_MEMORY) {
@@ -309,10 +309,15 @@ impl Work<'_> {
         answer.into()
     }
 
-    /// Executes a command called by a script. The number of arguments must already have been checked. If `is_short` is
+    /// Executes a command called by a script. The number of arguments must already have been checked. If `is_out_of_memory` is
     /// set, commands that need memory are refused.
-    pub(crate) fn call_within(&mut self, spec: &Spec, args: Args<'_>, is_short: bool) -> Reply {
-        self.space.is_short = is_short;
+    pub(crate) fn call_within(
+        &mut self,
+        spec: &Spec,
+        args: Args<'_>,
+        is_out_of_memory: bool,
+    ) -> Reply {
+        self.space.is_out_of_memory = is_out_of_memory;
         self.run(spec, args).into()
     }
 
@@ -323,7 +328,7 @@ impl Work<'_> {
     }
 
     fn run(&mut self, spec: &Spec, args: Args<'_>) -> Answer {
-        if spec.is(flag::DENYOOM) && self.space.is_short {
+        if spec.is(flag::DENYOOM) && self.space.is_out_of_memory {
             return Err(Error::OUT_OF_MEMORY);
         }
         let misses = self.view().misses_of(spec, args);

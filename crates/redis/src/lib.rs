@@ -31,8 +31,8 @@ pub mod split;
 pub mod syntax;
 
 pub use commands::{
-    block_seconds, check_part, consumer_group, full_name, full_names, known_ids, part, parts_of,
-    timeout_seconds,
+    block_seconds, check_subcommand, consumer_group, find_subcommand, full_name, full_names,
+    known_ids, subcommands_of, timeout_seconds,
 };
 pub use keyspace::metadata::DATABASES;
 pub use keyspace::{

@@ -277,8 +277,8 @@ impl Reply {
 
 impl From<bool> for Reply {
     /// 1 or 0.
-    fn from(is_so: bool) -> Reply {
-        Reply::Integer(i64::from(is_so))
+    fn from(flag: bool) -> Reply {
+        Reply::Integer(i64::from(flag))
     }
 }
 

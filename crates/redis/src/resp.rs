@@ -301,7 +301,7 @@ pub enum Version {
 impl Version {
     /// Appends the encoded `reply` to `out`.
     pub fn write(self, reply: &Reply, out: &mut Vec<u8>) {
-        let is_new = self == Version::Resp3;
+        let is_resp3 = self == Version::Resp3;
         match reply {
             Reply::Status(text) => line_of(out, b'+', &on_one_line(text.as_bytes())),
             Reply::RawStatus(text) => line_of(out, b'+', &on_one_line(text)),
@@ -314,16 +314,18 @@ impl Version {
                 chunks.iter().for_each(|data| out.extend_from_slice(data));
                 out.extend_from_slice(b"\r\n");
             }
-            Reply::Null if is_new => out.extend_from_slice(b"_\r\n"),
-            Reply::NullArray if is_new => out.extend_from_slice(b"_\r\n"),
+            Reply::Null if is_resp3 => out.extend_from_slice(b"_\r\n"),
+            Reply::NullArray if is_resp3 => out.extend_from_slice(b"_\r\n"),
             Reply::Null => out.extend_from_slice(b"$-1\r\n"),
             Reply::NullArray => out.extend_from_slice(b"*-1\r\n"),
             Reply::Array(all) => self.write_all(out, b'*', all.len(), all),
-            Reply::Map(all) if is_new => self.write_all(out, b'%', all.len() / 2, all),
-            Reply::Set(all) if is_new => self.write_all(out, b'~', all.len(), all),
-            Reply::Push(all) if is_new => self.write_all(out, b'>', all.len(), all),
-            Reply::Named(all) if is_new => self.write_all(out, b'%', all.len() / 2, all),
-            Reply::Pairs(all) | Reply::Named(all) if is_new || matches!(reply, Reply::Named(_)) => {
+            Reply::Map(all) if is_resp3 => self.write_all(out, b'%', all.len() / 2, all),
+            Reply::Set(all) if is_resp3 => self.write_all(out, b'~', all.len(), all),
+            Reply::Push(all) if is_resp3 => self.write_all(out, b'>', all.len(), all),
+            Reply::Named(all) if is_resp3 => self.write_all(out, b'%', all.len() / 2, all),
+            Reply::Pairs(all) | Reply::Named(all)
+                if is_resp3 || matches!(reply, Reply::Named(_)) =>
+            {
                 head(out, b'*', all.len() / 2);
                 all.chunks(2).for_each(|pair| self.write_all(out, b'*', pair.len(), pair));
             }
@@ -334,15 +336,15 @@ impl Version {
             | Reply::Named(all) => {
                 self.write_all(out, b'*', all.len(), all);
             }
-            Reply::Double(text) if is_new => line_of(out, b',', text.as_bytes()),
+            Reply::Double(text) if is_resp3 => line_of(out, b',', text.as_bytes()),
             Reply::Double(text) => bulk(out, text.as_bytes()),
-            Reply::BigNumber(text) if is_new => line_of(out, b'(', &on_one_line(text)),
-            Reply::Verbatim(text) if is_new => verbatim(out, *b"txt", text.as_bytes()),
+            Reply::BigNumber(text) if is_resp3 => line_of(out, b'(', &on_one_line(text)),
+            Reply::Verbatim(text) if is_resp3 => verbatim(out, *b"txt", text.as_bytes()),
             Reply::Verbatim(text) => bulk(out, text.as_bytes()),
-            Reply::Formatted(format, text) if is_new => verbatim(out, *format, text),
+            Reply::Formatted(format, text) if is_resp3 => verbatim(out, *format, text),
             Reply::BigNumber(text) | Reply::Formatted(_, text) => bulk(out, text),
-            Reply::Boolean(is_so) if is_new => line_of(out, b'#', if *is_so { b"t" } else { b"f" }),
-            Reply::Boolean(is_so) => line_of(out, b':', if *is_so { b"1" } else { b"0" }),
+            Reply::Boolean(flag) if is_resp3 => line_of(out, b'#', if *flag { b"t" } else { b"f" }),
+            Reply::Boolean(flag) => line_of(out, b':', if *flag { b"1" } else { b"0" }),
             Reply::Traced(reply, _) => self.write(reply, out),
         }
     }

@@ -42,7 +42,7 @@ impl Purpose {
     }
 
     /// The error for a certificate whose extended key usages are `presented`.
-    fn is_missing_in(self, presented: impl IntoIterator<Item = Vec<usize>>) -> Error {
+    fn missing_usage_error(self, presented: impl IntoIterator<Item = Vec<usize>>) -> Error {
         let name = |usage: Vec<usize>| match usage {
             usage if usage == arcs(Purpose::Client.oid()) => ExtendedKeyPurpose::ClientAuth,
             usage if usage == arcs(Purpose::Server.oid()) => ExtendedKeyPurpose::ServerAuth,
@@ -111,7 +111,7 @@ impl Authorities {
         let itself = |why| match why {
             Unusable::Purpose => {
                 let usages = Certificate::read(leaf).and_then(|read| read.purposes);
-                purpose.is_missing_in(usages.into_iter().flatten().map(arcs))
+                purpose.missing_usage_error(usages.into_iter().flatten().map(arcs))
             }
             why => Refusal::Itself(why).into(),
         };
@@ -140,7 +140,7 @@ impl Authorities {
                 why.map_or_else(|| from_webpki(error), |why| Refusal::Authority(why).into())
             }
             webpki::Error::RequiredEkuNotFoundContext(context) => {
-                purpose.is_missing_in(context.present)
+                purpose.missing_usage_error(context.present)
             }
             error => from_webpki(error),
         })

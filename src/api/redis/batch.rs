@@ -289,8 +289,11 @@ impl Session {
             let replies = self.read_split(command.database, split, is_no_touch).await?;
             return Ok(replies.into_iter().map(|it| recorded(command, it, began)).collect());
         }
-        let is_use = |at: usize| is_use(is_no_touch, &commands[at].arguments);
-        self.api.member.redis_read_all(&self.client, self.allows_stale, commands, is_use).await
+        let touches_keys = |at: usize| touches_keys(is_no_touch, &commands[at].arguments);
+        self.api
+            .member
+            .redis_read_all(&self.client, self.allows_stale, commands, touches_keys)
+            .await
     }
 
     /// Has to be called before scripts are executed: makes them record their commands if a client uses MONITOR.
@@ -333,7 +336,7 @@ impl Session {
 }
 
 /// Whether a command counts as a use of its keys. After CLIENT NO-TOUCH, only TOUCH does.
-pub(super) fn is_use(is_no_touch: bool, arguments: &[Bytes]) -> bool {
+pub(super) fn touches_keys(is_no_touch: bool, arguments: &[Bytes]) -> bool {
     !is_no_touch || arguments[0].eq_ignore_ascii_case(b"touch")
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_redis::command::{self, Group, Spec, flag};
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{glob, part, parts_of, syntax};
+use quorate_redis::{find_subcommand, glob, subcommands_of, syntax};
 
 /// COMMAND with or without a subcommand.
 pub(super) fn command(arguments: &[Bytes]) -> Reply {
@@ -16,7 +16,7 @@ pub(super) fn command(arguments: &[Bytes]) -> Reply {
 }
 
 fn subcommand(arguments: &[Bytes]) -> Result<Reply, Error> {
-    let part = part("command", parts_of("command"), arguments)?;
+    let part = find_subcommand("command", subcommands_of("command"), arguments)?;
     let named = &arguments[2..];
     Ok(match part {
         "count" => Reply::count(command::all().count()),
@@ -38,7 +38,7 @@ fn subcommand(arguments: &[Bytes]) -> Result<Reply, Error> {
         "getkeys" | "getkeysandflags" => keys(named, part == "getkeysandflags")?,
         "list" => list(named)?,
         _ => {
-            let names = parts_of("command").iter();
+            let names = subcommands_of("command").iter();
             Reply::Array(names.map(|(name, _)| Reply::Status(name.to_uppercase().into())).collect())
         }
     })

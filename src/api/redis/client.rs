@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_redis::number::integer;
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{part, parts_of};
+use quorate_redis::{find_subcommand, subcommands_of};
 
 use super::registry::ClientEntry;
 use super::session::{Call, ReplyMode, Session};
@@ -122,7 +122,7 @@ fn tail(all: &[Bytes], rest: &[Bytes], more: usize) -> Vec<Bytes> {
 
 impl Session {
     pub(super) fn client_command(&mut self, arguments: &[Bytes]) -> Result<Reply, Error> {
-        let subcommand = part("client", parts_of("client"), arguments)?;
+        let subcommand = find_subcommand("client", subcommands_of("client"), arguments)?;
         match subcommand {
             "id" => Ok(Reply::Integer(self.entry.id.cast_signed())),
             "getname" => {
@@ -161,7 +161,7 @@ impl Session {
                 Reply::Array(Vec::new()),
             ])),
             "help" => {
-                let names = parts_of("client")
+                let names = subcommands_of("client")
                     .iter()
                     .map(|(name, _)| Reply::Status(name.to_uppercase().into()));
                 Ok(Reply::Array(names.collect()))

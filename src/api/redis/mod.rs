@@ -75,8 +75,8 @@ pub(crate) async fn serve(
     let is_secure = matches!(socket, Socket::Tls(_));
     let mut connection = Connection::new(socket, shutdown, Arc::clone(&api.registry.traffic));
     let is_loopback = from.ip().to_canonical().is_loopback();
-    let needs_auth = api.registry.is_protected && !is_loopback && user.is_none();
-    if needs_auth && !api.member.is_auth_enabled() {
+    let is_protected = api.registry.is_protected && !is_loopback && user.is_none();
+    if is_protected && !api.member.is_auth_enabled() {
         return refuse(&api, &mut connection, DENIED).await;
     }
     api.reload_settings().await;
@@ -87,7 +87,7 @@ pub(crate) async fn serve(
     let mut session = Session::new(api, entry, user);
     session.client = session.client.with_address(Some(from.ip()));
     session.is_secure = is_secure;
-    session.needs_auth = needs_auth;
+    session.is_protected = is_protected;
     if let Err(error) = session.run(&mut connection).await {
         tracing::debug!(%error, "a Redis connection ended");
     }
@@ -133,7 +133,7 @@ impl Session {
                     break;
                 }
             }
-            if self.needs_auth && !self.api.member.is_auth_enabled() {
+            if self.is_protected && !self.api.member.is_auth_enabled() {
                 // Authentication was disabled after the client had connected.
                 connection.output.extend_from_slice(DENIED);
                 return connection.send().await;
@@ -290,8 +290,8 @@ impl Session {
             true => Err(Error::wrong_number(sentinel::SPEC.name)),
             false => command::checked(arguments),
         };
-        let found =
-            found.and_then(|spec| quorate_redis::check_part(spec.name, arguments).map(|()| spec));
+        let found = found
+            .and_then(|spec| quorate_redis::check_subcommand(spec.name, arguments).map(|()| spec));
         let is_unauthenticated = self.is_unauthenticated();
         let allowed = found.and_then(|spec| match is_unauthenticated && !spec.is(flag::NO_AUTH) {
             true => Err(Error::new("NOAUTH Authentication required.")),

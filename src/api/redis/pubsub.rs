@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::reply::{Data, Error, Reply};
-use quorate_redis::{part, parts_of};
+use quorate_redis::{find_subcommand, subcommands_of};
 
 use super::registry::is_public;
 use super::session::{Call, Session};
@@ -146,7 +146,7 @@ impl Session {
 
     /// PUBSUB, which shows only channels that the user may read.
     pub(super) async fn pubsub(&mut self, arguments: &[Bytes]) -> Reply {
-        let part = match part("pubsub", parts_of("pubsub"), arguments) {
+        let part = match find_subcommand("pubsub", subcommands_of("pubsub"), arguments) {
             Ok(part) => part,
             Err(error) => return Reply::Error(error),
         };

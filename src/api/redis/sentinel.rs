@@ -68,7 +68,7 @@ impl ServerFields {
 
 impl Session {
     pub(super) async fn sentinel(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
-        let part = quorate_redis::part("sentinel", &SUBCOMMANDS, arguments)?;
+        let part = quorate_redis::find_subcommand("sentinel", &SUBCOMMANDS, arguments)?;
         let member = &self.api.member;
         Ok(match part {
             "get-master-addr-by-name" => match member.redis_master(self.is_secure).await {

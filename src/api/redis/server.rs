@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_redis::number::{float, integer};
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{DATABASES, part, parts_of};
+use quorate_redis::{DATABASES, find_subcommand, subcommands_of};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::batch::to_redis_error;
@@ -116,7 +116,7 @@ impl Session {
 
     /// CONFIG. Settings that can be changed are stored in the keyspace and apply to all members.
     pub(super) async fn config(&mut self, arguments: &[Bytes]) -> Reply {
-        let part = match part("config", parts_of("config"), arguments) {
+        let part = match find_subcommand("config", subcommands_of("config"), arguments) {
             Ok(part) => part,
             Err(error) => return Reply::Error(error),
         };
@@ -156,7 +156,7 @@ impl Session {
 
     pub(super) fn slowlog(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         self.needs_root()?;
-        match part("slowlog", parts_of("slowlog"), arguments)? {
+        match find_subcommand("slowlog", subcommands_of("slowlog"), arguments)? {
             "len" => Ok(Reply::count(self.api.registry.slowlog().len())),
             "reset" => {
                 self.api.registry.clear_slowlog();
@@ -185,7 +185,7 @@ impl Session {
     }
 
     pub(super) fn memory(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
-        Ok(match part("memory", parts_of("memory"), arguments)? {
+        Ok(match find_subcommand("memory", subcommands_of("memory"), arguments)? {
             "doctor" => {
                 Reply::Verbatim("All keys are in memory, and on the disks of a majority.".into())
             }
@@ -200,7 +200,7 @@ impl Session {
     pub(super) fn acl(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         let user = self.entry.info.lock().user.clone();
         let user = if user.is_empty() { "default".to_owned() } else { user };
-        Ok(match part("acl", parts_of("acl"), arguments)? {
+        Ok(match find_subcommand("acl", subcommands_of("acl"), arguments)? {
             "whoami" => Reply::text(user),
             "users" => {
                 self.needs_root()?;

@@ -156,7 +156,7 @@ pub(super) struct Session {
     /// Whether the connection uses TLS.
     pub(super) is_secure: bool,
     /// Whether protected mode refuses this client while auth is disabled.
-    pub(super) needs_auth: bool,
+    pub(super) is_protected: bool,
     /// The user named by the client's certificate.
     pub(super) certificate_user: Option<Arc<str>>,
     pub(super) version: Version,
@@ -193,7 +193,7 @@ impl Session {
             entry,
             client,
             is_secure: false,
-            needs_auth: false,
+            is_protected: false,
             certificate_user,
             version: Version::default(),
             database: 0,

@@ -3,7 +3,7 @@
 use quorate_redis::reply::Reply;
 use quorate_redis::split::{Split, may_split};
 
-use super::batch::is_use;
+use super::batch::touches_keys;
 use super::session::Session;
 use crate::member::Error;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
@@ -69,9 +69,10 @@ impl Session {
     ) -> Result<Vec<Reply>, Error> {
         while let Some(arguments) = split.next_part() {
             let part = [RedisCommand { database, arguments }];
-            let is_use = |_| is_use(is_no_touch, &part[0].arguments);
+            let touches_keys = |_| touches_keys(is_no_touch, &part[0].arguments);
             let member = &self.api.member;
-            let replies = member.redis_read_all(&self.client, self.allows_stale, &part, is_use);
+            let replies =
+                member.redis_read_all(&self.client, self.allows_stale, &part, touches_keys);
             replies.await?.into_iter().for_each(|reply| split.add(reply));
         }
         Ok(split.into_reply().into_iter().collect())

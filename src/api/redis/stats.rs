@@ -8,7 +8,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_redis::command;
 use quorate_redis::reply::{Error, Reply};
-use quorate_redis::{ScriptCalls, ScriptStats, full_name, full_names, part, parts_of};
+use quorate_redis::{
+    ScriptCalls, ScriptStats, find_subcommand, full_name, full_names, subcommands_of,
+};
 
 use crate::clock;
 use crate::member::RedisStats;
@@ -218,7 +220,7 @@ impl Stats {
 
     /// LATENCY. Only HISTOGRAM has results, because there are no latency events.
     pub(super) fn latency(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
-        Ok(match part("latency", parts_of("latency"), arguments)? {
+        Ok(match find_subcommand("latency", subcommands_of("latency"), arguments)? {
             "histogram" => self.histograms(&arguments[2..]),
             "doctor" => Reply::Verbatim(
                 "Latency events are not recorded. LATENCY HISTOGRAM and SLOWLOG GET have the durations of commands."
@@ -230,7 +232,7 @@ impl Stats {
             }
             "reset" => Reply::Integer(0),
             "help" => {
-                let names = parts_of("latency").iter().map(|(name, _)| name.to_uppercase());
+                let names = subcommands_of("latency").iter().map(|(name, _)| name.to_uppercase());
                 let names = names.map(|name| Reply::Status(name.into()));
                 Reply::Array(names.collect())
             }

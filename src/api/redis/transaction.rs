@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_redis::command::{self, Run};
 use quorate_redis::reply::{Data, Error, Reply};
 
-use super::batch::{is_use, to_redis_error, uses_memory};
+use super::batch::{to_redis_error, touches_keys, uses_memory};
 use super::client::no_touch_setting;
 use super::connection::Connection;
 use super::dispatch::is_in_transaction;
@@ -112,7 +112,7 @@ impl Session {
                 is_no_touch = is_on;
             } else if is_in_transaction(call) {
                 let database = u32::try_from(database).unwrap_or(0);
-                are_uses.push(is_use(is_no_touch, &call.arguments));
+                are_uses.push(touches_keys(is_no_touch, &call.arguments));
                 commands.push(RedisCommand { database, arguments: call.arguments.clone() });
             }
         }
@@ -161,9 +161,10 @@ impl Session {
         let began = clock::now();
         let done = if only_reads && watched.is_empty() {
             let member = &self.api.member;
-            let is_use = |at: usize| are_uses[at];
-            let replies =
-                member.redis_read_all(&self.client, self.allows_stale, &commands, is_use).await;
+            let touches_keys = |at: usize| are_uses[at];
+            let replies = member
+                .redis_read_all(&self.client, self.allows_stale, &commands, touches_keys)
+                .await;
             replies.map(Some)
         } else {
             self.write_transaction(commands, watched).await

@@ -27,24 +27,25 @@ const REDIS_ACCESSES_REPORTED_MAX: usize = 100_000;
 const REDIS_ACCESSES_HALVING_ROUNDS: u32 = 240;
 
 /// Commands that do not count as a use of their keys, as in Redis.
-const NO_USE: [&str; 8] =
+const NO_TOUCH_COMMANDS: [&str; 8] =
     ["exists", "expiretime", "memory", "object", "pexpiretime", "pttl", "ttl", "type"];
 
 impl Member {
-    /// Counts the hits and misses of a read command. If `is_use` is set and the eviction policy needs it, also records
+    /// Counts the hits and misses of a read command. If `touches_keys` is set and the eviction policy needs it, also records
     /// the use of its keys.
-    pub(super) fn record_read(&self, view: &View<'_>, command: &RedisCommand, is_use: bool) {
+    pub(super) fn record_read(&self, view: &View<'_>, command: &RedisCommand, touches_keys: bool) {
         let found = command.arguments.first().and_then(|name| command::find(name));
         let Some((spec, _)) = found.filter(|(spec, _)| matches!(spec.run, Run::Read(_))) else {
             return;
         };
         let redis = &self.redis;
         let there = view.of(command.database as usize);
-        let is_use = is_use && redis.usage.is_on() && !NO_USE.contains(&spec.name);
+        let touches_keys =
+            touches_keys && redis.usage.is_on() && !NO_TOUCH_COMMANDS.contains(&spec.name);
         for key in spec.keys_of(&command.arguments) {
             let count = if there.version(key) == 0 { &redis.misses } else { &redis.hits };
             count.fetch_add(1, Relaxed);
-            if is_use {
+            if touches_keys {
                 redis.usage.record_read(view.key_hash(key), view.newest());
             } else if spec.name == "object" {
                 view.set_reads(redis.usage.reads(view.key_hash(key)));

@@ -116,7 +116,7 @@ impl Member {
         }
     }
 
-    /// Executes read-only commands on one state of the keys, and returns their replies. `is_use` returns whether a
+    /// Executes read-only commands on one state of the keys, and returns their replies. `touches_keys` returns whether a
     /// command, given by its position, counts as a use of its keys for eviction.
     ///
     /// # Errors
@@ -126,7 +126,7 @@ impl Member {
         client: &Client,
         allows_stale: bool,
         commands: &[RedisCommand],
-        is_use: impl Fn(usize) -> bool,
+        touches_keys: impl Fn(usize) -> bool,
     ) -> Result<Vec<Reply>, Error> {
         let read = |view: &View<'_>, state: &Store| {
             let mut misses = Vec::new();
@@ -136,7 +136,7 @@ impl Member {
                 // Checked here and not before the barrier, so that permissions are as current as the keys.
                 match state.permits_redis(client.caller(), number, &command.arguments) {
                     Ok(()) => {
-                        self.record_read(view, command, is_use(at));
+                        self.record_read(view, command, touches_keys(at));
                         let reply = view.call_in(number, &command.arguments);
                         if !matches!(reply, Reply::Error(_)) {
                             misses.extend(view.misses(number, &command.arguments));

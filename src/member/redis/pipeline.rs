@@ -21,7 +21,7 @@ impl Member {
         // While a long script is applied, the sizes of the keys are unknown. Each command that depends on them then
         // becomes a part of its own.
         let costs = fixed_costs(&commands, SCRIPT_MICROS).unwrap_or_else(|| {
-            let state = self.node.replica().state.read_briefly();
+            let state = self.node.replica().state.try_read_briefly();
             let cost = |command| cost_of(command, state.as_deref(), SCRIPT_MICROS);
             commands.iter().map(|command| cost(command).unwrap_or(PART_MICROS)).collect()
         });

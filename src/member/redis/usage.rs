@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn keys_that_any_member_reads_are_kept() {
-        let policy = |order| Policy { order, only_ending: false, samples: 5 };
+        let policy = |order| Policy { order, volatile_only: false, samples: 5 };
         let leader = KeyUsage::default();
         let other = KeyUsage::default();
         for order in [Order::Recent, Order::Frequent] {
@@ -174,8 +174,8 @@ mod tests {
             assert_eq!(leader.least_used(policy(order), all, 250).len(), 3);
             leader.decay();
         }
-        leader.set_policy(Some(policy(Order::Chance)));
+        leader.set_policy(Some(policy(Order::Random)));
         assert!(!leader.is_on());
-        assert_eq!(leader.least_used(policy(Order::Chance), keys(9), 200).len(), 2);
+        assert_eq!(leader.least_used(policy(Order::Random), keys(9), 200).len(), 2);
     }
 }

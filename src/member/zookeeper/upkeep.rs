@@ -26,7 +26,7 @@ const CHECKS_PER_NODE_CHECK: u32 = 240;
 
 /// Takes sessions from the front until their ephemeral nodes total [`EPHEMERALS_MAX`]. The others are still due at the
 /// next check.
-fn take_some(tree: &Tree, mut sessions: Vec<i64>) -> Vec<i64> {
+fn limit_by_ephemerals(tree: &Tree, mut sessions: Vec<i64>) -> Vec<i64> {
     let mut nodes = 0;
     let is_enough = |id: &i64| {
         let is_enough = nodes >= EPHEMERALS_MAX;
@@ -68,13 +68,13 @@ impl Member {
             });
         }
         match (self.node.is_leader(), self.node.has_leader()) {
-            (true, true) => self.end_what_is_due(client),
+            (true, true) => self.expire_due(client),
             (true, false) => self.proposer.majority_lost(),
             (false, _) => {}
         }
     }
 
-    fn end_what_is_due(self: &Arc<Self>, client: &Client) {
+    fn expire_due(self: &Arc<Self>, client: &Client) {
         let local = &self.zookeeper;
         if local.is_ending.load(Relaxed) {
             return;
@@ -82,7 +82,7 @@ impl Member {
         let Some(state) = self.node.replica().state.try_read() else { return };
         let tree = state.zookeeper();
         let clock_ms = self.node.clock_ms();
-        let sessions = take_some(tree, tree.due_sessions(clock_ms, DUE_MAX));
+        let sessions = limit_by_ephemerals(tree, tree.due_sessions(clock_ms, DUE_MAX));
         let checks = local.checks.fetch_add(1, Relaxed);
         let is_node_check = checks % CHECKS_PER_NODE_CHECK == CHECKS_PER_NODE_CHECK - 1;
         let nodes = if is_node_check { tree.due_nodes(clock_ms, DUE_MAX) } else { Vec::new() };

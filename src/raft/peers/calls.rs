@@ -31,7 +31,7 @@ impl Peers {
     /// Records whether `target` could be reached, for a call that every member answers within its timeout.
     fn record<T>(&self, target: u64, result: Result<T, tonic::Status>) -> Result<T, tonic::Status> {
         match &result {
-            Err(status) if is_silence(status) => self.mark_unreachable(target, status),
+            Err(status) if is_unanswered(status) => self.mark_unreachable(target, status),
             _ => self.mark_reachable(target),
         }
         result
@@ -234,7 +234,7 @@ impl Peers {
 }
 
 /// Whether a call got no response from the member.
-fn is_silence(status: &tonic::Status) -> bool {
+fn is_unanswered(status: &tonic::Status) -> bool {
     // tonic reports its own timeout as `Cancelled`.
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
 }

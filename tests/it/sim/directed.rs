@@ -365,7 +365,7 @@ fn keep_alive_waits_for_a_pending_expiry(seed: u64) -> Vec<String> {
         let calls = cluster.world.net.counts().calls - calls;
         if calls > 1000 {
             let text = format!("{calls} calls in 10 s");
-            cluster.violated("a follower asks for an ending lease now and then", text);
+            cluster.violated("a follower polls an expiring lease at a bounded rate", text);
         }
         stall(Duration::ZERO);
     })
@@ -405,7 +405,7 @@ fn idle_time_counts_towards_ttls(seed: u64) -> Vec<String> {
             }
             let late = (clock::now() - granted).saturating_sub(TTL);
             if late > Duration::from_secs(5) {
-                let text = format!("{late:?} after its end it is there");
+                let text = format!("the lease still exists {late:?} after its expiry");
                 return cluster.violated("a lease ends (remaining TTL survives)", text);
             }
             sleep(Duration::from_millis(50)).await;
@@ -510,7 +510,7 @@ fn slow_receiver_fills_no_disk(seed: u64) -> Vec<String> {
         let (longest, _) = catch_up(cluster, 20, (48, 60)).await;
         let limit = (limits::LOG_PINNED_TIMES_MAX + 4) * cluster.world.plan.log_retained_bytes_max;
         if longest > limit {
-            let text = format!("{longest} bytes were kept, {limit} may be");
+            let text = format!("{longest} bytes were kept, the limit is {limit}");
             cluster.violated("the log is dropped, however slowly a snapshot is taken", text);
         }
     })
@@ -605,7 +605,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
         let connection = connection(&cluster.world, &cluster.hosts, first);
         let answer = connection.call(Op::KeepAlive(LeaseKeepAliveRequest { id: 5 })).await;
         if matches!(&answer, Outcome::Ok(Reply::KeepAlive(alive)) if alive.ttl > 0) {
-            cluster.violated("a deposed leader answers for no lease", format!("{answer:?}"));
+            cluster.violated("a deposed leader renews no lease", format!("{answer:?}"));
         }
         cluster.world.net.heal();
     })

@@ -40,7 +40,7 @@ impl Disk {
     /// Allocates all space but about `left` bytes.
     pub(crate) fn fill(&self, left: u64) {
         for number in 0_u64.. {
-            let all = statvfs(&self.place).expect("a mounted disk tells its space");
+            let all = statvfs(&self.place).expect("a mounted disk reports its free space");
             let free = all.f_bavail * all.f_frsize;
             let Some(bytes) = free.checked_sub(left + GRAIN_BYTES) else { return };
             // The first file takes all of these bytes. It may not fit, because other processes allocate space too. Each

@@ -294,9 +294,9 @@ impl Nemesis {
     }
 }
 
-/// Waits until `is_so`; panics at the deadline.
-async fn until(is_so: impl Fn() -> bool, deadline: Instant) {
-    while !is_so() {
+/// Waits until `condition` holds; panics at the deadline.
+async fn until(condition: impl Fn() -> bool, deadline: Instant) {
+    while !condition() {
         assert!(clock::now() < deadline, "violation: no client can write during one fault");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -103,10 +103,10 @@ pub(crate) async fn run(
     if let Some(data_dir) = &args.data_dir {
         return offline::migrate(data_dir, &args.target_version, out);
     }
-    if args.from.iter().any(|url| Location::is_one(url)) {
+    if args.from.iter().any(|url| Location::has_scheme(url)) {
         return redis::run(args, flags, out).await;
     }
-    if args.from.iter().any(|url| crate::zookeeper::Location::is_one(url)) {
+    if args.from.iter().any(|url| crate::zookeeper::Location::has_scheme(url)) {
         return zookeeper::run(args, flags, out).await;
     }
     migrate_keys(args, flags, out).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-use crate::dial::{Address, Dialer, Secrecy, Socket, percent_decoded};
+use crate::dial::{Address, Dialer, Socket, TlsMode, percent_decoded};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::tls;
@@ -88,7 +88,7 @@ pub(super) struct Location {
 
 impl Location {
     /// Whether `url` has a scheme of Redis.
-    pub(super) fn is_one(url: &str) -> bool {
+    pub(super) fn has_scheme(url: &str) -> bool {
         url.starts_with("redis://") || url.starts_with("rediss://")
     }
 
@@ -144,7 +144,7 @@ impl Connection {
         let scheme = if location.uses_tls { "https" } else { "http" };
         let address = Address::parse(&format!("{scheme}://{}", location.address))?;
         let settings =
-            (address.secrecy == Secrecy::Always).then(|| tls::settings(flags)).transpose()?;
+            (address.tls_mode == TlsMode::Always).then(|| tls::settings(flags)).transpose()?;
         let connecting = Dialer::new(address, settings)?;
         let connected = timeout(flags.command_timeout, connecting.connect(None)).await;
         let failed = |error: &dyn std::fmt::Display| {

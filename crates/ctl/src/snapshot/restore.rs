@@ -99,7 +99,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     create_private_dir(&part)?;
     if let Some(owner) = owner {
         // Change the owner before copying, so that the next attempt finds the right owner if this one is killed.
-        give(&created, owner)?;
+        chown_recursive(&created, owner)?;
     }
     let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {
         let plan = json!({
@@ -120,7 +120,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         return Err(error);
     }
     if let Some(owner) = owner {
-        give(&part, owner)?;
+        chown_recursive(&part, owner)?;
     }
     fs::rename(&part, data_dir.join("restore"))?;
     File::open(&data_dir)?.sync_all()?;
@@ -146,10 +146,10 @@ fn first_missing(data_dir: &Path) -> &Path {
 }
 
 /// Changes the owner of a directory with everything in it.
-fn give(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> {
+fn chown_recursive(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> {
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
-            give(&entry?.path(), (user, group))?;
+            chown_recursive(&entry?.path(), (user, group))?;
         }
     }
     Ok(std::os::unix::fs::lchown(path, Some(user), Some(group))?)

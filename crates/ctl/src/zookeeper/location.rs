@@ -21,7 +21,7 @@ pub(crate) struct Location {
 
 impl Location {
     /// Whether `url` has one of ZooKeeper's schemes.
-    pub(crate) fn is_one(url: &str) -> bool {
+    pub(crate) fn has_scheme(url: &str) -> bool {
         url.starts_with("zookeeper://") || url.starts_with("zookeepers://")
     }
 
@@ -32,7 +32,7 @@ impl Location {
             Error::BadArgs(format!("invalid URL of a ZooKeeper server: {reason}; expected {form}"))
         };
         let (scheme, rest) = url.split_once("://").ok_or_else(|| invalid("no scheme"))?;
-        if !Location::is_one(url) {
+        if !Location::has_scheme(url) {
             return Err(invalid(&format!("the scheme is {scheme:?}")));
         }
         let (login, place) = match rest.rsplit_once('@') {

@@ -12,7 +12,7 @@ use crate::codec::{Reader, put_number};
 use crate::digest::Digest;
 
 /// The maximum number of old requests that are discarded when a new one is added.
-const FORGOTTEN_BESIDE: usize = 4;
+const DISCARDED_PER_INSERT_MAX: usize = 4;
 
 /// The maximum number of requests that a new one evicts if the limit is reached. One response can be larger than
 /// thousands of others combined.
@@ -77,7 +77,7 @@ impl Recent {
 
     /// Adds a request. If the limit is reached, the oldest ones are forgotten.
     pub(crate) fn add(&mut self, id: Digest, content: Vec<u8>, now_ms: u64, writer: &mut Writer) {
-        self.forget_old(now_ms, FORGOTTEN_BESIDE, writer);
+        self.forget_old(now_ms, DISCARDED_PER_INSERT_MAX, writer);
         for _ in 0..EVICTED_BESIDE {
             if !self.is_over_limit() {
                 break;

@@ -10,7 +10,7 @@ use super::recent::{self, Recent};
 use super::table::Table;
 
 /// The number of entries of removed indexes that each log entry frees.
-const FREED_BESIDE: usize = 2000;
+const FREED_PER_ENTRY: usize = 2000;
 
 /// All tables, and what belongs to them.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ impl Tables {
 
     /// Frees some of the memory of removed indexes.
     pub(super) fn free_some(&mut self) {
-        for _ in 0..FREED_BESIDE {
+        for _ in 0..FREED_PER_ENTRY {
             let Some(entries) = self.garbage.last_mut() else { return };
             if entries.pop_first().is_none() {
                 self.garbage.pop();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::ranges::store;
-use super::sorted::{Condition, give};
+use super::sorted::{Condition, set_scores};
 use super::{Args, Spec, is, table};
 use crate::command::Run::{Read, Write};
 use crate::geohash::{Point, Shape};
@@ -89,7 +89,7 @@ fn geoadd(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         Ok((point(longitude, latitude)?.number() as f64, &member[..]))
     });
     let members: Result<Vec<(f64, &[u8])>, Error> = numbered.collect();
-    give(work, &args[1], &condition, &members?)
+    set_scores(work, &args[1], &condition, &members?)
 }
 
 fn geodist(view: &View<'_>, args: Args<'_>) -> Answer {

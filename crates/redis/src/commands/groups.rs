@@ -222,7 +222,7 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let given_ms = given_ms.filter(|at| *at <= now_ms).unwrap_or(now_ms);
     let (is_new, found) = change(work, key, name, |stream, group| {
         group.last = group.last.max(claim.last);
-        let is_new = group.meet(consumer, now_ms);
+        let is_new = group.touch_consumer(consumer, now_ms);
         let mut found = Vec::new();
         for id in ids {
             let pending = group.pending(id);
@@ -237,7 +237,7 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             if may_go {
                 let before = pending.map_or(1, |pending| pending.times);
                 let times = claim.times.unwrap_or(before + u64::from(!claim.wants_ids));
-                group.give(id, consumer, given_ms, times);
+                group.assign_pending(id, consumer, given_ms, times);
                 group.active(consumer, now_ms);
                 found.push(claimed(entry, claim.wants_ids));
             }
@@ -276,7 +276,7 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     group(&work.view(), key, name)?;
     let now_ms = work.now_ms();
     let (is_new, reply) = change(work, key, name, |stream, group| {
-        let is_new = group.meet(consumer, now_ms);
+        let is_new = group.touch_consumer(consumer, now_ms);
         let looks = count.saturating_mul(LOOKS_FOR_EACH);
         let mut found = Vec::new();
         let mut gone = Vec::new();
@@ -300,7 +300,7 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
                     gone.push(Reply::text(id.to_string()));
                 }
                 Some(entry) if idle_ms(now_ms, it.given_ms) >= idle_ms_min => {
-                    group.give(id, consumer, now_ms, it.times + u64::from(!wants_ids));
+                    group.assign_pending(id, consumer, now_ms, it.times + u64::from(!wants_ids));
                     group.active(consumer, now_ms);
                     found.push(claimed(entry, wants_ids));
                 }
@@ -349,9 +349,9 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let mut found = Vec::new();
     for (key, known) in read.keys.iter().zip(known) {
         let (is_new, entries) = change(work, key, name, |stream, group| {
-            let is_new = group.meet(consumer, now_ms);
+            let is_new = group.touch_consumer(consumer, now_ms);
             let entries = match known {
-                Some(known) => Some(own_again(stream, group, &read, known, now_ms)),
+                Some(known) => Some(read_pending(stream, group, &read, known, now_ms)),
                 None => fresh(stream, group, &read, now_ms),
             };
             (is_new, entries)
@@ -365,7 +365,7 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 /// The entries after `known` that were already delivered to this consumer and are still pending.
-fn own_again(
+fn read_pending(
     stream: &Stream,
     group: &mut Group,
     read: &ReadArgs<'_>,
@@ -378,7 +378,7 @@ fn own_again(
     let own: Vec<_> = own.take(read.count).map(|(id, _, it)| (id, it.times)).collect();
     let again = own.into_iter().map(|(id, times)| match stream.entry(id) {
         Some(entry) => {
-            group.give(id, consumer, now_ms, times + 1);
+            group.assign_pending(id, consumer, now_ms, times + 1);
             entry_reply(entry)
         }
         None => Reply::Array(vec![Reply::text(id.to_string()), Reply::NullArray]),
@@ -405,7 +405,7 @@ fn fresh(
         };
         group.last = id;
         if !read.is_acknowledged {
-            group.give(id, consumer, now_ms, 1);
+            group.assign_pending(id, consumer, now_ms, 1);
             group.active(consumer, now_ms);
         }
         entry_reply(entry)

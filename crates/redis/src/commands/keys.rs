@@ -313,7 +313,7 @@ fn swapdb(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn object(view: &View<'_>, args: Args<'_>) -> Answer {
-    let part = super::part("object", super::parts_of("object"), args)?;
+    let part = super::find_subcommand("object", super::subcommands_of("object"), args)?;
     if part == "help" {
         let lines = ["ENCODING <key>", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>"];
         return Ok(Reply::Array(lines.iter().map(|line| Reply::Status((*line).into())).collect()));

@@ -10,7 +10,7 @@ use crate::rules::Rules;
 /// The maximum result of [`words`]: it takes 128 MB of memory, and blocks the apply loop for tens of milliseconds.
 pub(crate) const WORDS_MAX: usize = 1 << 24;
 /// The maximum number of pairs of bytes at level 1.
-const PAIRS_MAX_1: usize = 1 << 24;
+const LEVEL_1_PAIRS_MAX: usize = 1 << 24;
 
 /// The number of words that are computed to compare strings of these lengths.
 pub(crate) fn words(one: usize, other: usize) -> usize {
@@ -65,7 +65,7 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
         ));
     }
     let is_level_1 = view.space.rules < Rules::Level2;
-    if is_level_1 && one.len().saturating_mul(other.len()) > PAIRS_MAX_1 {
+    if is_level_1 && one.len().saturating_mul(other.len()) > LEVEL_1_PAIRS_MAX {
         return Err(Error::new(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));

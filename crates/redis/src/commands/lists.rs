@@ -171,7 +171,7 @@ pub(super) fn counted_keys(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), Error
 }
 
 /// Parses the COUNT option of commands that pop from one of several keys.
-pub(super) fn behind_count(args: Args<'_>) -> Result<usize, Error> {
+pub(super) fn parse_count_option(args: Args<'_>) -> Result<usize, Error> {
     match args {
         [] => Ok(1),
         [word, count] if is(word, "COUNT") => {
@@ -186,7 +186,7 @@ fn lmpop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let (keys, rest) = counted_keys(&args[1..])?;
     let (end, rest) = rest.split_first().ok_or(Error::SYNTAX)?;
     let end = end_of(end)?;
-    let count = behind_count(rest)?;
+    let count = parse_count_option(rest)?;
     for key in keys {
         let taken = take(work, key, end, count)?;
         if !taken.is_empty() {

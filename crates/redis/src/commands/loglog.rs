@@ -29,7 +29,7 @@ const SPARSE_BYTES_MAX: usize = 3000;
 /// The highest register value that the sparse format can represent.
 const SPARSE_RANK_MAX: u8 = 32;
 
-const NOT_ONE: Error = Error::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const NOT_HYPERLOGLOG: Error = Error::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const DAMAGED: Error = Error::new("INVALIDOBJ Corrupted HLL object detected");
 
 struct Registers(Vec<u8>);
@@ -42,12 +42,12 @@ impl Default for Registers {
 
 impl Registers {
     fn read(text: &[u8]) -> Result<Registers, Error> {
-        let (head, body) = text.split_at_checked(HEAD_BYTES).ok_or(NOT_ONE)?;
+        let (head, body) = text.split_at_checked(HEAD_BYTES).ok_or(NOT_HYPERLOGLOG)?;
         if head.starts_with(SPARSE) {
             return Registers::from_runs(body).ok_or(DAMAGED);
         }
         if !head.starts_with(DENSE) || body.len() != DENSE_BYTES {
-            return Err(NOT_ONE);
+            return Err(NOT_HYPERLOGLOG);
         }
         // Three bytes contain four registers, starting with the lowest bits.
         let four = |part: &[u8; 3]| {
@@ -264,7 +264,7 @@ mod tests {
             let error = registers.count().abs_diff(u64::from(count));
             assert!(error <= u64::from(count) / 50, "{count} came out as {}", registers.count());
         }
-        assert_eq!(Registers::read(b"HYLL").err(), Some(NOT_ONE));
+        assert_eq!(Registers::read(b"HYLL").err(), Some(NOT_HYPERLOGLOG));
         assert_eq!(Registers::read(&[&SPARSE[..], &[0; 12]].concat()).err(), Some(DAMAGED));
     }
 }

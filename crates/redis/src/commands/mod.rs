@@ -14,7 +14,6 @@ mod keys;
 pub(crate) mod lcs;
 mod lists;
 mod loglog;
-mod parts;
 mod ranges;
 mod scan;
 mod session;
@@ -23,6 +22,7 @@ mod sort;
 mod sorted;
 mod streams;
 mod strings;
+mod subcommands;
 mod xgroup;
 mod xread;
 
@@ -48,10 +48,10 @@ macro_rules! table {
 pub(crate) use hashes::{DRAWN_MAX, REPEATING_COUNT_MAX};
 pub use lists::timeout_seconds;
 pub(crate) use lists::trims as list_trims;
-pub use parts::{check_part, full_name, full_names, part, parts_of};
 pub(crate) use ranges::removals;
 pub(crate) use streams::trims as stream_trims;
 pub(crate) use strings::returned_bytes;
+pub use subcommands::{check_subcommand, find_subcommand, full_name, full_names, subcommands_of};
 pub(crate) use table;
 pub use xread::{block_seconds, consumer_group, known_ids};
 pub(crate) use xread::{check_in_script, counted_read, read, read_max};
@@ -110,7 +110,7 @@ pub(crate) fn option_value<T>(
 }
 
 /// Redis's error for an unknown subcommand or a wrong number of arguments.
-pub(crate) fn unknown_part(command: &str, part: &str) -> Error {
+pub(crate) fn unknown_subcommand(command: &str, part: &str) -> Error {
     let text = "unknown subcommand or wrong number of arguments for";
     Error(format!("ERR {text} '{part}'. Try {command} HELP.").into())
 }
@@ -124,11 +124,11 @@ fn trim_at(args: Args<'_>) -> Option<usize> {
 
 /// Whether XADD or XTRIM removes few entries: either none, or a limited number because of `~`.
 pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
-    let is_about = |at: usize| {
+    let is_approximate = |at: usize| {
         let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));
         args.get(at + 1).is_some_and(|arg| &arg[..] == b"~") && !has_limit
     };
-    matches!(name, "xadd" | "xtrim") && trim_at(args).is_none_or(is_about)
+    matches!(name, "xadd" | "xtrim") && trim_at(args).is_none_or(is_approximate)
 }
 
 /// The number of elements that a command returns, stores or removes, if it can be computed in a short time.

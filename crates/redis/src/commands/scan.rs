@@ -36,8 +36,8 @@ struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    /// Parses the options. TYPE is accepted only if `types_for` gives the rules to validate it with.
-    fn read(args: Args<'a>, types_for: Option<Rules>) -> Result<Self, Error> {
+    /// Parses the options. TYPE is accepted only if `type_rules` gives the rules to validate it with.
+    fn read(args: Args<'a>, type_rules: Option<Rules>) -> Result<Self, Error> {
         let mut options = ScanArgs { count: 10, pattern: None, type_name: None };
         let (pairs, rest) = args.as_chunks::<2>();
         for [option, value] in pairs {
@@ -47,7 +47,7 @@ impl<'a> ScanArgs<'a> {
                     usize::try_from(count).ok().filter(|it| *it > 0).ok_or(Error::SYNTAX)?;
             } else if is(option, "MATCH") {
                 options.pattern = Some(value);
-            } else if let Some(rules) = types_for
+            } else if let Some(rules) = type_rules
                 && is(option, "TYPE")
             {
                 // As in Redis, an unknown type matches no key. At level 1, it is refused.

@@ -1,7 +1,7 @@
 //! Sorted sets: commands for individual members and their scores.
 
 use super::hashes::{chosen, random_count};
-use super::lists::{behind_count, counted_keys, pop_count, timeout_seconds};
+use super::lists::{counted_keys, parse_count_option, pop_count, timeout_seconds};
 use super::{Args, Spec, is, table};
 use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
@@ -122,11 +122,11 @@ fn zadd(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let rules = work.space.rules;
     let members: Result<Vec<(f64, &[u8])>, Error> =
         pairs.iter().map(|[score, member]| Ok((float_by(rules, score)?, &member[..]))).collect();
-    give(work, &args[1], &condition, &members?)
+    set_scores(work, &args[1], &condition, &members?)
 }
 
 /// Sets the scores of members.
-pub(super) fn give(
+pub(super) fn set_scores(
     work: &mut Work<'_>,
     key: &[u8],
     condition: &Condition,
@@ -165,7 +165,7 @@ pub(super) fn give(
 fn zincrby(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let condition = Condition { adds: true, ..Condition::default() };
     let amount = float_by(work.space.rules, &args[2])?;
-    give(work, &args[1], &condition, &[(amount, &args[3])])
+    set_scores(work, &args[1], &condition, &[(amount, &args[3])])
 }
 
 fn zrem(work: &mut Work<'_>, args: Args<'_>) -> Answer {
@@ -305,7 +305,7 @@ fn zmpop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if !is(end, "MIN") && !is(end, "MAX") {
         return Err(Error::SYNTAX);
     }
-    let count = behind_count(rest)?;
+    let count = parse_count_option(rest)?;
     for key in keys {
         let taken = take(work, key, is(end, "MIN"), count)?;
         if !taken.is_empty() {

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 
 use super::xread::xread;
-use super::{Args, Spec, groups, is, option_value, part, parts_of, table, trim_at, unknown_part};
+use super::{
+    Args, Spec, find_subcommand, groups, is, option_value, subcommands_of, table, trim_at,
+    unknown_subcommand,
+};
 use crate::command::Run::{Read, Write};
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::stream::{Entry, Id, Stream};
@@ -60,7 +63,7 @@ enum Collection {
 struct Trim {
     kept: Collection,
     /// Whether more entries than requested may be kept (`~`).
-    is_about: bool,
+    is_approximate: bool,
     limit: Option<usize>,
 }
 
@@ -69,11 +72,11 @@ impl Trim {
     fn read(args: Args<'_>, rules: Rules) -> Result<(Trim, usize), Error> {
         let is_len = is(&args[0], "MAXLEN");
         let mut at = 1;
-        let mut is_about = false;
+        let mut is_approximate = false;
         if let [word, _, ..] = &args[at..]
             && matches!(&word[..], b"~" | b"=")
         {
-            is_about = &word[..] == b"~";
+            is_approximate = &word[..] == b"~";
             at += 1;
         }
         let threshold = args.get(at).ok_or(Error::SYNTAX)?;
@@ -94,12 +97,12 @@ impl Trim {
             limit = Some(usize::try_from(count).map_err(|_| refusal)?);
             at += 2;
         }
-        Ok((Trim { kept, is_about, limit }, at))
+        Ok((Trim { kept, is_approximate, limit }, at))
     }
 
     fn check(&self) -> Result<(), Error> {
         let refusal = "ERR syntax error, LIMIT cannot be used without the special ~ option";
-        if self.limit.is_some() && !self.is_about { Err(Error::new(refusal)) } else { Ok(()) }
+        if self.limit.is_some() && !self.is_approximate { Err(Error::new(refusal)) } else { Ok(()) }
     }
 
     /// The number of entries to delete at the start.
@@ -108,7 +111,7 @@ impl Trim {
             Collection::Newest(len) => stream.count().saturating_sub(len),
             Collection::From(id) => stream.count_before(id),
         };
-        if !self.is_about {
+        if !self.is_approximate {
             return count;
         }
         let limit = match self.limit {
@@ -260,7 +263,7 @@ pub(super) fn trimmed(view: &View<'_>, args: Args<'_>) -> usize {
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (trim, count) = Trim::read(&args[2..], view.space.rules).ok()?;
     // LIMIT and further arguments are errors.
-    if trim.is_about || trim.limit.is_some() || 2 + count != args.len() {
+    if trim.is_approximate || trim.limit.is_some() || 2 + count != args.len() {
         return None;
     }
     let stream = view.get::<Stream>(&args[1]).ok().flatten()?;
@@ -439,7 +442,7 @@ fn xrevrange(view: &View<'_>, args: Args<'_>) -> Answer {
 }
 
 fn xinfo(view: &View<'_>, args: Args<'_>) -> Answer {
-    let wanted = part("xinfo", parts_of("xinfo"), args)?;
+    let wanted = find_subcommand("xinfo", subcommands_of("xinfo"), args)?;
     if wanted == "help" {
         let shown =
             ["STREAM <key> [FULL [COUNT <count>]]", "GROUPS <key>", "CONSUMERS <key> <group>"];
@@ -464,7 +467,7 @@ fn stream_info(view: &View<'_>, stream: &Stream, options: Args<'_>) -> Answer {
         [word, count_word, count] if is(word, "FULL") && is(count_word, "COUNT") => {
             Some(usize::try_from(integer(count)?).unwrap_or(10))
         }
-        _ => return Err(unknown_part("XINFO", "STREAM")),
+        _ => return Err(unknown_subcommand("XINFO", "STREAM")),
     };
     let full = full.map(|count| if count == 0 { usize::MAX } else { count });
     let blocks = stream.count().div_ceil(BLOCK_ENTRIES);

@@ -2,7 +2,7 @@
 
 use super::groups::{change, no_group_of, notify_consumer_created};
 use super::streams::id;
-use super::{Args, is, part, parts_of, unknown_part};
+use super::{Args, find_subcommand, is, subcommands_of, unknown_subcommand};
 use crate::keyspace::Work;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::group::Group;
@@ -35,7 +35,7 @@ impl GroupOptions {
                 }
                 options.read = u64::try_from(count).ok();
             } else {
-                return Err(unknown_part("XGROUP", &args[1].escape_ascii().to_string()));
+                return Err(unknown_subcommand("XGROUP", &args[1].escape_ascii().to_string()));
             }
         }
         Ok(options)
@@ -43,8 +43,8 @@ impl GroupOptions {
 }
 
 pub(super) fn xgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
-    let parts = parts_of("xgroup");
-    let name = part("xgroup", parts, args)?;
+    let parts = subcommands_of("xgroup");
+    let name = find_subcommand("xgroup", parts, args)?;
     if name == "help" {
         let shown = |(name, _): &(&str, i32)| Reply::Status(name.to_ascii_uppercase().into());
         return Ok(Reply::Array(parts.iter().map(shown).collect()));
@@ -91,7 +91,7 @@ pub(super) fn xgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         "destroy" => Ok(Reply::Integer(0)),
         "createconsumer" => create_consumer(work, key, group, &args[4]),
         _ => {
-            let gone = change(work, key, group, |_, group| group.dismiss(&args[4]))?;
+            let gone = change(work, key, group, |_, group| group.remove_consumer(&args[4]))?;
             if gone.is_some() {
                 work.notify(class::STREAM, "xgroup-delconsumer", key);
             }
@@ -116,7 +116,7 @@ fn create_consumer(work: &mut Work<'_>, key: &[u8], group: &[u8], name: &[u8]) -
         stream.groups.get(group).is_some_and(|group| group.consumer(name).is_some())
     });
     if !is_known {
-        change(work, key, group, |_, group| group.meet(name, now_ms))?;
+        change(work, key, group, |_, group| group.touch_consumer(name, now_ms))?;
     }
     notify_consumer_created(work, key, !is_known);
     Ok(Reply::Integer(i64::from(!is_known)))

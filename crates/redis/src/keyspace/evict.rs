@@ -26,7 +26,7 @@ pub enum Order {
     /// Least frequently used keys first.
     Frequent,
     /// Random keys.
-    Chance,
+    Random,
     /// Keys with the earliest expiry first.
     Deadline,
 }
@@ -37,7 +37,7 @@ pub struct Policy {
     /// The order of eviction.
     pub order: Order,
     /// Whether only keys with an expiry are evicted.
-    pub only_ending: bool,
+    pub volatile_only: bool,
     /// The number of keys that are compared for each evicted key.
     pub samples: usize,
 }
@@ -46,11 +46,11 @@ pub struct Policy {
 const POLICIES: [(&str, Option<(Order, bool)>); 8] = [
     ("volatile-lru", Some((Order::Recent, true))),
     ("volatile-lfu", Some((Order::Frequent, true))),
-    ("volatile-random", Some((Order::Chance, true))),
+    ("volatile-random", Some((Order::Random, true))),
     ("volatile-ttl", Some((Order::Deadline, true))),
     ("allkeys-lru", Some((Order::Recent, false))),
     ("allkeys-lfu", Some((Order::Frequent, false))),
-    ("allkeys-random", Some((Order::Chance, false))),
+    ("allkeys-random", Some((Order::Random, false))),
     ("noeviction", None),
 ];
 
@@ -90,9 +90,9 @@ impl Keyspace {
     pub(super) fn policy_of(&self) -> Option<Policy> {
         let name = self.setting("maxmemory-policy")?;
         let (_, policy) = POLICIES.iter().find(|(known, _)| *known == name)?;
-        let (order, only_ending) = (*policy)?;
+        let (order, volatile_only) = (*policy)?;
         let samples = self.setting("maxmemory-samples").and_then(|samples| samples.parse().ok());
-        Some(Policy { order, only_ending, samples: samples.unwrap_or(5).clamp(1, 64) })
+        Some(Policy { order, volatile_only, samples: samples.unwrap_or(5).clamp(1, 64) })
     }
 
     /// The policy when memory is full; `None` if commands that need memory are refused instead.
@@ -121,7 +121,7 @@ impl Keyspace {
 
     fn some_entries(&self, policy: Policy, random: u64, count: usize) -> (usize, Vec<&Entry>) {
         let size = |database: &Database| {
-            if policy.only_ending { database.deadlines.len() } else { database.table.len() }
+            if policy.volatile_only { database.deadlines.len() } else { database.table.len() }
         };
         let all = (0..DATABASES).map(|number| size(self.database(number))).sum::<usize>() as u64;
         if all == 0 {
@@ -138,7 +138,7 @@ impl Keyspace {
         let number = number.unwrap_or(0);
         let database = self.database(number);
         if policy.order != Order::Deadline {
-            let found = database.some(policy.only_ending, random.rotate_left(32), count);
+            let found = database.some(policy.volatile_only, random.rotate_left(32), count);
             if !found.is_empty() {
                 return (number, found);
             }
@@ -149,14 +149,14 @@ impl Keyspace {
 
 impl Database {
     /// About `count` keys with adjacent hashes, from a random position on.
-    fn some(&self, only_ending: bool, random: u64, count: usize) -> Vec<&Entry> {
-        let pages = if only_ending { LOOKED_AT_FOR_ONE } else { 2 };
+    fn some(&self, volatile_only: bool, random: u64, count: usize) -> Vec<&Entry> {
+        let pages = if volatile_only { LOOKED_AT_FOR_ONE } else { 2 };
         let mut found = Vec::new();
         let mut cursor = super::table::cursor(random);
         for _ in 0..pages {
             let (page, next) = self.table.scan(cursor, count);
             let entries = page.into_iter().map(|item| &item.it);
-            found.extend(entries.filter(|it| !only_ending || it.deadline_ms() != 0));
+            found.extend(entries.filter(|it| !volatile_only || it.deadline_ms() != 0));
             if found.len() >= count {
                 break;
             }
@@ -180,12 +180,12 @@ impl Work<'_> {
     /// Evicts keys until the memory limit is met, as far as the policy allows.
     pub(crate) fn make_room(&mut self) {
         let mut removed = 0;
-        self.space.is_short = false;
+        self.space.is_out_of_memory = false;
         while self.space.is_full() {
             let victim = self.space.policy.filter(|_| removed < REMOVED_FOR_ROOM_MAX);
             let victim = victim.and_then(|policy| self.victim(policy));
             let Some((number, name)) = victim else {
-                self.space.is_short = true;
+                self.space.is_out_of_memory = true;
                 return;
             };
             self.of(number).evict(&name);
@@ -199,7 +199,7 @@ impl Work<'_> {
         let (number, entries) = self.space.some_entries(policy, random, policy.samples);
         let first = match policy.order {
             Order::Recent | Order::Frequent => entries.iter().min_by_key(|entry| entry.version),
-            Order::Chance | Order::Deadline => entries.first(),
+            Order::Random | Order::Deadline => entries.first(),
         };
         first.map(|entry| (number, entry.name().into()))
     }

@@ -143,7 +143,7 @@ impl Group {
     }
 
     /// Records a request of the consumer `name`, and creates the consumer if necessary. Returns whether it is new.
-    pub(crate) fn meet(&mut self, name: &[u8], now_ms: u64) -> bool {
+    pub(crate) fn touch_consumer(&mut self, name: &[u8], now_ms: u64) -> bool {
         if let Some(consumer) = self.consumers.get_mut(name) {
             consumer.info.seen_ms = now_ms;
             self.known.set(name.into(), consumer.info);
@@ -169,7 +169,7 @@ impl Group {
     }
 
     /// Removes a consumer with its pending entries, and returns their number.
-    pub(crate) fn dismiss(&mut self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         self.names.remove(&consumer.info.number);
         self.known.remove(name);
@@ -181,7 +181,7 @@ impl Group {
     }
 
     /// Assigns the pending entry `id` to the consumer `name`, regardless of its previous consumer.
-    pub(crate) fn give(&mut self, id: Id, name: &[u8], given_ms: u64, times: u64) {
+    pub(crate) fn assign_pending(&mut self, id: Id, name: &[u8], given_ms: u64, times: u64) {
         let Some(number) = self.consumers.get(name).map(|it| it.info.number) else { return };
         let pending = Pending { consumer: number, given_ms, times };
         let before = self.pending.set(id.bytes()[..].into(), pending);

@@ -68,7 +68,7 @@ use value::Value;
 /// The maximum number of expired keys that [`Keyspace::expire`] removes.
 const EXPIRED_AT_ONCE: usize = 200;
 /// The same limit during a log entry with commands, whose clients are waiting.
-const EXPIRED_BESIDE: usize = 16;
+const EXPIRED_PER_ENTRY_MAX: usize = 16;
 
 /// The first slot at feature level 2, far above all slots that level 1 can have used. At level 1, SMOVE could leave
 /// members with different slots, on which random choices and versions depend. Level 2 begins at a common slot, so that
@@ -170,7 +170,7 @@ pub struct Keyspace {
     /// The eviction policy, from `maxmemory-policy`.
     policy: Option<Policy>,
     /// Whether commands that need memory are refused. It is updated before each of them.
-    pub(crate) is_short: bool,
+    pub(crate) is_out_of_memory: bool,
     /// The transaction that is being executed.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) journal: Journal,
@@ -210,7 +210,7 @@ impl Keyspace {
             rules: Rules::default(),
             events: 0,
             policy: None,
-            is_short: false,
+            is_out_of_memory: false,
             transaction: None,
             journal: Journal { next_slot: metadata.next_slot, ..Journal::default() },
             begun_slot: metadata.next_slot,
@@ -297,7 +297,7 @@ impl Keyspace {
         self.begun_slot = self.metadata.next_slot;
         self.begun_garbage = self.garbage.len();
         self.trace.begin();
-        self.expire_some(EXPIRED_BESIDE);
+        self.expire_some(EXPIRED_PER_ENTRY_MAX);
     }
 
     /// Whether a script or a transaction reached a limit after it had changed something. The keyspace must then no
@@ -317,7 +317,7 @@ impl Keyspace {
     ) -> Result<(), Error> {
         if commands.into_iter().any(needs_memory) {
             self.work(0).make_room();
-            if self.is_short {
+            if self.is_out_of_memory {
                 return Err(Error::OUT_OF_MEMORY);
             }
         }

@@ -300,7 +300,7 @@ impl<'a> Reader<'a, '_> {
         for _ in 0..self.number()? {
             let name = self.text()?;
             let seen_ms = self.time()?;
-            group.meet(&name, seen_ms.unwrap_or(0)).then_some(())?;
+            group.touch_consumer(&name, seen_ms.unwrap_or(0)).then_some(())?;
             // Redis before 7.2 stores a single time for both.
             let active_ms = if kind >= kind::STREAM_3 { self.time()? } else { seen_ms };
             if let Some(active_ms) = active_ms {
@@ -309,7 +309,7 @@ impl<'a> Reader<'a, '_> {
             for _ in 0..self.number()? {
                 let id = self.raw_id()?;
                 let (given_ms, times) = pending.remove(&id)?;
-                group.give(id, &name, given_ms, times);
+                group.assign_pending(id, &name, given_ms, times);
             }
         }
         pending.is_empty().then_some(group)

@@ -117,7 +117,7 @@ impl Budget {
     }
 
     /// Records that the script has a string of length `bytes`.
-    pub(super) fn meets(&self, bytes: usize) {
+    pub(super) fn record_string_len(&self, bytes: usize) {
         self.longest.set(self.longest.get().max(bytes));
     }
 
@@ -179,14 +179,14 @@ impl Budget {
         let value = VALUE_BYTES + elements * ELEMENT_BYTES + bytes;
         self.created.set(self.created.get().saturating_add(value));
         let is_left = self.take(VALUE_STEPS + elements as u64) && self.has_room(self.created.get());
-        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::SPENT)) }
+        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
     }
 
     /// From level 2 on: as [`Budget::creates`], for further elements of a table.
     pub(super) fn grows(&self, elements: usize) -> mlua::Result<()> {
         self.created.set(self.created.get().saturating_add(elements * ELEMENT_BYTES));
         let has_room = self.has_room(self.created.get());
-        if has_room { Ok(()) } else { Err(mlua::Error::runtime(super::SPENT)) }
+        if has_room { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
     }
 
     /// Records that Lua's memory, which includes everything created, is below the limit.
@@ -218,7 +218,7 @@ impl Budget {
     pub(super) fn tick(&self, memory: usize) -> bool {
         let growth = memory.saturating_sub(self.memory.replace(memory));
         if growth > LONG_BYTES {
-            self.meets(growth);
+            self.record_string_len(growth);
         } else {
             self.grown.set(self.grown.get().max(growth));
         }

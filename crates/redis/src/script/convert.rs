@@ -12,15 +12,15 @@ use crate::resp::on_one_line;
 /// The maximum depth of nested tables. A table may contain itself.
 const DEPTH_MAX: usize = 100;
 
-/// Converts `reply` to a Lua value, using RESP3 conventions if `is_new` is set.
-pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_new: bool) -> Result<Value> {
+/// Converts `reply` to a Lua value, using RESP3 conventions if `is_resp3` is set.
+pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_resp3: bool) -> Result<Value> {
     let table = |name: &str, value: Value| {
         let table = lua.create_table_with_capacity(0, 1)?;
         table.raw_set(name, value)?;
         Ok(Value::Table(table))
     };
     let text = |text: &[u8]| {
-        budget.meets(text.len());
+        budget.record_string_len(text.len());
         budget.creates(0, text.len())?;
         Ok::<_, mlua::Error>(Value::String(lua.create_string(text)?))
     };
@@ -32,36 +32,36 @@ pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_new: bool) ->
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(data) => text(data),
         Reply::Chunks(chunks) => text(&chunks.concat()),
-        Reply::Null | Reply::NullArray if is_new => Ok(Value::Nil),
+        Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
-        Reply::Double(number) if is_new => {
+        Reply::Double(number) if is_resp3 => {
             table("double", Value::Number(float(number.as_bytes()).unwrap_or(0.0)))
         }
         Reply::Double(number) => text(number.as_bytes()),
         Reply::Verbatim(all) => text(all.as_bytes()),
         Reply::BigNumber(all) | Reply::Formatted(_, all) => text(all),
-        Reply::Boolean(is_so) if is_new => Ok(Value::Boolean(*is_so)),
-        Reply::Boolean(is_so) => Ok(Value::Number(f64::from(u8::from(*is_so)))),
-        Reply::Map(all) | Reply::Named(all) if is_new => {
+        Reply::Boolean(flag) if is_resp3 => Ok(Value::Boolean(*flag)),
+        Reply::Boolean(flag) => Ok(Value::Number(f64::from(u8::from(*flag)))),
+        Reply::Map(all) | Reply::Named(all) if is_resp3 => {
             let map = lua.create_table_with_capacity(0, all.len() / 2)?;
             for pair in all.chunks_exact(2) {
-                let key = to_lua(lua, budget, &pair[0], is_new)?;
-                map.raw_set(key, to_lua(lua, budget, &pair[1], is_new)?)?;
+                let key = to_lua(lua, budget, &pair[0], is_resp3)?;
+                map.raw_set(key, to_lua(lua, budget, &pair[1], is_resp3)?)?;
             }
             table("map", Value::Table(map))
         }
-        Reply::Set(all) if is_new => {
+        Reply::Set(all) if is_resp3 => {
             let set = lua.create_table_with_capacity(0, all.len())?;
             for one in all {
-                set.raw_set(to_lua(lua, budget, one, is_new)?, true)?;
+                set.raw_set(to_lua(lua, budget, one, is_resp3)?, true)?;
             }
             table("set", Value::Table(set))
         }
-        Reply::Pairs(all) | Reply::Named(all) if is_new || matches!(reply, Reply::Named(_)) => {
+        Reply::Pairs(all) | Reply::Named(all) if is_resp3 || matches!(reply, Reply::Named(_)) => {
             let pairs = all.chunks(2).map(|pair| Reply::Array(pair.to_vec())).collect();
-            to_lua(lua, budget, &Reply::Array(pairs), is_new)
+            to_lua(lua, budget, &Reply::Array(pairs), is_resp3)
         }
-        Reply::Traced(reply, _) => to_lua(lua, budget, reply, is_new),
+        Reply::Traced(reply, _) => to_lua(lua, budget, reply, is_resp3),
         Reply::Array(all)
         | Reply::Map(all)
         | Reply::Set(all)
@@ -71,7 +71,7 @@ pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_new: bool) ->
             budget.creates(all.len(), 0)?;
             let array = lua.create_table_with_capacity(all.len(), 0)?;
             for (at, one) in all.iter().enumerate() {
-                array.raw_set(at + 1, to_lua(lua, budget, one, is_new)?)?;
+                array.raw_set(at + 1, to_lua(lua, budget, one, is_resp3)?)?;
             }
             Ok(Value::Table(array))
         }
@@ -85,7 +85,7 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize, context: &Context
     charge(budget, 10, size_of::<Reply>())?;
     Ok(match value {
         // After `redis.setresp(3)`.
-        Value::Boolean(is_so) if budget.is_exact && context.is_new.get() => Reply::Boolean(*is_so),
+        Value::Boolean(flag) if budget.is_exact && context.is_resp3.get() => Reply::Boolean(*flag),
         Value::Boolean(true) => Reply::Integer(1),
         Value::Integer(number) => Reply::Integer(*number),
         Value::Number(number) => Reply::Integer(whole(*number)),
@@ -101,7 +101,7 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize, context: &Context
 /// Charges for a part of a reply.
 fn charge(budget: &Budget, steps: u64, bytes: usize) -> Result<()> {
     let is_left = budget.take_slow(steps, 10) && budget.answers(bytes);
-    if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::SPENT)) }
+    if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
 }
 
 /// Charges for text that is copied into a reply.

@@ -12,7 +12,7 @@ use super::header::Flags;
 use super::interpreter::Interpreter;
 use super::machine::{self, Context};
 use super::program::Libraries;
-use super::{BEGINNING, SPENT, Script, convert, message};
+use super::{BUDGET_EXHAUSTED, PRELUDE_BYTECODE, Script, convert, message};
 use crate::Rules;
 use crate::command::{self, Args, Run, Spec, flag};
 use crate::commands::check_in_script;
@@ -28,7 +28,7 @@ pub(super) struct Host<'a, 'w> {
     only_reads: bool,
     /// Whether the first command that needs memory is refused, because the keys had reached the memory limit before the
     /// script started.
-    began_short: bool,
+    began_out_of_memory: bool,
     /// The result of [`Keyspace::changes`] before the script started.
     ///
     /// [`Keyspace::changes`]: crate::Keyspace::changes
@@ -53,7 +53,8 @@ impl<'a, 'w> Host<'a, 'w> {
     ) -> Self {
         context.begin(work.random(), work.now_ms());
         Host {
-            began_short: work.space.is_short && !flags.is_some_and(|flags| flags.allows_oom),
+            began_out_of_memory: work.space.is_out_of_memory
+                && !flags.is_some_and(|flags| flags.allows_oom),
             began_changes: work.space.changes(),
             bytes_max: work.space.bytes_max_within(),
             database: Cell::new(work.number),
@@ -97,7 +98,7 @@ impl<'a, 'w> Host<'a, 'w> {
             self.set_arguments(lua, script)?;
             // Returns the error value itself, which may be a table.
             let protected: Function = lua.globals().raw_get("pcall")?;
-            lua.load(&**BEGINNING).set_name("@prelude").call::<()>(table)?;
+            lua.load(&**PRELUDE_BYTECODE).set_name("@prelude").call::<()>(table)?;
             self.context.budget.begin(lua.used_memory());
             let (is_done, value) = protected.call(function)?;
             self.reply(lua, is_done, value, script)
@@ -106,7 +107,7 @@ impl<'a, 'w> Host<'a, 'w> {
 
     fn set_arguments(&self, lua: &Lua, script: &Script<'_>) -> mlua::Result<()> {
         let given = |arguments: Args<'_>| -> mlua::Result<Table> {
-            arguments.iter().for_each(|it| self.context.budget.meets(it.len()));
+            arguments.iter().for_each(|it| self.context.budget.record_string_len(it.len()));
             let strings = arguments.iter().map(|it| lua.create_string(it));
             if !self.context.budget.is_exact {
                 // This fails for more than 8000 arguments.
@@ -149,7 +150,7 @@ impl<'a, 'w> Host<'a, 'w> {
         let len = |value: &Value| value.as_string().map_or(0, |text| text.as_bytes().len());
         if self.context.budget.is_exact && !self.context.budget.has_room(args.iter().map(len).sum())
         {
-            return Err(mlua::Error::runtime(SPENT));
+            return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
         }
         let (reply, bytes) = match self.given(&args) {
             Ok(arguments) => {
@@ -159,7 +160,7 @@ impl<'a, 'w> Host<'a, 'w> {
         };
         let written = if self.context.budget.is_exact { bytes / 8 } else { bytes / 50 };
         if !self.context.budget.take(100 + cost(&reply) + written as u64) {
-            return Err(mlua::Error::runtime(SPENT));
+            return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
         }
         match reply {
             Reply::Error(Error(text)) => {
@@ -168,8 +169,12 @@ impl<'a, 'w> Host<'a, 'w> {
                 Ok((Value::Nil, Some(message)))
             }
             reply => {
-                let value =
-                    convert::to_lua(lua, &self.context.budget, &reply, self.context.is_new.get())?;
+                let value = convert::to_lua(
+                    lua,
+                    &self.context.budget,
+                    &reply,
+                    self.context.is_resp3.get(),
+                )?;
                 if !self.context.budget.is_exact {
                     // Strings in the reply do not count as allocated by the script.
                     self.context.budget.begin(lua.used_memory());
@@ -282,8 +287,8 @@ impl<'a, 'w> Host<'a, 'w> {
             return Err(Error::new("ERR the script takes too many steps"));
         }
         let has_changes = work.space.changes() != self.began_changes;
-        let is_short = self.is_short(work, has_changes);
-        let reply = work.call_within(spec, arguments, is_short);
+        let is_out_of_memory = self.is_out_of_memory(work, has_changes);
+        let reply = work.call_within(spec, arguments, is_out_of_memory);
         if self.context.budget.is_exact
             && has_changes
             && reply == Reply::Error(Error::OUT_OF_MEMORY)
@@ -294,20 +299,24 @@ impl<'a, 'w> Host<'a, 'w> {
     }
 
     /// Whether a command that needs memory is refused.
-    fn is_short(&self, work: &Work<'_>, has_changes: bool) -> bool {
+    fn is_out_of_memory(&self, work: &Work<'_>, has_changes: bool) -> bool {
         if !self.context.budget.is_exact {
-            return work.space.is_short || work.space.is_overfull();
+            return work.space.is_out_of_memory || work.space.is_overfull();
         }
         // As in Redis, memory is checked before the first change. Otherwise, a script that moves an element could fail
         // after removing it, and lose it.
-        if has_changes { work.space.bytes() as u64 > self.bytes_max } else { self.began_short }
+        if has_changes {
+            work.space.bytes() as u64 > self.bytes_max
+        } else {
+            self.began_out_of_memory
+        }
     }
 
     /// The error for a failed script.
     fn failure(&self, value: &Value, checksum: &str) -> Reply {
         let budget = &self.context.budget;
         let text: Vec<u8> = match value {
-            _ if budget.is_spent() => SPENT.into(),
+            _ if budget.is_spent() => BUDGET_EXHAUSTED.into(),
             Value::String(text) if budget.is_exact => convert::text_of(&text.as_bytes(), budget),
             Value::String(text) => {
                 text.as_bytes().escape_ascii().to_string().replace("\\'", "'").into()

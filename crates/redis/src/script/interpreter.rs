@@ -20,7 +20,7 @@ use mlua::{Function, HookTriggers, Lua, Table, VmState};
 use super::budget::{Budget, Limits, Reached};
 use super::machine::{self, Context};
 use super::program::Program;
-use super::{BEGINNING, LIMITS, SPENT, order};
+use super::{BUDGET_EXHAUSTED, LIMITS, PRELUDE_BYTECODE, order};
 use crate::Rules;
 
 /// Functions that count their own work, by library. At level 1, the prelude charges for them by the length of a table
@@ -153,7 +153,7 @@ fn load_prelude(lua: &Lua, host_table: &Table) -> mlua::Result<()> {
             counted.push((library.clone(), *name, library.raw_get(*name)?));
         }
     }
-    lua.load(&**BEGINNING).set_name("@prelude").call::<()>(host_table)?;
+    lua.load(&**PRELUDE_BYTECODE).set_name("@prelude").call::<()>(host_table)?;
     counted.into_iter().try_for_each(|(library, name, function)| library.raw_set(name, function))
 }
 
@@ -173,7 +173,7 @@ fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result
             Ok(_) => {}
             Err(_) => budget.end(Reached::Memory),
         }
-        Err(mlua::Error::runtime(SPENT))
+        Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     })
 }
 

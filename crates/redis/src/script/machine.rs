@@ -7,7 +7,7 @@ use mlua::{HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, 
 
 use super::budget::{Budget, Reached};
 use super::program::Libraries;
-use super::{SPENT, json, library, message, msgpack, order, packed, text};
+use super::{BUDGET_EXHAUSTED, json, library, message, msgpack, order, packed, text};
 
 /// The state that the functions of an interpreter share. It is reset for each script.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Context {
     /// The settings of `cjson`.
     pub(super) json: Rc<Cell<json::Config>>,
     /// Whether the script receives replies as in RESP3.
-    pub(super) is_new: Cell<bool>,
+    pub(super) is_resp3: Cell<bool>,
 }
 
 impl Context {
@@ -29,7 +29,7 @@ impl Context {
             random: Cell::default(),
             now_ms: Cell::default(),
             json: Rc::default(),
-            is_new: Cell::default(),
+            is_resp3: Cell::default(),
         }
     }
 
@@ -38,7 +38,7 @@ impl Context {
         self.random.set(random);
         self.now_ms.set(now_ms);
         self.json.take();
-        self.is_new.take();
+        self.is_resp3.take();
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn machine(budget: &Rc<Budget>) -> mlua::Result<Lua> {
         if budget.tick(lua.used_memory()) {
             return Ok(VmState::Continue);
         }
-        Err(mlua::Error::runtime(SPENT))
+        Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     })?;
     Ok(lua)
 }
@@ -152,13 +152,17 @@ fn add_host_functions(lua: &Lua, host_table: &Table, context: &Rc<Context>) -> m
         if ![2, 3].contains(&version) {
             return Err(mlua::Error::runtime("RESP version must be 2 or 3."));
         }
-        shared.is_new.set(version == 3);
+        shared.is_resp3.set(version == 3);
         Ok(())
     })?;
     host_table.raw_set("setresp", choose)?;
     let counted = Rc::clone(budget);
     let charge = lua.create_function(move |_, steps: u64| {
-        if counted.take_slow(steps, 4) { Ok(()) } else { Err(mlua::Error::runtime(SPENT)) }
+        if counted.take_slow(steps, 4) {
+            Ok(())
+        } else {
+            Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
+        }
     })?;
     host_table.raw_set("charge", charge)?;
     let counted = Rc::clone(budget);
@@ -221,7 +225,7 @@ pub(super) fn read(budget: &Budget, text: &LuaString) -> mlua::Result<()> {
 
 fn read_slowly(budget: &Budget, text: &LuaString, factor: usize) -> mlua::Result<()> {
     let is_left = budget.reads(text.as_bytes().len().saturating_mul(factor));
-    if is_left { Ok(()) } else { Err(mlua::Error::runtime(SPENT)) }
+    if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
 }
 
 /// `cmsgpack`.

@@ -42,7 +42,7 @@ use sha1::{Digest, Sha1};
 
 use crate::Rules;
 use crate::command::Args;
-use crate::commands::{part, parts_of};
+use crate::commands::{find_subcommand, subcommands_of};
 use crate::keyspace::Work;
 use crate::keyspace::metadata::SCRIPTS;
 use crate::keyspace::sorted::Sorted;
@@ -60,7 +60,7 @@ pub(crate) use budget::Limits;
 pub(crate) use program::Programs;
 
 /// The error of a script that exceeds its steps.
-const SPENT: &str = "the script takes too many steps";
+const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 /// The maximum length of a script in bytes. Compiling may take quadratic time.
 const SOURCE_BYTES_MAX: usize = 128 * 1024;
 /// The maximum number of stored scripts. Scripts are evicted when this limit or [`STORE_BYTES_MAX`] is exceeded.
@@ -72,7 +72,8 @@ const STORE_BYTES_MAX: usize = 32 << 20;
 const EVALUATED: &[u8] = b"evaluated";
 
 /// The prelude, compiled once.
-static BEGINNING: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("prelude.lua")));
+static PRELUDE_BYTECODE: LazyLock<Vec<u8>> =
+    LazyLock::new(|| own_code(include_str!("prelude.lua")));
 /// Runs before the prelude, from level 2 on.
 static LIMITS: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("limits.lua")));
 
@@ -202,7 +203,7 @@ fn remember_at_level_1(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
 
 /// SCRIPT: loads scripts, deletes them, and reports which ones exist.
 pub(crate) fn script(work: &mut Work<'_>, args: Args<'_>) -> Answer {
-    match part("script", parts_of("script"), args)? {
+    match find_subcommand("script", subcommands_of("script"), args)? {
         "load" => {
             let checksum = checksum(&args[2]);
             let read = if work.space.rules >= Rules::Level2 {
@@ -325,7 +326,7 @@ pub fn declares_reads_only(source: &[u8]) -> bool {
 /// command that is refused.
 fn check_flags(work: &mut Work<'_>, script: &Script<'_>, program: &Program) -> Result<(), Error> {
     let Some(flags) = program.flags.filter(|flags| !flags.only_reads) else { return Ok(()) };
-    if work.space.is_short && !flags.allows_oom {
+    if work.space.is_out_of_memory && !flags.allows_oom {
         work.space.refuse_transaction();
         return Err(Error::OUT_OF_MEMORY);
     }

@@ -26,12 +26,12 @@ pub(super) fn pack(lua: &Lua, budget: &Budget, values: &MultiValue) -> Result<Lu
 /// Charges for a value of `bytes` that is appended to `out`.
 fn pay(budget: &Budget, bytes: usize, out: &[u8]) -> Result<()> {
     let is_left = budget.take_slow(10 + bytes as u64 / 20, 5) && budget.has_room(out.len());
-    if is_left { Ok(()) } else { Err(Error::runtime(super::SPENT)) }
+    if is_left { Ok(()) } else { Err(Error::runtime(super::BUDGET_EXHAUSTED)) }
 }
 
 fn put(lua: &Lua, budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     match value {
-        Value::Boolean(is_so) => out.push(0xc2 | u8::from(*is_so)),
+        Value::Boolean(flag) => out.push(0xc2 | u8::from(*flag)),
         Value::Integer(number) => put_integer(*number, out),
         Value::Number(number) => put_number(*number, out),
         Value::String(text) => {

@@ -59,7 +59,7 @@ impl Objects<'_> {
         Ok(match place {
             Place::Number(number) => Value::Number(number),
             Place::Text(text) => Value::String(self.lua.create_string(text)?),
-            Place::Boolean(is_so) => Value::Boolean(is_so),
+            Place::Boolean(flag) => Value::Boolean(flag),
             Place::Object(number) => {
                 self.all.as_ref().map_or(Ok(Value::Nil), |all| all.raw_get(number))?
             }
@@ -72,7 +72,7 @@ fn charge(key: &Value, budget: &Budget) -> Result<()> {
     let steps = if budget.is_exact { KEY_STEPS } else { KEY_STEPS_1 };
     let bytes = key.as_string().map_or(0, |text| text.as_bytes().len());
     let is_left = budget.take(steps) && budget.reads(bytes);
-    if is_left { Ok(()) } else { Err(Error::runtime(super::SPENT)) }
+    if is_left { Ok(()) } else { Err(Error::runtime(super::BUDGET_EXHAUSTED)) }
 }
 
 impl Place {
@@ -81,7 +81,7 @@ impl Place {
             Value::Integer(number) => Place::Number(*number as f64),
             Value::Number(number) => Place::Number(*number),
             Value::String(text) => Place::Text(text.as_bytes().to_vec()),
-            Value::Boolean(is_so) => Place::Boolean(*is_so),
+            Value::Boolean(flag) => Place::Boolean(*flag),
             other => {
                 let text = format!("keys of type {} have no order", other.type_name());
                 return Err(Error::runtime(text));
@@ -104,7 +104,11 @@ impl Copied<'_> {
     fn add(&mut self, key: &Value) -> Result<()> {
         let bytes = key.as_string().map_or(0, |text| text.as_bytes().len());
         self.bytes += bytes;
-        if self.budget.copies_key(bytes) { Ok(()) } else { Err(Error::runtime(super::SPENT)) }
+        if self.budget.copies_key(bytes) {
+            Ok(())
+        } else {
+            Err(Error::runtime(super::BUDGET_EXHAUSTED))
+        }
     }
 }
 

@@ -202,7 +202,7 @@ pub(super) fn unpack(
             b's' => {
                 let end = rest.iter().position(|byte| *byte == 0);
                 if !budget.reads(end.unwrap_or(rest.len())) {
-                    return Err(Error::runtime(super::SPENT));
+                    return Err(Error::runtime(super::BUDGET_EXHAUSTED));
                 }
                 let end = end.ok_or_else(|| Error::runtime("unfinished string in data"))?;
                 values.push_back(Value::String(lua.create_string(&rest[..end])?));

@@ -22,7 +22,7 @@ fn counted<T>(
         Failure::Malformed(text) => Error::runtime(text),
         Failure::Spent => {
             budget.take(before);
-            Error::runtime(super::SPENT)
+            Error::runtime(super::BUDGET_EXHAUSTED)
         }
     })
 }
@@ -247,7 +247,7 @@ pub(super) fn gsub(
             budget.take(out.len() as u64 / 100_000) && out.len() <= super::budget::TEXT_BYTES_MAX
         };
         if !is_left {
-            return Err(Error::runtime(super::SPENT));
+            return Err(Error::runtime(super::BUDGET_EXHAUSTED));
         }
         if end > at {
             at = end;

@@ -19,7 +19,8 @@ impl OneLeaderATerm {
         let &Commit { index, term, leader, .. } = commit;
         let first = *self.leaders.entry(term).or_insert(leader);
         (first != leader).then(|| {
-            let text = format!("{index} of term {term} is of {leader:x}, others are of {first:x}");
+            let text =
+                format!("term {term} has entry {index} from {leader:x} and others from {first:x}");
             ("one leader per term (Raft, figure 3, Election Safety)", text)
         })
     }

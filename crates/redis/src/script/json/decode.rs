@@ -5,7 +5,7 @@
 
 use mlua::{Error, Lua, LuaString, Result, Value};
 
-use super::super::SPENT;
+use super::super::BUDGET_EXHAUSTED;
 use super::super::budget::Budget;
 use super::{Config, DEPTH_MAX};
 use crate::number::c_number;
@@ -202,11 +202,15 @@ impl Decoder<'_> {
             Token::ObjectBegin => return self.nested(Decoder::object),
             Token::ArrayBegin => return self.nested(Decoder::array),
             Token::Number(number) => Value::Number(number),
-            Token::Boolean(is_so) => Value::Boolean(is_so),
+            Token::Boolean(flag) => Value::Boolean(flag),
             Token::Null => Value::NULL,
             _ => return Err(found.unexpected("value")),
         };
-        if self.budget.take(PLAIN_STEPS) { Ok(plain) } else { Err(Error::runtime(SPENT)) }
+        if self.budget.take(PLAIN_STEPS) {
+            Ok(plain)
+        } else {
+            Err(Error::runtime(BUDGET_EXHAUSTED))
+        }
     }
 
     fn nested(&mut self, read: fn(&mut Self) -> Result<Value>) -> Result<Value> {

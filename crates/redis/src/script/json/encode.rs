@@ -3,7 +3,7 @@
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 use super::super::budget::Budget;
-use super::super::{SPENT, order};
+use super::super::{BUDGET_EXHAUSTED, order};
 use super::{Config, DEPTH_MAX, Invalid};
 use crate::number::general;
 
@@ -36,12 +36,12 @@ impl Encoder<'_> {
         if !self.budget.take_slow(10 + bytes as u64 / 20, 5)
             || !self.budget.has_room(self.out.len())
         {
-            return Err(Error::runtime(SPENT));
+            return Err(Error::runtime(BUDGET_EXHAUSTED));
         }
         match value {
             Value::Nil => self.out.extend_from_slice(b"null"),
             Value::LightUserData(_) if value.is_null() => self.out.extend_from_slice(b"null"),
-            Value::Boolean(is_so) => self.out.extend_from_slice(is_so.to_string().as_bytes()),
+            Value::Boolean(flag) => self.out.extend_from_slice(flag.to_string().as_bytes()),
             Value::Integer(_) | Value::Number(_) => self.put_number(value)?,
             Value::String(text) => self.put_text(&text.as_bytes())?,
             Value::Table(_) if depth >= self.config.encode_depth.min(DEPTH_MAX) => {
@@ -86,7 +86,7 @@ impl Encoder<'_> {
             let before = self.out.len();
             put_escaped(piece, &mut self.out);
             if !self.budget.reads(self.out.len() - before) || !self.budget.has_room(before) {
-                return Err(Error::runtime(SPENT));
+                return Err(Error::runtime(BUDGET_EXHAUSTED));
             }
         }
         self.out.push(b'"');

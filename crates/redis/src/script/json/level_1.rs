@@ -13,7 +13,7 @@ pub(super) fn decode(lua: &Lua, text: &[u8]) -> Result<Value> {
 fn made(lua: &Lua, read: &serde_json::Value) -> Result<Value> {
     Ok(match read {
         serde_json::Value::Null => Value::NULL,
-        serde_json::Value::Bool(is_so) => Value::Boolean(*is_so),
+        serde_json::Value::Bool(flag) => Value::Boolean(*flag),
         serde_json::Value::Number(number) => Value::Number(number.as_f64().unwrap_or(f64::NAN)),
         serde_json::Value::String(text) => Value::String(lua.create_string(text)?),
         serde_json::Value::Array(all) => {

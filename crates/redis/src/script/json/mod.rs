@@ -87,7 +87,7 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>)
         let budget = Rc::clone(budget);
         let new = move |lua: &Lua, _: MultiValue| {
             if !budget.take(LIBRARY_STEPS) {
-                return Err(Error::runtime(super::SPENT));
+                return Err(Error::runtime(super::BUDGET_EXHAUSTED));
             }
             library(lua, &budget, &Rc::default())
         };

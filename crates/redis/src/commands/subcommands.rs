@@ -8,7 +8,7 @@ use crate::command;
 use crate::reply::Error;
 
 /// The subcommands of `command` with their arities; none if it has no subcommands.
-pub fn parts_of(command: &str) -> &'static [(&'static str, i32)] {
+pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
     match command {
         "acl" => &[
             ("whoami", 2),
@@ -98,17 +98,17 @@ fn parts_of_keys(command: &str) -> &'static [(&'static str, i32)] {
     }
 }
 
-/// The subcommand that `args` call. `parts` contains the names and arities of the subcommands.
+/// The subcommand that `args` call. `subcommands` contains the names and arities of the subcommands.
 ///
 /// # Errors
 /// With Redis's texts.
-pub fn part(
+pub fn find_subcommand(
     command: &str,
-    parts: &[(&'static str, i32)],
+    subcommands: &[(&'static str, i32)],
     args: Args<'_>,
 ) -> Result<&'static str, Error> {
     let wanted = args.get(1).map_or(&[][..], |wanted| wanted);
-    let Some((name, arity)) = parts.iter().find(|(name, _)| is(wanted, name)) else {
+    let Some((name, arity)) = subcommands.iter().find(|(name, _)| is(wanted, name)) else {
         let wanted = wanted.escape_ascii();
         let command = command.to_ascii_uppercase();
         return Err(Error(
@@ -120,10 +120,13 @@ pub fn part(
     if takes { Ok(name) } else { Err(Error::wrong_number(&format!("{command}|{name}"))) }
 }
 
-/// The full names of the subcommands of each command, in the order of [`parts_of`].
+/// The full names of the subcommands of each command, in the order of [`subcommands_of`].
 static FULL_NAMES: LazyLock<BTreeMap<&'static str, Vec<String>>> = LazyLock::new(|| {
     let full = |command: &str| {
-        parts_of(command).iter().map(|(part, _)| format!("{command}|{part}")).collect()
+        subcommands_of(command)
+            .iter()
+            .map(|(subcommand, _)| format!("{command}|{subcommand}"))
+            .collect()
     };
     command::all().map(|(spec, _)| (spec.name, full(spec.name))).collect()
 });
@@ -137,7 +140,9 @@ pub fn full_names() -> impl Iterator<Item = &'static str> {
 /// subcommand.
 pub fn full_name(command: &'static str, args: Args<'_>) -> &'static str {
     let wanted = args.get(1).map_or(&[][..], |wanted| wanted);
-    let Some(at) = parts_of(command).iter().position(|(part, _)| is(wanted, part)) else {
+    let Some(at) =
+        subcommands_of(command).iter().position(|(subcommand, _)| is(wanted, subcommand))
+    else {
         return command;
     };
     FULL_NAMES.get(command).and_then(|names| names.get(at)).map_or(command, |name| name)
@@ -146,11 +151,15 @@ pub fn full_name(command: &'static str, args: Args<'_>) -> &'static str {
 /// Checks the subcommand that `args` call, if `command` has any.
 ///
 /// # Errors
-/// As [`part`].
-pub fn check_part(command: &str, args: Args<'_>) -> Result<(), Error> {
-    let parts = parts_of(command);
+/// As [`find_subcommand`].
+pub fn check_subcommand(command: &str, args: Args<'_>) -> Result<(), Error> {
+    let subcommands = subcommands_of(command);
     // COMMAND can be called without a subcommand.
-    if parts.is_empty() || args.len() == 1 { Ok(()) } else { part(command, parts, args).map(drop) }
+    if subcommands.is_empty() || args.len() == 1 {
+        Ok(())
+    } else {
+        find_subcommand(command, subcommands, args).map(drop)
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +172,7 @@ mod tests {
     fn subcommands_are_checked() {
         let check = |line: &'static str| {
             let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-            check_part(&line[..line.find(' ').unwrap_or(line.len())], &words)
+            check_subcommand(&line[..line.find(' ').unwrap_or(line.len())], &words)
         };
         for valid in ["command", "command COUNT", "client list", "get nothing", "object freq k"] {
             assert_eq!(check(valid), Ok(()), "{valid}");
