@@ -2,7 +2,7 @@
 //!
 //! Items are collected first and sorted once. Then the indexes are built from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_data_model::{Slot, Stored, Writer};
 
@@ -108,11 +108,11 @@ impl quorate_data_model::Loader for Loader {
 
     fn finish(mut self) -> Option<(Tables, Vec<Stored>)> {
         for (id, rows) in std::mem::take(&mut self.rows) {
-            let rows = self.newest(id, rows);
+            let current = self.current(id, &rows);
             match self.tables.tables.get_mut(&id) {
-                Some(table) => table.fill(rows),
+                Some(table) => table.fill(rows, &current),
                 // The table was deleted, and its items are still to be removed.
-                None => self.outdated.extend(rows.iter().map(|row| row.stored(id))),
+                None => self.outdated.extend(current.iter().map(|at| rows[*at].stored(id))),
             }
         }
         for (id, changes) in std::mem::take(&mut self.changes) {
@@ -130,42 +130,42 @@ impl quorate_data_model::Loader for Loader {
 }
 
 impl Loader {
-    /// The newest row of each item that still exists, sorted.
-    fn newest(&mut self, table: u64, rows: Vec<Row>) -> Vec<Row> {
-        let sorted = sorted(rows);
-        let mut newest: Vec<Row> = Vec::with_capacity(sorted.len());
-        for row in sorted {
-            if let Some(last) = newest.last_mut()
-                && *last == row
-            {
-                self.outdated.push(last.stored(table));
-                *last = row;
-            } else {
-                newest.push(row);
+    /// The position of the newest row of each item that still exists, in the order of the items. The other rows are
+    /// outdated.
+    fn current(&mut self, table: u64, rows: &[Row]) -> Vec<usize> {
+        let mut current = sorted_positions(rows);
+        current.dedup_by(|newer, older| {
+            let is_same_item = rows[*newer] == rows[*older];
+            if is_same_item {
+                self.outdated.push(rows[*older].stored(table));
+                *older = *newer;
             }
-        }
+            is_same_item
+        });
         if !self.gone.is_empty() {
             let Loader { gone, outdated, .. } = self;
-            newest.retain(|row| {
-                let place = row.place();
+            current.retain(|at| {
+                let place = rows[*at].place();
                 let key = Key { bytes: place.bytes.into(), hash: place.hash as u32 };
-                let stored = row.stored(table);
+                let stored = rows[*at].stored(table);
                 let is_gone = gone.get(&(table, key)).is_some_and(|slot| *slot > stored.0.main);
                 outdated.extend(is_gone.then_some(stored));
                 !is_gone
             });
         }
-        newest
+        current
     }
 }
 
 impl Table {
-    /// Sets the items, which are sorted, and builds the indexes.
-    fn fill(&mut self, rows: Vec<Row>) {
+    /// Sets the items to the `rows` at the positions in `current`, and builds the indexes.
+    fn fill(&mut self, rows: Vec<Row>, current: &[usize]) {
+        let mut is_current = vec![false; rows.len()];
+        current.iter().for_each(|at| is_current[*at] = true);
         let keys = &self.definition.keys;
         let mut entries: Vec<Vec<Key>> = self.indexes.iter().map(|_| Vec::new()).collect();
-        // Items are scattered in memory, so each is visited only once.
-        for row in &rows {
+        // Rows are visited in the order of their allocation. In sorted order, each would miss the CPU cache.
+        for (row, _) in rows.iter().zip(is_current).filter(|(_, is_current)| *is_current) {
             let item = row.item(keys);
             self.size += item.size() as u64;
             self.items_memory += row.memory();
@@ -174,28 +174,39 @@ impl Table {
                 entries.extend(index.entry(row.key(), &item));
             }
         }
+        self.rows = set_of(rows, current);
         for (index, entries) in self.indexes.iter_mut().zip(entries) {
-            index.fill(sorted(entries).into_iter().collect());
+            let positions = sorted_positions(&entries);
+            index.fill(set_of(entries, &positions));
         }
-        self.rows = rows.into_iter().collect();
     }
 }
 
-/// Sorts by place. Elements with the same place keep their order.
-fn sorted<T: Placed + Ord>(elements: Vec<T>) -> Vec<T> {
-    // A few bytes stored next to each element decide most comparisons, without an access to its memory. In an index,
-    // many entries have the same hash, and the first 6 bytes before the item's key are equal, too.
-    const PREFIX_LEN: usize = 20;
+/// The set of the `elements` at `positions`, which are in the order of the elements.
+fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
+    let mut elements: Vec<Option<T>> = elements.into_iter().map(Some).collect();
+    let sorted: Vec<T> = positions.iter().filter_map(|at| elements[*at].take()).collect();
+    drop(elements);
+    sorted.into_iter().collect()
+}
+
+/// The positions of `elements`, sorted by place. Elements with the same place keep their order.
+fn sorted_positions<T: Placed + Ord>(elements: &[T]) -> Vec<usize> {
+    // A prefix stored next to each position decides most comparisons, without an access to the element. It has to be
+    // long: in an index, many entries have the same hash, and the first 6 bytes before the item's key are equal, too.
     let prefix = |element: &T| {
         let place = element.place();
-        let mut bytes = [0; PREFIX_LEN];
-        let len = place.bytes.len().min(PREFIX_LEN);
-        bytes[..len].copy_from_slice(&place.bytes[..len]);
-        (place.hash as u32, bytes)
+        let mut bytes = [0; 24];
+        let (hash, rest) = bytes.split_at_mut(4);
+        hash.copy_from_slice(&(place.hash as u32).to_be_bytes());
+        let len = place.bytes.len().min(rest.len());
+        rest[..len].copy_from_slice(&place.bytes[..len]);
+        let word = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
+        (word(0), word(1), word(2))
     };
-    let mut sorted: Vec<_> = elements.into_iter().map(|it| (prefix(&it), it)).collect();
-    sorted.sort_by(|(prefix, it), (other_prefix, other)| {
-        prefix.cmp(other_prefix).then_with(|| it.cmp(other))
+    let mut sorted: Vec<_> = elements.iter().map(prefix).zip(0..).collect();
+    sorted.sort_unstable_by(|(prefix, at): &(_, usize), (other_prefix, other)| {
+        prefix.cmp(other_prefix).then_with(|| (&elements[*at], at).cmp(&(&elements[*other], other)))
     });
-    sorted.into_iter().map(|(_, element)| element).collect()
+    sorted.iter().map(|(_, at)| *at).collect()
 }
