@@ -156,9 +156,12 @@ where
     let raft = if level == LogLevel::Debug { foreign } else { foreign.min(LevelFilter::ERROR) };
     let targets = Targets::new().with_default(foreign);
     let targets = targets.with_target("openraft", raft).with_target("quorate", ours);
-    // This part of openraft logs an error if entries arrive while the member stops. Quorate logs why a member fails.
-    let appends = if level == LogLevel::Debug { foreign } else { LevelFilter::OFF };
-    let targets = targets.with_target("openraft::raft::stream_append", appends);
+    // These parts of openraft log an error for each request that arrives while the member stops. Quorate itself logs
+    // why a member fails.
+    let requests = if level == LogLevel::Debug { foreign } else { LevelFilter::OFF };
+    let targets = targets
+        .with_target("openraft::raft::stream_append", requests)
+        .with_target("openraft::raft::raft_inner", requests);
     let lines =
         tracing_subscriber::fmt::layer().event_format(Lines { format }).with_writer(outputs);
     tracing_subscriber::registry().with(targets).with(lines)
@@ -458,9 +461,10 @@ mod tests {
             tracing::warn!(target: "openraft::core", "a message did not arrive");
             tracing::error!(target: "openraft::core", "foreign error");
             tracing::error!(target: "openraft::raft::stream_append", "RaftCore stopped");
+            tracing::error!(target: "openraft::raft::raft_inner", "failed to send RaftMsg");
         };
         let count = |level| logged(level, LogFormat::Json, act).lines().count();
-        assert_eq!(count(LogLevel::Debug), 6);
+        assert_eq!(count(LogLevel::Debug), 7);
         assert_eq!(count(LogLevel::Info), 2);
         assert_eq!(count(LogLevel::Error), 1);
         assert_eq!(count(LogLevel::Fatal), 0);
