@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use openraft::RaftLogReader;
+use openraft::{EntryPayload, RaftLogReader};
 use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::raft::log::LogStore;
 use tokio::time::{sleep, timeout};
@@ -226,7 +226,10 @@ async fn check_log(checks: &Checks, member: usize, mut log: LogStore, seen: &mut
         index: entry.log_id.index,
         term: entry.log_id.leader_id.term,
         leader: entry.log_id.leader_id.node_id,
-        digest: crc32c::crc32c(format!("{:?}", entry.payload).as_bytes()),
+        digest: match &entry.payload {
+            EntryPayload::Normal(proposal) => crc32c::crc32c(&proposal.0),
+            other => crc32c::crc32c(format!("{other:?}").as_bytes()),
+        },
     });
     checks.logged(member, &entries.collect::<Vec<_>>());
 }
