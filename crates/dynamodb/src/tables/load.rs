@@ -163,7 +163,8 @@ impl Table {
         let mut is_current = vec![false; rows.len()];
         current.iter().for_each(|at| is_current[*at] = true);
         let keys = &self.definition.keys;
-        let mut entries: Vec<Vec<Key>> = self.indexes.iter().map(|_| Vec::new()).collect();
+        let mut entries: Vec<Vec<Key>> =
+            self.indexes.iter().map(|_| Vec::with_capacity(current.len())).collect();
         // Rows are visited in the order of their allocation. In sorted order, each would miss the CPU cache.
         for (row, _) in rows.iter().zip(is_current).filter(|(_, is_current)| *is_current) {
             let item = row.item(keys);
@@ -185,7 +186,8 @@ impl Table {
 /// The set of the `elements` at `positions`, which are in the order of the elements.
 fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
     let mut elements: Vec<Option<T>> = elements.into_iter().map(Some).collect();
-    let sorted: Vec<T> = positions.iter().filter_map(|at| elements[*at].take()).collect();
+    let take = |at: &usize| elements[*at].take().expect("positions are distinct");
+    let sorted: Vec<T> = positions.iter().map(take).collect();
     drop(elements);
     sorted.into_iter().collect()
 }
