@@ -230,8 +230,7 @@ impl RequiredAccess {
                     ..RequiredAccess::default()
                 }
             }
-            // Every command that a script calls is checked separately. The script itself still needs a permission,
-            // because it takes time and memory on all members.
+            // A script needs a permission, as it uses time and memory on all members. Its commands are checked, too.
             "eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "script" => RequiredAccess {
                 needs_any_key: rules >= Rules::Level2,
                 ..RequiredAccess::default()
