@@ -370,8 +370,12 @@ async fn injected_faults_take_effect() {
         assert_eq!(more.expect_err("it is full").kind(), ErrorKind::StorageFull);
     }
     fleet.heal().await;
-    let (_, answer) = put_at(&fleet.endpoints()[0]).await;
-    answer.expect("all is healed");
+    // The members still have to reconnect, and possibly to elect a leader.
+    let deadline = clock::now() + RECOVERY_MAX;
+    while let (_, Err(status)) = put_at(&fleet.endpoints()[0]).await {
+        assert!(clock::now() < deadline, "no recovery: {status}\n{}", fleet.recent_log());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 async fn the_network_breaks(fleet: &mut Fleet) {
