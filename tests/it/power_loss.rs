@@ -362,7 +362,8 @@ fn data_of_a_failed_state_flush_is_not_used() {
         assert!(said.contains("StorageFull"), "with room for {room_kib} KiB: {said}");
         volume.give(64 << 10).unwrap();
         let said = run_small_store(volume.place(), 3);
-        let checkpoint = last_said(&said, "checkpoint").expect("there is room now");
+        let checkpoint = last_said(&said, "checkpoint");
+        let checkpoint = checkpoint.unwrap_or_else(|| panic!("after {room_kib} KiB: {said}"));
         volume.lose_power().unwrap();
         let said = run_small_store(volume.place(), 1);
         let opened = last_said(&said, "opened");
