@@ -143,6 +143,13 @@ pub trait Backend: Send + Sync + 'static {
     fn reclaim(&self) -> Result<(), StorageError> {
         Ok(())
     }
+
+    /// Starts a copy of the store's files that contains exactly the commits that returned before the call. `None` if the
+    /// store is smaller than `bytes_min`, or has no files. Never waits for the disk.
+    fn export_files(&self, bytes_min: u64) -> Option<sled::FileExport> {
+        let _ = bytes_min; // The default is for backends without a disk.
+        None
+    }
 }
 
 /// Lets callers choose the backend at run time: a real member uses [`sled`], a simulated one a simulated disk.
@@ -190,5 +197,9 @@ impl Backend for Box<dyn Backend> {
 
     fn reclaim(&self) -> Result<(), StorageError> {
         (**self).reclaim()
+    }
+
+    fn export_files(&self, bytes_min: u64) -> Option<sled::FileExport> {
+        (**self).export_files(bytes_min)
     }
 }

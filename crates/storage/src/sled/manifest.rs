@@ -26,18 +26,14 @@ use std::thread;
 
 use rustix::fs::Advice;
 
+use super::layout::{MANIFEST, METADATA, SETTINGS, SLABS_DIR};
 use crate::StorageError;
 
-const FILE: &str = "CHECKPOINT";
 const FILE_TEMPORARY: &str = "CHECKPOINT.tmp";
 const HEAD: &str = "quorate checkpoint 1";
 
-/// sled's settings file, and its length without the checksum.
-const SETTINGS: &str = "durability_cookie";
+/// The length of sled's settings file without the checksum.
 const SETTINGS_BYTES: usize = 60;
-
-/// sled's metadata folder within its own directory.
-const METADATA: &str = "metadata";
 
 /// What surrounds the payload of a frame: its length with a checksum, and the checksum of everything before.
 const FRAME_HEAD_BYTES: usize = 8;
@@ -45,6 +41,12 @@ const FRAME_SUM_BYTES: usize = 4;
 
 /// How many files are synced at the same time when the store is opened.
 const SYNC_THREADS_MAX: usize = 16;
+
+/// Maximum number of attempts to read the metadata while sled merges its files.
+const READS_MAX: usize = 10;
+
+/// The name and content of a file in sled's metadata folder.
+type MetadataFile = (String, Vec<u8>);
 
 /// The files in sled's metadata folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,11 +65,16 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
+    /// Describes a database with the metadata `files`, which contains every commit up to `seq`.
+    pub(super) fn new(seq: u64, files: MetadataFiles) -> Manifest {
+        Manifest { seq, files }
+    }
+
     /// Describes the database in `database_dir`, which durably contains every commit up to `seq`.
     ///
     /// Must not run during a flush.
     pub(super) fn describe(database_dir: &Path, seq: u64) -> io::Result<Manifest> {
-        Ok(Manifest { seq, files: MetadataFiles::list(database_dir)? })
+        Ok(Manifest::new(seq, MetadataFiles::list(database_dir)?))
     }
 
     /// Durably replaces the manifest in `dir` with this one.
@@ -78,14 +85,14 @@ impl Manifest {
         fail::fail_point!("note_before_sync");
         file.sync_all()?;
         fail::fail_point!("note_before_name");
-        fs::rename(&temporary, dir.join(FILE))?;
+        fs::rename(&temporary, dir.join(MANIFEST))?;
         fail::fail_point!("note_after_name");
         File::open(dir)?.sync_all()
     }
 
     /// Reads the manifest in `dir`, if there is one.
     pub(super) fn load(dir: &Path) -> Result<Option<Manifest>, StorageError> {
-        let path = dir.join(FILE);
+        let path = dir.join(MANIFEST);
         let action = || format!("read {}", path.display());
         match fs::read_to_string(&path) {
             Ok(text) => match Manifest::decode(&text) {
@@ -129,7 +136,8 @@ impl Manifest {
         Ok(())
     }
 
-    fn encode(&self) -> String {
+    /// The content of the file.
+    pub(super) fn encode(&self) -> String {
         let mut text = format!("{HEAD}\nseq {}\n", self.seq);
         if let Some(id) = self.files.snapshot {
             text += &format!("snapshot {id}\n");
@@ -201,34 +209,56 @@ impl MetadataFiles {
         Ok(Some(files))
     }
 
-    /// The payloads of the frames that sled would recover, in order. The error is [`io::ErrorKind::NotFound`] if a file
-    /// was merged into a newer snapshot since they were listed.
-    pub(super) fn read(&self, database_dir: &Path) -> io::Result<Vec<Vec<u8>>> {
-        let metadata_dir = database_dir.join(METADATA);
+    /// Reads the snapshot, then the logs in order. The error is [`io::ErrorKind::NotFound`] if a file was merged into a
+    /// newer snapshot since they were listed.
+    fn read(&self, database_dir: &Path) -> io::Result<Vec<MetadataFile>> {
         let missing = || invalid_data("its metadata snapshot is missing".to_owned());
         let snapshot = self.snapshot.ok_or_else(missing)?;
-        let bytes = fs::read(metadata_dir.join(format!("snapshot_{snapshot:016x}")))?;
-        let damaged = || invalid_data("its metadata snapshot is damaged".to_owned());
-        let frame = frame_bytes(&bytes).ok_or_else(damaged)?;
-        let mut payloads = vec![payload(&bytes[..frame])];
-        for (expected, (id, _)) in (snapshot + 1..).zip(&self.logs) {
-            if *id != expected {
-                return Err(io::ErrorKind::NotFound.into());
-            }
-            let bytes = fs::read(metadata_dir.join(log_name(*id)))?;
-            let mut rest = &bytes[..];
-            // As in sled, a torn frame ends the log.
-            while let Some(frame) = frame_bytes(rest) {
-                payloads.push(payload(&rest[..frame]));
-                rest = &rest[frame..];
-            }
+        if !(snapshot + 1..).zip(&self.logs).all(|(expected, (id, _))| *id == expected) {
+            return Err(io::ErrorKind::NotFound.into());
         }
-        Ok(payloads)
+        let logs = self.logs.iter().map(|(id, _)| log_name(*id));
+        let read = |name: String| {
+            let content = fs::read(database_dir.join(METADATA).join(&name))?;
+            Ok((name, content))
+        };
+        [format!("snapshot_{snapshot:016x}")].into_iter().chain(logs).map(read).collect()
     }
 }
 
-fn payload(frame: &[u8]) -> Vec<u8> {
-    frame[FRAME_HEAD_BYTES..frame.len() - FRAME_SUM_BYTES].to_vec()
+/// Lists and reads the metadata files that sled would recover. Must not run during a flush.
+pub(super) fn read_metadata_files(
+    database_dir: &Path,
+) -> io::Result<(MetadataFiles, Vec<MetadataFile>)> {
+    let mut attempts = 1;
+    loop {
+        let listed = MetadataFiles::list(database_dir)?;
+        match listed.read(database_dir) {
+            // sled has merged a log into a snapshot in the meantime.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < READS_MAX => {
+                attempts += 1;
+            }
+            files => return Ok((listed, files?)),
+        }
+    }
+}
+
+/// The payloads of sled's metadata frames, in the order in which they were written. Must not run during a flush.
+pub(super) fn read_metadata(database_dir: &Path) -> io::Result<Vec<u8>> {
+    let (_, files) = read_metadata_files(database_dir)?;
+    if files.first().and_then(|(_, snapshot)| frame_bytes(snapshot)).is_none() {
+        return Err(invalid_data("its metadata snapshot is damaged".to_owned()));
+    }
+    let mut payloads = Vec::new();
+    for (_, content) in files {
+        let mut rest = &content[..];
+        // As in sled, a torn frame ends a log.
+        while let Some(frame) = frame_bytes(rest) {
+            payloads.extend_from_slice(&rest[FRAME_HEAD_BYTES..frame - FRAME_SUM_BYTES]);
+            rest = &rest[frame..];
+        }
+    }
+    Ok(payloads)
 }
 
 fn log_name(id: u64) -> String {
@@ -318,7 +348,7 @@ pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
 /// machine. The server hides that program from sled, see `main`.
 pub(super) fn sync_files(database_dir: &Path, segments_dir: &Path) -> io::Result<()> {
     let metadata = database_dir.join(METADATA);
-    let slabs = database_dir.join("slabs");
+    let slabs = database_dir.join(SLABS_DIR);
     let mut files = Vec::new();
     let mut directories = Vec::new();
     for directory in [&metadata, &slabs, segments_dir] {

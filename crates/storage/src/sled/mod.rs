@@ -17,12 +17,17 @@
 //! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in files of their own (`segments`).
 //! - *A size without free space.* `usage` counts the slots in use, since sled's files are larger than the data.
 //! - *Free space on a full disk.* sled only truncates files; `slots` returns the space within them.
+//! - *A copy of the files while commits continue.* `export` reads them as they were after one commit, and `import` makes
+//!   another store of them.
 //! - *Detection of damage.* After each flush `manifest` records what the files must contain.
 //!
 //! **Invariant:** the store opens with every commit up to some sequence number, which is at least the manifest's.
 
 mod database;
+mod export;
 mod handles;
+mod import;
+mod layout;
 mod manifest;
 mod overlay;
 mod pack;
@@ -49,6 +54,7 @@ use bytes::Bytes;
 
 use self::database::Database;
 use self::handles::{HandlePool, close_database, open_database};
+use self::layout::{DATABASE, SEGMENTS};
 use self::manifest::Manifest;
 use self::queue::Queue;
 use self::segments::{SegmentWriter, Segments, Visit};
@@ -57,15 +63,12 @@ use self::usage::Usage;
 use self::writer::{Recovered, Shared, Writer};
 use crate::{Backend, Batch, StorageError};
 
+pub use self::export::{FileBlock, FileExport};
+pub use self::import::FileImport;
+
 /// Key of the sequence number of the last commit, the first key in sled. Keys with the same first byte are internal and
 /// hidden from callers.
 const SEQ_KEY: &[u8] = b"!seq";
-
-/// Subdirectory of sled's own files.
-const DATABASE: &str = "sled";
-
-/// Subdirectory of the pairs with append-only keys.
-const SEGMENTS: &str = "rows";
 
 /// A scan copies about this many bytes of pairs, then visits them without a lock.
 const SCAN_CHUNK_BYTES: usize = 256 * 1024;
@@ -128,11 +131,17 @@ impl SledBackend {
     /// Opens or creates the store in `dir`, which nothing else may use at the same time.
     pub fn open(dir: impl AsRef<Path>, options: SledOptions) -> Result<Self, StorageError> {
         let dir = dir.as_ref();
-        let database_dir = dir.join(DATABASE);
-        let failed = |error| storage_error(format!("open the state in {}", dir.display()), error);
+        let failed = |error| open_failed(dir, error);
         fs::create_dir_all(dir).map_err(failed)?;
         fail::fail_point!("open_before_sync");
-        manifest::sync_files(&database_dir, &dir.join(SEGMENTS)).map_err(failed)?;
+        manifest::sync_files(&dir.join(DATABASE), &dir.join(SEGMENTS)).map_err(failed)?;
+        SledBackend::open_synced(dir, options)
+    }
+
+    /// Opens the store in `dir`, whose files are known to be durable.
+    fn open_synced(dir: &Path, options: SledOptions) -> Result<Self, StorageError> {
+        let database_dir = dir.join(DATABASE);
+        let failed = |error| open_failed(dir, error);
         let manifest = Manifest::load(dir)?;
         match &manifest {
             Some(manifest) => manifest.verify(&database_dir).map_err(failed)?,
@@ -163,13 +172,14 @@ impl SledBackend {
         };
 
         let usage = Usage::measure(&database_dir).map_err(failed)?;
+        let segments = segment_writer.segments();
         let shared = Arc::new(Shared {
             queue: Queue::new(seq),
             handles: HandlePool::new(&database),
             size_bytes: AtomicU64::new(usage.used_bytes()),
+            segment_bytes: AtomicU64::new(segments.bytes()),
             unflushed_bytes: AtomicU64::new(0),
         });
-        let segments = segment_writer.segments();
         let recovered = Recovered { database, segments: segment_writer, seq, usage };
         let writer = Writer::new(shared.clone(), recovered, dir, options);
         let thread = thread::Builder::new().name("storage-writer".to_owned());
@@ -403,6 +413,15 @@ impl Backend for SledBackend {
     fn reclaim(&self) -> Result<(), StorageError> {
         self.shared.queue.reclaim()
     }
+
+    fn export_files(&self, bytes_min: u64) -> Option<FileExport> {
+        if self.size_bytes() + self.shared.segment_bytes.load(Ordering::Relaxed) < bytes_min {
+            return None;
+        }
+        let (export, request) = FileExport::new();
+        self.shared.queue.export(request);
+        Some(export)
+    }
 }
 
 impl Drop for SledBackend {
@@ -415,6 +434,10 @@ impl Drop for SledBackend {
             self.shared.handles.leak();
         }
     }
+}
+
+fn open_failed(dir: &Path, error: io::Error) -> StorageError {
+    storage_error(format!("open the state in {}", dir.display()), error)
 }
 
 /// Converts an error of `action`: removes the chain of source lines that sled puts in front of the message, and adds

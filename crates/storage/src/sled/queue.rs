@@ -14,6 +14,7 @@ use std::{io, thread};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 
+use super::export::ExportRequest;
 use super::overlay::Overlay;
 use super::segments;
 use crate::{Batch, StorageError};
@@ -81,6 +82,8 @@ pub(super) enum Work {
     Flush,
     /// Return free space to the file system. The number identifies the newest request.
     Reclaim(u64),
+    /// Flush, and start an export of exactly the commits that are applied.
+    Export(ExportRequest),
     /// Flush and end the thread.
     Stop,
 }
@@ -109,6 +112,8 @@ struct State {
     reclaim_seq: u64,
     /// The number of completed `reclaim` calls.
     reclaims_done: u64,
+    /// Exports that have not started, each with its last commit.
+    exports: VecDeque<(u64, ExportRequest)>,
     stop: bool,
     failure: Option<(String, io::ErrorKind, String)>,
 }
@@ -231,6 +236,17 @@ impl Queue {
         self.done.notify_all();
     }
 
+    /// Makes the writer start an export of everything that was pushed before, and nothing else.
+    pub(super) fn export(&self, request: ExportRequest) {
+        let mut state = self.state.lock();
+        // Otherwise the request is dropped, and the export fails.
+        if state.failure.is_none() {
+            let seq = state.last_seq;
+            state.exports.push_back((seq, request));
+            self.work.notify_one();
+        }
+    }
+
     /// Blocks until everything that was pushed before is applied, so that readers of segments see it.
     pub(super) fn wait_applied(&self) -> Result<(), StorageError> {
         let mut state = self.state.lock();
@@ -256,6 +272,10 @@ impl Queue {
     pub(super) fn next(&self, flush_at: Option<Instant>) -> Work {
         let mut state = self.state.lock();
         loop {
+            let applied_seq = state.applied_seq;
+            if let Some((_, request)) = state.exports.pop_front_if(|(seq, _)| *seq == applied_seq) {
+                return Work::Export(request);
+            }
             if state.is_reclaim_due() {
                 return Work::Reclaim(state.reclaims_requested);
             }
@@ -322,7 +342,11 @@ impl Queue {
     /// For the writer: every later call returns this error.
     pub(super) fn fail(&self, error: &StorageError) {
         let failure = (error.action.clone(), error.source.kind(), error.source.to_string());
-        self.state.lock().failure.get_or_insert(failure);
+        {
+            let mut state = self.state.lock();
+            state.failure.get_or_insert(failure);
+            state.exports.clear();
+        }
         self.failed.store(true, Ordering::Release);
         self.done.notify_all();
         for drain in self.drains.lock().iter() {
@@ -335,7 +359,7 @@ impl State {
     /// Whether a caller waits for a flush.
     fn is_urgent(&self) -> bool {
         let reclaims = self.reclaims_requested > self.reclaims_done;
-        self.stop || reclaims || self.checkpoint_seq > self.durable_seq
+        self.stop || reclaims || self.checkpoint_seq > self.durable_seq || !self.exports.is_empty()
     }
 
     /// Whether a `reclaim` call is waiting and all removals before it are applied.
@@ -352,7 +376,8 @@ impl State {
         let mut group = Vec::new();
         let mut bytes = 0;
         while let Some(commit) = self.commits.front() {
-            if !group.is_empty() && bytes + commit.size.bytes > GROUP_BYTES_MAX {
+            let is_full = !group.is_empty() && bytes + commit.size.bytes > GROUP_BYTES_MAX;
+            if is_full || self.exports.front().is_some_and(|(seq, _)| commit.seq > *seq) {
                 break;
             }
             bytes += commit.size.bytes;

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, SeekFrom};
 
-use super::manifest::{MetadataFiles, invalid_data};
+use super::layout::SLABS_DIR;
+use super::manifest::{invalid_data, read_metadata};
 use super::segments::is_append_only;
 use crate::Batch;
 
@@ -33,14 +34,11 @@ const DEFAULT_COLLECTION: u64 = 1;
 /// Holes consist of whole blocks of this size, the usual one of file systems.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Maximum number of attempts to read the metadata while sled merges its files.
-const READS_MAX: usize = 10;
-
 /// A flush may use this part of the free space.
 const FLUSH_PART: u64 = 4;
 
 /// The number of a slab, and of a slot in it.
-type Slot = (usize, u64);
+pub(super) type Slot = (usize, u64);
 
 /// The used slots and the leaves in them, as of the last flush.
 pub(super) struct SlotMap {
@@ -54,7 +52,7 @@ pub(super) struct SlotMap {
 impl SlotMap {
     /// Reads sled's metadata in `database_dir`. Must not run during a flush.
     pub(super) fn read(database_dir: &Path) -> io::Result<SlotMap> {
-        let slabs = list_slabs(&database_dir.join("slabs"))?;
+        let slabs = list_slabs(&database_dir.join(SLABS_DIR))?;
         let mut used = BTreeSet::new();
         let mut unchanged = BTreeMap::new();
         for leaf in read_leaves(database_dir)?.into_values() {
@@ -65,6 +63,16 @@ impl SlotMap {
             }
         }
         Ok(SlotMap { slabs, used, unchanged })
+    }
+
+    /// The slots that contain leaves.
+    pub(super) fn used(&self) -> &BTreeSet<Slot> {
+        &self.used
+    }
+
+    /// The paths and slot sizes of the slabs, and the slots that contain leaves.
+    pub(super) fn into_used(self) -> (Vec<(PathBuf, u64)>, BTreeSet<Slot>) {
+        (self.slabs, self.used)
     }
 
     /// Marks the leaf that contains `key` as changed. Returns the size of its slot the first time.
@@ -166,7 +174,7 @@ fn list_slabs(dir: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
 /// The number of leaves, and the bytes that their slots and the metadata take up, as of the last flush. Must not run
 /// during a flush.
 pub(super) fn count_used(database_dir: &Path) -> io::Result<(u64, u64)> {
-    let slabs = list_slabs(&database_dir.join("slabs"))?;
+    let slabs = list_slabs(&database_dir.join(SLABS_DIR))?;
     let metadata = read_metadata(database_dir)?;
     let mut slots = HashMap::new();
     visit_updates(&metadata, |id, leaf| {
@@ -200,20 +208,6 @@ fn read_leaves(database_dir: &Path) -> io::Result<HashMap<u64, Leaf<Vec<u8>>>> {
         };
     })?;
     Ok(leaves)
-}
-
-/// The payloads of sled's metadata frames, in the order in which they were written.
-fn read_metadata(database_dir: &Path) -> io::Result<Vec<u8>> {
-    let mut attempts = 1;
-    loop {
-        match MetadataFiles::list(database_dir)?.read(database_dir) {
-            // sled has merged a log into a snapshot in the meantime.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < READS_MAX => {
-                attempts += 1;
-            }
-            frames => return Ok(frames?.concat()),
-        }
-    }
 }
 
 /// Calls `visit` for each update in `metadata`, with the id of a leaf and, unless it was removed, its new location.

@@ -23,7 +23,7 @@ fn kills() -> usize {
 }
 
 /// Options for frequent flushes and reopens, so that a kill is likely to hit one. Each flush punches holes.
-fn eager() -> SledOptions {
+pub(super) fn eager() -> SledOptions {
     SledOptions {
         flush_writes_max: 700,
         reopen_bytes: 300_000,
@@ -34,7 +34,7 @@ fn eager() -> SledOptions {
 }
 
 /// Options without flushes between checkpoints, and without holes.
-fn lazy() -> SledOptions {
+pub(super) fn lazy() -> SledOptions {
     let flush_interval = std::time::Duration::from_secs(3600);
     SledOptions { flush_interval, low_space_bytes: 0, ..SledOptions::default() }
 }
@@ -66,7 +66,7 @@ fn append_only_pairs(commits: impl Iterator<Item = u64>) -> Vec<(Vec<u8>, Vec<u8
 }
 
 /// Commit `n`: adds revision `n`, removes an old one, and updates the counter; the same for append-only pairs.
-fn numbered(n: u64) -> Batch {
+pub(super) fn numbered(n: u64) -> Batch {
     let mut batch = Batch::default();
     batch.put(key(n), value(n));
     batch.put(append_only_key(n), short_value(n));
@@ -79,7 +79,7 @@ fn numbered(n: u64) -> Batch {
 }
 
 /// The number of commits in the store, after checking that it contains exactly these.
-fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
+pub(super) fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
     let count = store.get(b"mcount")?;
     let count = count.map_or(0, |value| u64::from_be_bytes(value[..].try_into().unwrap()));
     let oldest = count.saturating_sub(LIVE) + 1;
@@ -102,7 +102,7 @@ fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
     Ok(count)
 }
 
-fn open_and_count(dir: &Path) -> Result<u64, StorageError> {
+pub(super) fn open_and_count(dir: &Path) -> Result<u64, StorageError> {
     checked_count(&SledBackend::open(dir, lazy())?)
 }
 

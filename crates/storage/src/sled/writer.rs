@@ -18,14 +18,16 @@ use std::{io, mem, thread};
 use bytes::Bytes;
 
 use super::database::Database;
+use super::export::{ExportRequest, Exports, TOO_MANY_CHANGES};
 use super::handles::{HandlePool, close_database, open_database};
+use super::layout::DATABASE;
 use super::manifest::Manifest;
 use super::pack::Packer;
 use super::queue::{Commit, Queue, Work, write_bytes};
 use super::segments::{self, SegmentWriter};
 use super::slots::{FlushBudget, SlotMap, free_disk_bytes};
 use super::usage::{Flushed, Usage};
-use super::{DATABASE, SEQ_KEY, SledOptions, storage_error};
+use super::{SEQ_KEY, SledOptions, storage_error};
 use crate::StorageError;
 
 /// Approximate memory use of a leaf entry in addition to its key and value.
@@ -41,6 +43,9 @@ const FLUSH_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The time between two reopens is at least this many times the duration of the last one, so they are rarer on a slow
 /// disk.
 const REOPEN_PAUSE_FACTOR: u32 = 50;
+
+/// A reopen ends all exports. So while there is one, it waits for this multiple of `reopen_bytes`.
+const REOPEN_FACTOR_EXPORTING: usize = 6;
 
 /// The number of flushes until removed data shows in the file sizes, and the maximum number of flushes.
 const RECLAIM_FLUSHES: usize = 3;
@@ -61,6 +66,8 @@ pub(super) struct Shared {
     pub(super) handles: HandlePool,
     /// Size of the data in sled's files after the last flush.
     pub(super) size_bytes: AtomicU64,
+    /// Size of the segments after the last flush.
+    pub(super) segment_bytes: AtomicU64,
     /// Bytes that were applied to sled since the last flush, without those in segments.
     pub(super) unflushed_bytes: AtomicU64,
 }
@@ -89,6 +96,7 @@ pub(super) struct Writer {
     /// Set while disk space is low.
     budget: Option<FlushBudget>,
     usage: Usage,
+    exports: Exports,
     unflushed: Unflushed,
     flushed_at: Instant,
     flush_time: Duration,
@@ -126,6 +134,7 @@ impl Writer {
             removals: 0,
             budget: None,
             usage,
+            exports: Exports::default(),
             unflushed: Unflushed::default(),
             flushed_at: now(),
             flush_time: Duration::ZERO,
@@ -141,6 +150,7 @@ impl Writer {
         // Where a panic does not abort the process, callers must not wait for a dead writer.
         let panicked = |_| Err(self.failed("write to", io::Error::other("the writer panicked")));
         if let Err(error) = worked.unwrap_or_else(panicked) {
+            self.exports.abort("the store has failed");
             self.shared.queue.fail(&error);
             self.shared.handles.leak();
             mem::forget(self.database.take());
@@ -168,6 +178,7 @@ impl Writer {
                     self.reclaim()?;
                     self.shared.queue.mark_reclaimed(number);
                 }
+                Work::Export(request) => self.export(request)?,
                 Work::Stop => {
                     self.flush()?;
                     return self.close();
@@ -295,6 +306,9 @@ impl Writer {
     /// Whether sled uses too much memory. The limit is higher for a while after a reopen.
     fn reopen_due(&self) -> bool {
         let bytes = self.since_open_bytes;
+        if self.exports.is_active() {
+            return bytes >= REOPEN_FACTOR_EXPORTING * self.options.reopen_bytes;
+        }
         let quiet = now() - self.opened_at >= self.reopen_time * REOPEN_PAUSE_FACTOR;
         let full = bytes >= self.options.reopen_bytes;
         fail::fail_point!("reopen_is_due", |_| true);
@@ -308,6 +322,7 @@ impl Writer {
         fail::fail_point!("state_before_flush");
         let prepared = self.segments.prepare_flush(database);
         let flushed = prepared.and_then(|()| database.flush()).and_then(|flushed| {
+            self.exports.preserve_freed_slots(&self.database_dir);
             fail::fail_point!("state_before_note");
             Manifest::describe(&self.database_dir, self.applied_seq)?.store(&self.dir)?;
             self.segments.after_flush()?;
@@ -322,11 +337,20 @@ impl Writer {
         flushed.map_err(|error| self.failed("flush", error))?;
         fail::fail_point!("state_after_note");
         self.shared.size_bytes.store(self.usage.used_bytes(), Ordering::Relaxed);
+        self.shared.segment_bytes.store(self.segments.segments().bytes(), Ordering::Relaxed);
         self.shared.unflushed_bytes.store(0, Ordering::Relaxed);
         self.unflushed = Unflushed::default();
         self.flushed_at = now();
         self.flush_time = self.flushed_at - begun;
         self.shared.queue.mark_durable(self.applied_seq);
+        Ok(())
+    }
+
+    /// Starts an export of all commits that are applied.
+    fn export(&mut self, request: ExportRequest) -> Result<(), StorageError> {
+        // A reopen now makes one during the export less likely.
+        self.flush_and_reopen()?;
+        self.exports.start(request, &self.dir, self.applied_seq, &self.segments.segments());
         Ok(())
     }
 
@@ -375,6 +399,7 @@ impl Writer {
     /// Closes and reopens sled, the only way to make this version release memory: whatever its cache size, it never
     /// evicts a leaf that was written since it was opened.
     fn reopen(&mut self) -> Result<(), StorageError> {
+        self.exports.abort(TOO_MANY_CHANGES);
         let begun = now();
         let database = &mut self.database;
         let dir = &self.database_dir;
@@ -395,6 +420,7 @@ impl Writer {
     }
 
     fn close(&mut self) -> Result<(), StorageError> {
+        self.exports.abort("the store is closed");
         let database = self.database.take().expect("only taken while reopening");
         database.check_error().map_err(|error| self.failed("close", error))?;
         self.shared.handles.close();

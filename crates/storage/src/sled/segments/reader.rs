@@ -1,12 +1,14 @@
 //! Reads segments, one block at a time and without holding a lock.
 
+use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 
 use super::id::Id;
-use super::segment::{Block, Segment};
+use super::segment::{Block, Segment, file_name};
 
 /// Processes one pair; breaks to end a scan.
 pub(crate) type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -46,6 +48,17 @@ impl Segments {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// The total size of the files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.list.read().iter().map(Segment::bytes).sum()
+    }
+
+    /// The name, file and current length of each segment.
+    pub(crate) fn files(&self) -> Vec<(String, Arc<File>, u64)> {
+        let file = |segment: &Segment| (file_name(segment.number), segment.file(), segment.bytes());
+        self.list.read().iter().map(file).collect()
     }
 
     /// The block that would contain `from`, and the first id of the next block.

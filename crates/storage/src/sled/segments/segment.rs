@@ -22,6 +22,11 @@ const BLOCK_BYTES: usize = 64 * 1024;
 const HEAD_BYTES: usize = 8;
 const ID_BYTES: usize = 16;
 
+/// The name of the file of segment `number`.
+pub(super) fn file_name(number: u64) -> String {
+    format!("{number:016x}")
+}
+
 /// The removed pairs of a segment.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Tombstones {

@@ -13,7 +13,7 @@ use super::catalog;
 use super::changes::GroupChanges;
 use super::id::{FIRST, Id, is_append_only};
 use super::reader::Segments;
-use super::segment::{BlockBuilder, Segment};
+use super::segment::{BlockBuilder, Segment, file_name};
 use crate::sled::database::Database;
 
 /// A file is synced after this many bytes. More at once would block the disk for the write-ahead log.
@@ -215,8 +215,7 @@ impl SegmentWriter {
 
     fn segment_bytes(&self) -> u64 {
         fail::fail_point!("rows_are_small", |_| 10_000);
-        let all_bytes: u64 = self.segments.list.read().iter().map(Segment::bytes).sum();
-        self.segment_bytes.max(all_bytes / SEGMENTS_TARGET)
+        self.segment_bytes.max(self.segments.bytes() / SEGMENTS_TARGET)
     }
 
     fn new_segment(&mut self) -> io::Result<Segment> {
@@ -319,5 +318,5 @@ fn last_of(segments: &[Segment], prefix: u8) -> Option<usize> {
 }
 
 fn path(dir: &Path, number: u64) -> PathBuf {
-    dir.join(format!("{number:016x}"))
+    dir.join(file_name(number))
 }

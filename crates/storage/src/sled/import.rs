@@ -1,0 +1,117 @@
+//! Creates a store from the blocks of a [`FileExport`](super::FileExport).
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use super::export::FileBlock;
+use super::layout::{DATABASE, MANIFEST, METADATA, SEGMENTS, SLABS_DIR};
+use super::manifest::invalid_data;
+use super::{SledBackend, SledOptions};
+use crate::StorageError;
+
+/// Files are synced after this many bytes. More at once would block the disk for the write-ahead log.
+const SYNC_EVERY_BYTES: usize = 8 << 20;
+
+/// A store whose files are being written. After a crash, its directory has to be deleted.
+pub struct FileImport {
+    dir: PathBuf,
+    options: SledOptions,
+    /// By name. They stay open, so that no error of a write-back is missed.
+    files: BTreeMap<String, ImportedFile>,
+    unsynced_bytes: usize,
+}
+
+struct ImportedFile {
+    file: File,
+    is_synced: bool,
+}
+
+impl FileImport {
+    /// Starts a store in the empty directory `dir`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn new(dir: &Path, options: SledOptions) -> Result<FileImport, StorageError> {
+        let created = subdirectories().iter().try_for_each(|name| fs::create_dir(dir.join(name)));
+        created.map_err(|error| failed(dir, error))?;
+        Ok(FileImport { dir: dir.to_owned(), options, files: BTreeMap::new(), unsynced_bytes: 0 })
+    }
+
+    /// Writes a block.
+    ///
+    /// # Errors
+    /// If the disk fails, or if a store has no file with the block's name.
+    pub fn write(&mut self, block: FileBlock) -> Result<(), StorageError> {
+        self.write_block(block).map_err(|error| failed(&self.dir, error))
+    }
+
+    fn write_block(&mut self, FileBlock { name, offset, data }: FileBlock) -> io::Result<()> {
+        let imported = match self.files.entry(name) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                check_name(entry.key())?;
+                let file = File::create_new(self.dir.join(entry.key()))?;
+                entry.insert(ImportedFile { file, is_synced: false })
+            }
+        };
+        imported.is_synced = false;
+        imported.file.write_all_at(&data, offset)?;
+        self.unsynced_bytes += data.len();
+        if self.unsynced_bytes >= SYNC_EVERY_BYTES { self.sync_files() } else { Ok(()) }
+    }
+
+    fn sync_files(&mut self) -> io::Result<()> {
+        for imported in self.files.values_mut().filter(|imported| !imported.is_synced) {
+            imported.file.sync_data()?;
+            imported.is_synced = true;
+        }
+        self.unsynced_bytes = 0;
+        Ok(())
+    }
+
+    /// Makes the store durable and opens it. Its files are still in the page cache.
+    ///
+    /// # Errors
+    /// If the disk fails, or if files are missing.
+    pub fn finish(mut self) -> Result<SledBackend, StorageError> {
+        self.make_durable().map_err(|error| failed(&self.dir, error))?;
+        let FileImport { dir, options, files, .. } = self;
+        drop(files);
+        SledBackend::open_synced(&dir, options)
+    }
+
+    fn make_durable(&mut self) -> io::Result<()> {
+        // Without a manifest, sled would take the directory for a new store.
+        if !self.files.contains_key(MANIFEST) {
+            return Err(invalid_data(format!("{MANIFEST} is missing")));
+        }
+        self.sync_files()?;
+        subdirectories().iter().try_for_each(|name| File::open(self.dir.join(name))?.sync_all())
+    }
+}
+
+/// The directories within a store, parents first.
+fn subdirectories() -> [String; 4] {
+    let in_database = |name| format!("{DATABASE}/{name}");
+    [SEGMENTS.into(), DATABASE.into(), in_database(METADATA), in_database(SLABS_DIR)]
+}
+
+/// Refuses a name that could lead out of the store's directory.
+fn check_name(name: &str) -> io::Result<()> {
+    let is_plain = |file: &str| {
+        !file.is_empty() && file.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let is_valid = match name.rsplit_once('/') {
+        Some((dir, file)) => subdirectories().iter().any(|known| known == dir) && is_plain(file),
+        None => name == MANIFEST,
+    };
+    if is_valid { Ok(()) } else { Err(invalid_data(format!("a store has no file {name:.80?}"))) }
+}
+
+fn failed(dir: &Path, error: io::Error) -> StorageError {
+    StorageError::new(format!("write the state in {}", dir.display()), error)
+}
