@@ -4,6 +4,7 @@
 //! the connection are executed by the connection, which uses the same table.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -202,10 +203,33 @@ pub(crate) const fn own_flags(run: &Run) -> u32 {
     }
 }
 
-static BY_NAME: LazyLock<HashMap<&'static str, (&'static Spec, Group)>> = LazyLock::new(|| {
+/// A table by command name. Clients cannot add names, so it needs no protection against collisions.
+pub(crate) type ByName<T> = HashMap<&'static [u8], T, BuildHasherDefault<NameHasher>>;
+
+/// FNV-1a, which hashes a short name several times as fast as the default does.
+#[derive(Default)]
+pub(crate) struct NameHasher(u64);
+
+impl Hasher for NameHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+
+    fn write_usize(&mut self, len: usize) {
+        self.0 = len as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+static BY_NAME: LazyLock<ByName<(&'static Spec, Group)>> = LazyLock::new(|| {
     let all =
         commands::ALL.iter().flat_map(|(group, specs)| specs.iter().map(|spec| (spec, *group)));
-    all.map(|(spec, group)| (spec.name, (spec, group))).collect()
+    all.map(|(spec, group)| (spec.name.as_bytes(), (spec, group))).collect()
 });
 
 /// The length of the longest command name.
@@ -217,7 +241,7 @@ pub fn find(name: &[u8]) -> Option<(&'static Spec, Group)> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    BY_NAME.get(std::str::from_utf8(lower).ok()?).copied()
+    BY_NAME.get(&*lower).copied()
 }
 
 /// Whether the command can increase memory usage. Scripts are assumed to.

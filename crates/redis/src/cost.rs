@@ -5,12 +5,11 @@
 //! election is refused. Scripts are charged for their commands. The estimates assume a slow machine. `UNITS` says for
 //! every command what its time depends on.
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use crate::command::{Args, Spec, find, flag};
+use crate::command::{Args, ByName, Spec, find, flag};
 use crate::commands::{self, lcs};
 use crate::keyspace::View;
 use crate::keyspace::entry::{Entry, Text};
@@ -144,14 +143,16 @@ const UNITS: &[(Unit, &str)] = &[
 ];
 
 /// [`UNITS`] by command.
-static BY_COMMAND: LazyLock<HashMap<&'static str, Unit>> = LazyLock::new(|| {
-    let all = UNITS.iter().flat_map(|(unit, names)| names.split(' ').map(|name| (name, *unit)));
+static BY_COMMAND: LazyLock<ByName<Unit>> = LazyLock::new(|| {
+    let all = UNITS
+        .iter()
+        .flat_map(|(unit, names)| names.split(' ').map(|name| (name.as_bytes(), *unit)));
     all.collect()
 });
 
 /// The unit of a command's time. Commands that the connection executes are not in the table.
 fn unit(spec: &Spec) -> Unit {
-    BY_COMMAND.get(spec.name).copied().unwrap_or(Unit::Arguments)
+    BY_COMMAND.get(spec.name.as_bytes()).copied().unwrap_or(Unit::Arguments)
 }
 
 /// The estimated cost of a command.

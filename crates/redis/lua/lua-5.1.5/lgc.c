@@ -671,7 +671,10 @@ void luaC_step (lua_State *L) {
 
 void luaC_fullgc (lua_State *L) {
   global_State *g = G(L);
-  if (g->gcstate <= GCSpropagate) {
+  /* quorate: between collections all objects are white, so no sweep is needed */
+  if (g->gcstate == GCSpause)
+    g->gcstate = GCSfinalize;
+  if (g->gcstate == GCSpropagate) {
     /* reset sweep marks to sweep all elements (returning them to white) */
     g->sweepstrgc = 0;
     g->sweepgc = &g->rootgc;

@@ -14,6 +14,7 @@
 //!   `collectgarbage("makeold")`. If not, the interpreter can be used again, because the next execution finds the same
 //!   objects.
 //! - `collectgarbage("id", object)` returns the object's number, by which `pairs` orders objects.
+//! - A full collection sweeps once instead of twice.
 //! - `%p` and the size of buffers are the same on every machine.
 
 use std::path::PathBuf;

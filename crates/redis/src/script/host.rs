@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::budget::Reached;
@@ -148,11 +148,11 @@ impl<'a, 'w> Host<'a, 'w> {
         self.line.set(line.unwrap_or(self.line.get()));
         // Lua shares strings, but the arguments of a command are copies.
         let len = |value: &Value| value.as_string().map_or(0, |text| text.as_bytes().len());
-        if self.context.budget.is_exact && !self.context.budget.has_room(args.iter().map(len).sum())
-        {
+        let text_bytes = args.iter().map(len).sum();
+        if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
         }
-        let (reply, bytes) = match self.given(&args) {
+        let (reply, bytes) = match self.given(&args, text_bytes) {
             Ok(arguments) => {
                 (self.traced(&arguments), arguments.iter().map(Bytes::len).sum::<usize>())
             }
@@ -190,22 +190,32 @@ impl<'a, 'w> Host<'a, 'w> {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
 
-    /// Converts the arguments of a call for the keyspace.
-    fn given(&self, args: &MultiValue) -> Result<Vec<Bytes>, Error> {
+    /// Converts the arguments of a call for the keyspace. Its strings have `text_bytes` in total.
+    fn given(&self, args: &MultiValue, text_bytes: usize) -> Result<Vec<Bytes>, Error> {
         if args.is_empty() {
             let text = "ERR Please specify at least one argument for this redis lib call";
             return Err(self.worded(text, "ERR Please specify at least one argument for this call"));
         }
-        let one = |value: &Value| match value {
-            Value::String(text) => Ok(Bytes::copy_from_slice(&text.as_bytes())),
-            Value::Integer(number) => Ok(Bytes::from(number.to_string())),
-            Value::Number(number) => Ok(Bytes::from(shortest(*number))),
-            _ => {
-                let text = "ERR Lua redis lib command arguments must be strings or integers";
-                Err(self.worded(text, "ERR Command arguments must be strings or integers"))
-            }
-        };
-        args.iter().map(one).collect()
+        // All strings share one allocation.
+        let mut texts = BytesMut::with_capacity(text_bytes);
+        let mut arguments = Vec::with_capacity(args.len());
+        for value in args {
+            arguments.push(match value {
+                Value::String(text) => {
+                    texts.extend_from_slice(&text.as_bytes());
+                    texts.split().freeze()
+                }
+                Value::Integer(number) => Bytes::from(number.to_string()),
+                Value::Number(number) => Bytes::from(shortest(*number)),
+                _ => {
+                    let text = "ERR Lua redis lib command arguments must be strings or integers";
+                    return Err(
+                        self.worded(text, "ERR Command arguments must be strings or integers")
+                    );
+                }
+            });
+        }
+        Ok(arguments)
     }
 
     /// As [`Host::carry_out`], and records the command for INFO, MONITOR and SLOWLOG.

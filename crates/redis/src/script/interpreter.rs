@@ -32,8 +32,11 @@ const COUNTED: [(&str, &[&str]); 4] = [
     ("table", &["concat", "insert", "maxn", "remove", "sort"]),
 ];
 
-/// The maximum garbage that earlier executions may leave in an interpreter. It should fit in the CPU cache.
-const GARBAGE_BYTES_MAX: usize = 512 << 10;
+/// Garbage is collected when there is this much, so that it stays in the CPU cache. The threshold is higher in a large
+/// interpreter, where a collection takes longer.
+const GARBAGE_BYTES_MIN: usize = 128 << 10;
+/// An interpreter is dropped if it has grown by more than this even without garbage.
+const GROWTH_BYTES_MAX: usize = 512 << 10;
 /// The memory of a thread's unused interpreters.
 const UNUSED_BYTES_MAX: usize = 32 << 20;
 
@@ -57,6 +60,8 @@ pub(super) struct Interpreter {
     control: Function,
     /// The memory before the first execution.
     initial_bytes: usize,
+    /// By how much the memory exceeded `initial_bytes` after the last collection.
+    collected_growth: usize,
     bytes: usize,
 }
 
@@ -104,6 +109,7 @@ impl Interpreter {
             protected,
             control,
             initial_bytes,
+            collected_growth: 0,
             bytes,
         })
     }
@@ -120,11 +126,12 @@ impl Interpreter {
 
     /// Keeps the interpreter for the next execution of its script.
     pub(super) fn keep(mut self) {
-        let has_much_garbage = || self.lua.used_memory() > self.initial_bytes + GARBAGE_BYTES_MAX;
-        if has_much_garbage() {
+        let growth = || self.lua.used_memory().saturating_sub(self.initial_bytes);
+        if growth() > self.collected_growth + GARBAGE_BYTES_MIN.max(self.initial_bytes / 2) {
             let is_collected = self.lua.gc_collect().is_ok();
             self.lua.gc_stop();
-            if !is_collected || has_much_garbage() {
+            self.collected_growth = growth();
+            if !is_collected || self.collected_growth > GROWTH_BYTES_MAX {
                 return;
             }
         }
@@ -212,7 +219,7 @@ mod tests {
             "local t = {} for i = 1, 99 do t[i] = i end return {unpack(t)}",
             "local f = coroutine.wrap(function() coroutine.yield(1) end) return f()",
             "local function f(n) if n > 0 then return 1 + f(n - 1) end return 0 end return f(40)",
-            "for i = 1, 1e3 do local s = {i} end return math.random(5) .. table.concat({1, 2})",
+            "for i = 1, 50 do local s = {i} end return math.random(5) .. table.concat({1, 2})",
         ] {
             let (garbage, reply) = run(script);
             assert!(garbage > 1000, "{script}: {garbage} {reply:?}");
