@@ -6,16 +6,16 @@
 //! - While an entry is in flight, commands wait until it is done, or until there are enough to justify another entry.
 //! - Clients that got their responses together usually send their next requests together. So the next entry waits for
 //!   as many commands as the last one had, up to a time that depends on how long the last one took.
-//! - If commands keep arriving while entries are in flight, their clients do not wait for each other. A cluster of
-//!   several members then starts entries at a minimum interval, so that they become fewer and fuller: each one costs a
-//!   message to every member, its reply and a flush on every disk. The wait ends early once as many commands are
-//!   queued as there were clients waiting. So a single client is not delayed, and a few that send again after each
-//!   reply soon share their entries.
+//! - At moderate load, a cluster of several members starts entries at a minimum interval instead; see [`spacing`].
 //! - A single-member cluster only waits if its disk is slow, and then also for the commands that arrived during the
 //!   last entry. Otherwise its clients would split into two groups that alternate, and every client would wait for
 //!   two flushes.
 
+mod spacing;
+
 use std::time::{Duration, Instant};
+
+use spacing::Spacing;
 
 /// With this many queued commands, an entry is proposed even if others are in progress.
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
@@ -33,16 +33,6 @@ const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 /// Backoff after a wait that gathered too few commands: skip waiting for 2, 4, … up to this many proposals.
 const BACKOFF_MAX: u32 = 64;
 
-/// At moderate load, a cluster of several members starts an entry at most this often.
-const SPACING: Duration = Duration::from_millis(4);
-/// The maximum time for which `SPACING` delays an entry.
-const SPACING_WAIT_MAX: Duration = Duration::from_millis(2);
-
-/// The moving average of early commands covers about this many entries.
-const AVERAGED_ENTRIES: usize = 8;
-/// Entries are spaced if at least this percentage of commands arrives early, while another entry is in flight.
-const EARLY_PERCENT_MIN: usize = 25;
-
 /// Decides when queued commands are due.
 #[derive(Debug, Default)]
 pub(super) struct Batching {
@@ -51,8 +41,7 @@ pub(super) struct Batching {
     /// Commands of the last completed attempt, and commands that had been queued by its end.
     last_commands: usize,
     queued_before: usize,
-    /// Commands that arrived while an entry was in flight, in percent of that entry's commands; a moving average.
-    early_percent: usize,
+    spacing: Spacing,
     /// Number of commands to wait for.
     expected: usize,
     /// When to stop waiting for them.
@@ -108,7 +97,7 @@ impl Batching {
         if self.in_flight > 0 {
             return weight >= PROPOSAL_COMMANDS_ENOUGH;
         }
-        let enough = if self.wait_until.is_some_and(|until| now < until) {
+        let enough = if self.due_at(now).is_some() {
             self.expected.min(PROPOSAL_COMMANDS_ENOUGH)
         } else {
             1
@@ -116,14 +105,21 @@ impl Batching {
         waiting >= enough
     }
 
-    /// When queued commands become due; `None` if that depends on other events.
+    /// When to check again whether commands are due; `None` if that depends on other events.
     pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
-        self.wait_until.filter(|until| self.in_flight == 0 && now < *until)
+        let until = self.spacing.hold_end(now).or(self.wait_until);
+        until.filter(|until| self.in_flight == 0 && now < *until)
+    }
+
+    /// A command was queued.
+    pub(super) fn queued(&mut self, now: Instant) {
+        self.spacing.queued(now);
     }
 
     /// An attempt with `commands` starts.
     pub(super) fn started(&mut self, commands: usize) {
         self.in_flight += commands;
+        self.spacing.started(commands);
         // A wait is futile if less than three quarters of the last attempt's clients return. Commands that were queued
         // before that attempt ended do not count.
         let returned = commands.saturating_sub(self.queued_before);
@@ -142,19 +138,18 @@ impl Batching {
     pub(super) fn finished(&mut self, attempt: FinishedAttempt, role: Role, now: Instant) {
         let FinishedAttempt { commands, waiting, early, took } = attempt;
         self.in_flight -= commands;
-        let early_percent = (100 * early / commands.max(1)).min(100);
-        self.early_percent =
-            (self.early_percent * (AVERAGED_ENTRIES - 1) + early_percent) / AVERAGED_ENTRIES;
         self.last_commands = commands;
         self.queued_before = waiting;
+        self.spacing.record(commands + early);
         let is_sole_member = role == Role::SoleMember;
-        let spacing_wait = SPACING.saturating_sub(took).min(SPACING_WAIT_MAX);
-        if !is_sole_member
-            && self.early_percent >= EARLY_PERCENT_MIN
-            && spacing_wait >= PROPOSAL_WAIT_MIN
-        {
-            self.expected = commands + early;
-            self.wait_until = Some(now + spacing_wait);
+        let rest = spacing::INTERVAL.saturating_sub(took);
+        if !is_sole_member && self.spacing.clients() > 1 && rest >= PROPOSAL_WAIT_MIN {
+            self.expected = self.spacing.clients();
+            self.wait_until = None;
+            self.spacing.hold(now + rest);
+            if waiting > 0 {
+                self.spacing.queued(now);
+            }
             return;
         }
         let max_wait = role.max_wait(took);
@@ -173,17 +168,19 @@ mod tests {
     use crate::clock;
 
     const TOOK: Duration = Duration::from_millis(2);
+    /// So long that entries are not spaced.
+    const SLOW: Duration = spacing::INTERVAL;
 
     /// An attempt whose clients got their responses when it ended.
     fn attempt(commands: usize, waiting: usize, took: Duration) -> FinishedAttempt {
         FinishedAttempt { commands, waiting, early: waiting, took }
     }
 
-    /// The state after an attempt with `commands` by `role`, which took [`TOOK`] and ended at `now`.
+    /// The state after an attempt with `commands` by `role`, which took [`SLOW`] and ended at `now`.
     fn after(commands: usize, role: Role, now: Instant) -> Batching {
         let mut batching = Batching::default();
         batching.started(commands);
-        batching.finished(attempt(commands, 0, TOOK), role, now);
+        batching.finished(attempt(commands, 0, SLOW), role, now);
         batching
     }
 
@@ -214,7 +211,7 @@ mod tests {
         assert!(!batching.is_due(7, 7, now));
         assert!(batching.is_due(8, 8, now));
         let until = batching.due_at(now).expect("it waits for the other clients");
-        assert_eq!(until, now + TOOK * 2);
+        assert_eq!(until, now + PROPOSAL_WAIT_MAX);
         assert!(batching.is_due(1, 1, until));
         assert_eq!(batching.due_at(until), None);
         let crowd = after(500, Role::Leader, now);
@@ -223,8 +220,7 @@ mod tests {
 
     #[test]
     fn followers_wait_less_than_the_leader() {
-        let now = clock::now();
-        assert_eq!(after(8, Role::Follower, now).due_at(now), Some(now + TOOK));
+        assert!(Role::Follower.max_wait(TOOK) < Role::Leader.max_wait(TOOK));
     }
 
     #[test]
@@ -258,39 +254,5 @@ mod tests {
         batching.started(8);
         batching.finished(attempt(8, 0, Duration::from_secs(3)), Role::Follower, now);
         assert_eq!(batching.due_at(now), Some(now + PROPOSAL_WAIT_MAX));
-    }
-
-    #[test]
-    fn independent_clients_get_fewer_and_fuller_entries() {
-        let now = clock::now();
-        let mut batching = Batching::default();
-        let mut next = |commands, waiting, role| {
-            batching.started(commands);
-            batching.finished(attempt(commands, waiting, TOOK), role, now);
-            batching.due_at(now)
-        };
-        // Commands arrive while entries are in flight.
-        for _ in 0..AVERAGED_ENTRIES {
-            next(2, 1, Role::Leader);
-        }
-        assert_eq!(next(2, 1, Role::Leader), Some(now + SPACING_WAIT_MAX));
-        assert_eq!(next(1, 1, Role::SoleMember), None, "its entries are cheap");
-        // A single client sends its next command after the reply.
-        for _ in 0..2 * AVERAGED_ENTRIES {
-            next(1, 0, Role::Leader);
-        }
-        assert_eq!(next(1, 0, Role::Leader), None);
-    }
-
-    #[test]
-    fn few_clients_wait_only_for_each_other() {
-        let now = clock::now();
-        let mut batching = Batching::default();
-        for _ in 0..2 * AVERAGED_ENTRIES {
-            batching.started(1);
-            batching.finished(attempt(1, 1, TOOK), Role::Leader, now);
-        }
-        assert!(!batching.is_due(1, 1, now), "the other client has just got its response");
-        assert!(batching.is_due(2, 2, now));
     }
 }

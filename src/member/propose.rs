@@ -167,7 +167,7 @@ impl Proposer {
                 queue.weight += weight([&queued.command]);
                 queue.local.push_back(queued);
             }
-            queue.is_due(clock::now())
+            queue.note_arrival(clock::now())
         };
         self.notify_if(is_due);
         Ok(receiver)
@@ -185,7 +185,7 @@ impl Proposer {
         let is_due = {
             let mut queue = self.queue.lock();
             queue.add_forwarded(ForwardedGroup { group, term, bytes, done });
-            queue.is_due(clock::now())
+            queue.note_arrival(clock::now())
         };
         self.notify_if(is_due);
         receiver

@@ -55,6 +55,12 @@ impl Queue {
             || self.batching.is_due(self.waiting(), self.weight, now)
     }
 
+    /// Must be called after commands were queued. Returns [`Queue::is_due`].
+    pub(super) fn note_arrival(&mut self, now: Instant) -> bool {
+        self.batching.queued(now);
+        self.is_due(now)
+    }
+
     /// Number of queued commands.
     pub(super) fn waiting(&self) -> usize {
         self.local.len() + self.forwarded_commands

@@ -1,0 +1,237 @@
+//! Spaces the entries of a cluster at moderate load, so that they become fewer and fuller.
+//!
+//! Each entry costs a message to every member, its reply and a flush on every disk. So while several clients are
+//! active, an entry starts no earlier than [`INTERVAL`] after the previous one. Three rules bound the delay:
+//!
+//! - With few clients, no command is held for longer than [`FEW_CLIENTS_DELAY_MAX`].
+//! - The hold ends once all clients are waiting. Their number is estimated as the highest number of concurrent commands
+//!   in recent entries. For clients that send again after each response, that is exact. For independent clients, it
+//!   grows with the arrival rate.
+//! - Spacing ends if holds gather nothing, and then starts again only after a backoff.
+//!
+//! A single client never has concurrent commands, so it is not held.
+
+use std::time::{Duration, Instant};
+
+/// The target interval between the starts of two entries.
+pub(super) const INTERVAL: Duration = Duration::from_millis(5);
+
+/// Up to this many concurrent commands, the whole interval would gather too few to be worth its delay.
+const FEW_CLIENTS: usize = 8;
+const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
+
+/// The estimate of the number of clients covers one to two times this many entries.
+const WINDOW_ENTRIES: u32 = 32;
+
+/// Spacing ends after at most this many consecutive holds that have gathered nothing.
+const CREDIT_MAX: u32 = 4;
+
+/// After spacing has ended, concurrent commands are ignored for 2, 4, … up to this many entries.
+const BACKOFF_MAX: u32 = 64;
+
+/// Decides whether, and for how long, commands are held for the next entry.
+#[derive(Debug, Default)]
+pub(super) struct Spacing {
+    /// The highest number of concurrent commands in the previous window and in the current one.
+    peaks: [usize; 2],
+    /// Number of entries in the current window.
+    entries: u32,
+    /// Rises with each hold that gathers commands, and falls with each that does not.
+    credit: u32,
+    /// Length of the current backoff, and the number of its entries that are left.
+    backoff: u32,
+    entries_to_skip: u32,
+    hold: Option<Hold>,
+}
+
+/// The wait before the next entry.
+#[derive(Debug, Clone, Copy)]
+struct Hold {
+    /// When the interval ends.
+    until: Instant,
+    /// The maximum delay of a command.
+    delay_max: Duration,
+    /// Since when a command is held.
+    since: Option<Instant>,
+}
+
+impl Spacing {
+    /// The estimated number of clients.
+    pub(super) fn clients(&self) -> usize {
+        self.peaks[0].max(self.peaks[1])
+    }
+
+    /// Records an entry during which `concurrent` commands were waiting for their results, including its own.
+    pub(super) fn record(&mut self, concurrent: usize) {
+        self.hold = None;
+        if self.entries_to_skip > 0 {
+            self.entries_to_skip -= 1;
+            return;
+        }
+        if self.entries == WINDOW_ENTRIES {
+            self.peaks = [self.peaks[1], 0];
+            self.entries = 0;
+        }
+        self.entries += 1;
+        self.peaks[1] = self.peaks[1].max(concurrent);
+    }
+
+    /// Holds commands for the next entry. The interval ends at `until`.
+    pub(super) fn hold(&mut self, until: Instant) {
+        let delay_max =
+            if self.clients() <= FEW_CLIENTS { FEW_CLIENTS_DELAY_MAX } else { INTERVAL };
+        self.hold = Some(Hold { until, delay_max, since: None });
+    }
+
+    /// There is a queued command at `now`.
+    pub(super) fn queued(&mut self, now: Instant) {
+        if let Some(hold) = self.hold.as_mut().filter(|hold| now < hold.until) {
+            hold.since.get_or_insert(now);
+        }
+    }
+
+    /// When the hold ends. While no command is queued, the earliest time at which it may end for one that arrives
+    /// later. So a timer that is set now is never late.
+    pub(super) fn hold_end(&self, now: Instant) -> Option<Instant> {
+        self.hold.map(|hold| hold.until.min(hold.since.unwrap_or(now) + hold.delay_max))
+    }
+
+    /// An entry with `commands` starts.
+    pub(super) fn started(&mut self, commands: usize) {
+        if self.hold.take().is_none_or(|hold| hold.since.is_none()) {
+            return;
+        }
+        if commands > 1 {
+            self.credit = (self.credit + 1).min(CREDIT_MAX);
+            if self.credit == CREDIT_MAX {
+                self.backoff = 0;
+            }
+            return;
+        }
+        self.credit = self.credit.saturating_sub(1);
+        if self.credit == 0 {
+            let backoff = (self.backoff * 2).clamp(2, BACKOFF_MAX);
+            *self = Spacing { backoff, entries_to_skip: backoff, ..Spacing::default() };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Batching, FinishedAttempt, Role};
+    use super::*;
+    use crate::clock;
+
+    /// The resolution of the simulated time.
+    const TICK: Duration = Duration::from_micros(100);
+    /// The duration of an entry, and of a run of one second.
+    const ENTRY_TICKS: u32 = 13;
+    const RUN_TICKS: u32 = 10_000;
+
+    /// A leader whose entries take [`ENTRY_TICKS`].
+    struct Leader {
+        batching: Batching,
+        start: Instant,
+        tick: u32,
+    }
+
+    /// The result of a run.
+    #[derive(Debug, Default)]
+    struct Run {
+        entries: usize,
+        /// The longest time and the total time for which commands were queued while no entry was in flight.
+        hold_max: Duration,
+        held: Duration,
+    }
+
+    impl Leader {
+        fn new() -> Leader {
+            Leader { batching: Batching::default(), start: clock::now(), tick: 0 }
+        }
+
+        /// Runs `returning` clients that send again two ticks after each response. In addition, an independent command
+        /// arrives in each tick for which `arrives` is true.
+        fn run(&mut self, returning: usize, arrives: impl Fn(u32) -> bool) -> Run {
+            let mut run = Run::default();
+            let (mut queued, mut queued_returning, mut hold) = (0, 0, Duration::ZERO);
+            let mut in_flight: Option<(u32, usize, usize)> = None;
+            let mut next_requests = (0, returning);
+            for tick in 0.. {
+                self.tick += 1;
+                let now = self.start + TICK * self.tick;
+                if let Some((_, commands, returning)) = in_flight.take_if(|it| it.0 == tick) {
+                    let took = TICK * ENTRY_TICKS;
+                    let attempt =
+                        FinishedAttempt { commands, waiting: queued, early: queued, took };
+                    self.batching.finished(attempt, Role::Leader, now);
+                    next_requests = (tick + 2, returning);
+                }
+                if tick >= RUN_TICKS && in_flight.is_none() {
+                    break;
+                }
+                let returned = if next_requests.0 == tick { next_requests.1 } else { 0 };
+                queued_returning += returned;
+                queued += returned + usize::from(arrives(tick));
+                if queued > 0 {
+                    self.batching.queued(now);
+                }
+                if queued == 0 || in_flight.is_some() {
+                    continue;
+                }
+                if self.batching.is_due(queued, queued, now) {
+                    self.batching.started(queued);
+                    in_flight = Some((tick + ENTRY_TICKS, queued, queued_returning));
+                    (queued, queued_returning, hold) = (0, 0, Duration::ZERO);
+                    run.entries += 1;
+                } else {
+                    hold += TICK;
+                    run.held += TICK;
+                    run.hold_max = run.hold_max.max(hold);
+                }
+            }
+            run
+        }
+    }
+
+    #[test]
+    fn single_client_is_never_held() {
+        assert_eq!(Leader::new().run(1, |_| false).held, Duration::ZERO);
+        assert_eq!(Leader::new().run(0, |tick| tick % 20 == 0).held, Duration::ZERO);
+    }
+
+    #[test]
+    fn returning_clients_wait_only_for_each_other() {
+        for clients in [2, 8, 30] {
+            assert_eq!(Leader::new().run(clients, |_| false).held, Duration::ZERO, "{clients}");
+        }
+    }
+
+    #[test]
+    fn entry_rate_levels_off() {
+        for ticks_per_command in [5, 3, 2] {
+            let run = Leader::new().run(0, |tick| tick % ticks_per_command == 0);
+            assert!(run.entries <= 220 && run.hold_max < INTERVAL, "{ticks_per_command}: {run:?}");
+        }
+    }
+
+    /// Commands that are evenly paced rarely overlap. Once is enough to notice that there are several clients.
+    #[test]
+    fn evenly_paced_commands_share_entries() {
+        let run = Leader::new().run(0, |tick| tick % 20 == 0 || tick == 5);
+        assert!(run.entries <= 260 && run.hold_max <= FEW_CLIENTS_DELAY_MAX, "{run:?}");
+    }
+
+    #[test]
+    fn holds_end_soon_after_the_other_clients_have_left() {
+        let mut leader = Leader::new();
+        leader.run(0, |tick| tick % 3 == 0);
+        let run = leader.run(1, |_| false);
+        assert!(run.held <= INTERVAL * CREDIT_MAX, "{run:?}");
+    }
+
+    #[test]
+    fn occasional_writer_hardly_delays_a_busy_one() {
+        let run = Leader::new().run(1, |tick| tick % 200 == 7);
+        assert!(run.held <= TICK * RUN_TICKS / 20, "{run:?}");
+    }
+}
