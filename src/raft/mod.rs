@@ -108,7 +108,7 @@ pub use replica::Replica;
 pub use service::{PeerRequestHandler, PeerService};
 pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot, SnapshotData};
 pub use sole_member::SoleMember;
-pub use state_dir::{SledStateDir, StagedStore, StateDir};
+pub use state_dir::{Adopt, SledStateDir, StagedFiles, StagedStore, StateDir};
 pub use state_lock::{RedisTotals, StateLock, StateSummary, ZooKeeperTotals};
 
 /// The replicated state on the storage backend that this member uses.

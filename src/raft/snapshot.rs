@@ -1,50 +1,37 @@
 //! Snapshots: sent and received as a stream, without a copy of the data and with a few MiB of memory on each side.
 //!
-//! The leader records the applied position and blocks compaction at its revision. Then it streams the records from the
-//! storage in frames with checksums. The receiver writes them to a new, staged storage. It verifies their number and
-//! checksums, makes the data durable and opens it, and then switches to it atomically. If the stream breaks or a
-//! process crashes before that, the old state is unchanged. The incomplete data is deleted at once, or at the next
-//! start after a crash.
+//! The leader streams its state in frames with checksums. A large state travels as blocks of the storage's files, which
+//! neither side has to decode. Otherwise the frames contain records, which members of all releases understand. The
+//! receiver writes either to a new, staged storage. It verifies the number of frames and their checksums, makes the data
+//! durable and opens it, and then switches to it atomically. If the stream breaks or a process crashes before that, the
+//! old state is unchanged. The incomplete data is deleted at once, or at the next start after a crash.
+//!
+//! - `send`: the leader's side
+//! - `receive`: the follower's side, up to a state that can be installed
+//! - `space`: refuses snapshots that do not fit on the disk
 
+mod receive;
+mod send;
 mod space;
 
-use std::collections::VecDeque;
 use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::{Stream, stream};
-use openraft::errors::{NetworkError, StreamingError};
-use prost::encoding::{decode_varint, encode_varint};
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
-use tonic::{Code, Status, Streaming};
 
-use super::backlog_limit::BacklogLimit;
-use super::log::{LogPins, SnapshotTransfer};
-use super::peers::wire;
 use super::replica::{Replica, to_io_error};
-use super::types::{SnapshotMeta, TypeConfig, Vote};
-use super::{StagedStore, StateDir, Store, codec};
+use super::types::{SnapshotMeta, TypeConfig};
+use super::{Adopt, Store, codec};
+pub(crate) use receive::receive_snapshot;
+pub(crate) use send::send_snapshot;
 pub(crate) use space::SnapshotSpace;
 
-use crate::pb::quorate::peer::snapshot_frame::Body;
-use crate::pb::quorate::peer::{SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords};
-use crate::state::{SnapshotReader, SnapshotWriter, State};
-use crate::storage::{Backend, StorageError};
+use crate::state::SnapshotReader;
+use crate::storage::Backend;
+use crate::storage::sled::FileBlock;
 use crate::{clock, limits, tasks};
-
-/// The size of a snapshot frame.
-const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
-
-/// The size of the chunks that the sender reads. It reads the next chunk while it sends the previous one. Smaller reads
-/// are expensive, because each starts a new scan and discards what the storage has read ahead.
-const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
-
-/// The receiver stops reading frames while more than this many bytes of the snapshot are waiting to be written.
-const SNAPSHOT_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// What openraft handles as a snapshot.
 pub enum SnapshotData {
@@ -63,7 +50,7 @@ pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, 
 pub struct OutgoingSnapshot {
     reader: SnapshotReader,
     backend: Arc<Box<dyn Backend>>,
-    log_pins: Arc<LogPins>,
+    replica: Arc<Replica>,
 }
 
 /// A received state that is ready to be installed.
@@ -73,11 +60,8 @@ pub struct ReceivedSnapshot(DropInBackground<StagedState>);
 struct StagedState {
     state: Store,
     // Declared after the storage, which must be closed before its directory is deleted.
-    adopt: Activate,
+    adopt: Adopt,
 }
-
-/// Makes a staged storage the current one. If it is dropped instead, the storage's directory is deleted.
-type Activate = Box<dyn FnOnce() -> Result<(), StorageError> + Send + Sync>;
 
 /// Drops its value on a thread that may block. Dropping a staged storage flushes it and deletes its files.
 struct DropInBackground<T: Send + 'static>(Option<T>);
@@ -127,13 +111,13 @@ pub(crate) async fn checkpoint(replica: &Arc<Replica>) -> Result<Snapshot, io::E
 }
 
 /// The current state, to be sent to a follower.
-pub(crate) async fn current(replica: &Replica) -> Option<Snapshot> {
+pub(crate) async fn current(replica: &Arc<Replica>) -> Option<Snapshot> {
     let state = replica.state.read_async().await;
     state.applied()?;
     let meta = meta_of(&state).ok()?;
     let backend = Arc::clone(state.backend());
-    let log_pins = Arc::clone(&replica.log_pins);
-    let snapshot = OutgoingSnapshot { reader: SnapshotReader::new(&state), backend, log_pins };
+    let replica = Arc::clone(replica);
+    let snapshot = OutgoingSnapshot { reader: SnapshotReader::new(&state), backend, replica };
     Some(Snapshot { meta, snapshot: SnapshotData::Outgoing(Box::new(snapshot)) })
 }
 
@@ -142,6 +126,12 @@ fn meta_of(state: &Store) -> Result<SnapshotMeta, io::Error> {
     let last_membership = last_membership.map_err(io::Error::other)?;
     let last_log_id = state.applied().map(codec::log_id_of);
     Ok(SnapshotMeta { last_log_id, last_membership })
+}
+
+/// The checksum of a frame with `block`, after a frame with the checksum `previous`.
+fn block_checksum(previous: u32, block: &FileBlock) -> u32 {
+    let parts = [block.name.as_bytes(), &block.offset.to_be_bytes(), &block.data];
+    parts.into_iter().fold(previous, crc32c::crc32c_append)
 }
 
 /// Replaces the current state with a received one.
@@ -212,183 +202,6 @@ impl Drop for InstallGuard {
     }
 }
 
-/// Streams the frames of `snapshot` at the speed of the `receiver`. The returned transfer must be kept until the
-/// receiver has responded.
-pub(crate) fn send_snapshot(
-    receiver: u64,
-    vote: Vote,
-    snapshot: Snapshot,
-) -> Result<
-    (impl Stream<Item = SnapshotFrame> + Send + 'static, Arc<SnapshotTransfer>),
-    StreamingError<TypeConfig>,
-> {
-    let SnapshotData::Outgoing(outgoing) = snapshot.snapshot else {
-        return Err(NetworkError::from_string("a checkpoint has no data to send").into());
-    };
-    let header = SnapshotHeader {
-        vote: Some(codec::vote_to_pb(&vote)),
-        last_log_id: snapshot.meta.last_log_id.as_ref().map(codec::log_id_to_pb),
-        membership: Some(codec::stored_membership_to_pb(&snapshot.meta.last_membership)),
-        revision: outgoing.reader.revision(),
-    };
-    let end = snapshot.meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index());
-    let transfer = outgoing.log_pins.transfer(receiver, end);
-    let started = Arc::clone(&transfer);
-    let mut to_log = Some(header.revision);
-    let reader = FrameReader { snapshot: outgoing, footer: SnapshotFooter::default() };
-    let header = SnapshotFrame { body: Some(Body::Header(header)) };
-    let frames = FrameStream { ready: VecDeque::from([header]), next_chunk: Some(reader.read()) };
-    let frames = stream::unfold(frames, move |frames| {
-        // Log only once the stream is polled, because an unreachable receiver is retried every second.
-        if let Some(revision) = to_log.take() {
-            tracing::info!(revision, "sending database snapshot");
-        }
-        started.begin();
-        frames.next()
-    });
-    Ok((frames, transfer))
-}
-
-/// The stream of frames. The next chunk is read while the current one is being sent.
-struct FrameStream {
-    ready: VecDeque<SnapshotFrame>,
-    next_chunk: Option<JoinHandle<Result<Chunk, StorageError>>>,
-}
-
-/// Some frames of a snapshot.
-struct Chunk {
-    frames: VecDeque<SnapshotFrame>,
-    /// Reads the next chunk; `None` after the footer.
-    reader: Option<FrameReader>,
-}
-
-impl FrameStream {
-    async fn next(mut self) -> Option<(SnapshotFrame, FrameStream)> {
-        if self.ready.is_empty() {
-            match self.next_chunk.take()?.await {
-                Ok(Ok(chunk)) => {
-                    self.ready = chunk.frames;
-                    self.next_chunk = chunk.reader.map(FrameReader::read);
-                }
-                // The stream ends without a footer, so the receiver refuses it and openraft retries.
-                Ok(Err(error)) => tracing::error!(%error, "cannot read the snapshot to send"),
-                Err(_) => {}
-            }
-        }
-        Some((self.ready.pop_front()?, self))
-    }
-}
-
-/// Reads the state and builds frames.
-struct FrameReader {
-    snapshot: Box<OutgoingSnapshot>,
-    footer: SnapshotFooter,
-}
-
-impl FrameReader {
-    /// Runs [`FrameReader::next`] on a thread that may block.
-    fn read(self) -> JoinHandle<Result<Chunk, StorageError>> {
-        tasks::spawn_blocking(move || self.next())
-    }
-
-    /// The next frames.
-    fn next(mut self) -> Result<Chunk, StorageError> {
-        fail::fail_point!("snapshot_before_frame");
-        let backend = Arc::clone(&self.snapshot.backend);
-        let pairs = self.snapshot.reader.next_chunk(&*backend, SNAPSHOT_READ_BYTES)?;
-        let Some(pairs) = pairs else {
-            tracing::info!(pairs = self.footer.pairs, "sent database snapshot");
-            let footer = SnapshotFrame { body: Some(Body::Footer(self.footer)) };
-            return Ok(Chunk { frames: VecDeque::from([footer]), reader: None });
-        };
-        let mut frames = VecDeque::new();
-        let mut encoded = BytesMut::new();
-        for (key, value) in pairs {
-            if encoded.is_empty() {
-                encoded.reserve(SNAPSHOT_FRAME_BYTES + key.len() + value.len() + 64);
-            }
-            put_bytes(&mut encoded, &key);
-            put_bytes(&mut encoded, &value);
-            self.footer.pairs += 1;
-            if encoded.len() >= SNAPSHOT_FRAME_BYTES {
-                frames.push_back(self.frame(encoded.split().freeze()));
-            }
-        }
-        if !encoded.is_empty() {
-            frames.push_back(self.frame(encoded.freeze()));
-        }
-        Ok(Chunk { frames, reader: Some(self) })
-    }
-
-    fn frame(&mut self, pairs: Bytes) -> SnapshotFrame {
-        let checksum = crc32c::crc32c_append(self.footer.checksum, &pairs);
-        let records = SnapshotRecords { sequence: self.footer.frames, pairs, checksum };
-        self.footer.frames += 1;
-        self.footer.checksum = checksum;
-        SnapshotFrame { body: Some(Body::Records(records)) }
-    }
-}
-
-fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
-    encode_varint(bytes.len() as u64, out);
-    out.put_slice(bytes);
-}
-
-fn take_bytes(from: &mut Bytes) -> Option<Bytes> {
-    let length = usize::try_from(decode_varint(from).ok()?).ok()?;
-    (length <= from.remaining()).then(|| from.split_to(length))
-}
-
-/// Receives a snapshot from the leader `from`. Returns it with the leader's vote. The caller must hold
-/// [`Replica::snapshot_lock`].
-pub(crate) async fn receive_snapshot(
-    replica: &Replica,
-    from: u64,
-    mut frames: Streaming<SnapshotFrame>,
-) -> Result<(Vote, Snapshot), Status> {
-    let Some(SnapshotFrame { body: Some(Body::Header(header)) }) = next_frame(&mut frames).await?
-    else {
-        return Err(Status::invalid_argument("a snapshot must start with a header"));
-    };
-    let space = Arc::clone(&replica.snapshot_space);
-    if !space.begin() {
-        return Err(Status::resource_exhausted("the receiver has too little disk space"));
-    }
-    tracing::info!(revision = header.revision, "receiving database snapshot");
-    let (vote, meta) = read_header(&header, from)?;
-    if let Some(index) = replica.log.conflict_with_snapshot(&meta) {
-        return Err(replica.peers.refuse_history(from, "snapshot", index));
-    }
-    let timer = replica.peers.metrics().snapshots_received.start_timer();
-    let mut receiver = {
-        let state_dir = Arc::clone(&replica.state_dir);
-        blocking(move || SnapshotReceiver::begin(&*state_dir).map(DropInBackground::new)).await?
-    };
-    let backlog_limit = BacklogLimit::new(SNAPSHOT_BACKLOG_BYTES_MAX);
-    backlog_limit.attach(&**receiver.backend);
-    let footer = loop {
-        match next_frame(&mut frames).await?.and_then(|frame| frame.body) {
-            Some(Body::Records(records)) => {
-                let space = Arc::clone(&space);
-                let take = move || {
-                    space.check()?;
-                    receiver.into_inner().take(records).map(DropInBackground::new)
-                };
-                receiver = blocking(take).await?;
-                backlog_limit.wait(|| receiver.backend.backlog_bytes()).await;
-            }
-            Some(Body::Footer(footer)) => break footer,
-            _ => return Err(Status::aborted("the snapshot ended before its footer")),
-        }
-    };
-    let options = replica.state_options;
-    let expected = meta.clone();
-    let finish = move || receiver.into_inner().finish(&footer, &expected, options);
-    let staged = blocking(finish).await?;
-    timer.observe_duration();
-    Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(Box::new(staged)) }))
-}
-
 /// Deletes the storage that a snapshot replaced, once its last reader has finished.
 async fn delete_replaced_state(replica: Arc<Replica>) {
     let _guard = replica.snapshot_lock.lock().await;
@@ -401,114 +214,6 @@ async fn delete_replaced_state(replica: Arc<Replica>) {
     if !matches!(removed, Ok(Ok(()))) {
         tracing::warn!("cannot delete the replaced state; the next start will");
     }
-}
-
-async fn next_frame(
-    frames: &mut Streaming<SnapshotFrame>,
-) -> Result<Option<SnapshotFrame>, Status> {
-    let next = tokio::time::timeout(limits::SNAPSHOT_FRAME_TIMEOUT, frames.message());
-    next.await
-        .map_err(|_| Status::deadline_exceeded("the leader has stopped sending the snapshot"))?
-}
-
-fn read_header(header: &SnapshotHeader, from: u64) -> Result<(Vote, SnapshotMeta), Status> {
-    let malformed = || Status::invalid_argument("malformed snapshot header");
-    let vote = wire::leader_vote_from_pb(header.vote, from).map_err(|_| malformed())?;
-    let membership = header.membership.clone().ok_or_else(malformed)?;
-    let last_membership = codec::stored_membership_from_pb(membership).map_err(|_| malformed())?;
-    let last_log_id = header.last_log_id.map(wire::log_id_from_pb).transpose();
-    let last_log_id = last_log_id.map_err(|_| malformed())?;
-    // openraft panics if an entry belongs to a later leader than the sender.
-    let is_later = last_log_id.is_some_and(|last| last.leader_id > vote.leader_id);
-    if is_later || *last_membership.log_id() > last_log_id {
-        return Err(malformed());
-    }
-    Ok((vote, SnapshotMeta { last_log_id, last_membership }))
-}
-
-/// Runs `work` on a thread that may block. Its error ends the transfer, and the leader starts another one.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-) -> Result<T, Status> {
-    match tasks::spawn_blocking(work).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => {
-            tracing::error!(%error, "cannot receive the database snapshot");
-            // `ResourceExhausted` makes the leader pause. After other errors it retries at once.
-            let is_full = error.source.kind() == io::ErrorKind::StorageFull;
-            let code = if is_full { Code::ResourceExhausted } else { Code::Internal };
-            Err(Status::new(code, error.to_string()))
-        }
-        Err(panic) => Err(Status::internal(panic.to_string())),
-    }
-}
-
-/// A snapshot that is being received.
-struct SnapshotReceiver {
-    backend: Arc<Box<dyn Backend>>,
-    // Declared after the storage, which must be closed before its directory is deleted.
-    adopt: Activate,
-    footer: SnapshotFooter,
-}
-
-impl SnapshotReceiver {
-    fn begin(state_dir: &dyn StateDir) -> Result<SnapshotReceiver, StorageError> {
-        let StagedStore { backend, adopt } = state_dir.stage()?;
-        fail::fail_point!("snapshot_after_begin");
-        Ok(SnapshotReceiver {
-            backend: Arc::new(backend),
-            adopt,
-            footer: SnapshotFooter::default(),
-        })
-    }
-
-    /// Verifies one frame and writes its pairs.
-    fn take(mut self, records: SnapshotRecords) -> Result<SnapshotReceiver, StorageError> {
-        let checksum = crc32c::crc32c_append(self.footer.checksum, &records.pairs);
-        if checksum != records.checksum || records.sequence != self.footer.frames {
-            return Err(damaged("a frame"));
-        }
-        let mut rest = records.pairs;
-        let mut pairs = Vec::new();
-        while rest.has_remaining() {
-            let pair = take_bytes(&mut rest).and_then(|key| Some((key, take_bytes(&mut rest)?)));
-            pairs.push(pair.ok_or_else(|| damaged("a pair"))?);
-        }
-        self.footer.frames += 1;
-        self.footer.pairs += pairs.len() as u64;
-        self.footer.checksum = checksum;
-        fail::fail_point!("snapshot_before_chunk");
-        SnapshotWriter::new(&*self.backend).write_chunk(pairs)?;
-        fail::fail_point!("snapshot_after_chunk");
-        Ok(self)
-    }
-
-    /// Verifies the totals, makes the data durable and opens it.
-    fn finish(
-        self,
-        footer: &SnapshotFooter,
-        expected: &SnapshotMeta,
-        options: crate::state::Options,
-    ) -> Result<ReceivedSnapshot, StorageError> {
-        fail::fail_point!("snapshot_before_verify");
-        if self.footer != *footer {
-            return Err(damaged("the footer"));
-        }
-        fail::fail_point!("snapshot_before_flush");
-        SnapshotWriter::new(&*self.backend).finish()?;
-        fail::fail_point!("snapshot_after_flush");
-        let state = State::open(self.backend, options)?;
-        // The checksums do not cover the header.
-        if !meta_of(&state).is_ok_and(|meta| meta == *expected) {
-            return Err(damaged("the header"));
-        }
-        Ok(ReceivedSnapshot(DropInBackground::new(StagedState { state, adopt: self.adopt })))
-    }
-}
-
-fn damaged(what: &str) -> StorageError {
-    let source = io::Error::new(io::ErrorKind::InvalidData, "checksum or count does not match");
-    StorageError::new(format!("receiving a snapshot: {what}"), source)
 }
 
 #[cfg(test)]

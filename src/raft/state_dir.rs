@@ -1,13 +1,14 @@
 //! Where a member stores its state: the current storage, and staged ones for incoming snapshots.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use crate::data_dir::{DataDir, DataDirError};
 use crate::level::ClusterVersion;
-use crate::storage::sled::{SledBackend, SledOptions};
+use crate::storage::sled::{FileImport, SledBackend, SledOptions};
 use crate::storage::{Backend, StorageError};
 
 /// Creates and activates the storages of received snapshots. May block.
@@ -17,6 +18,14 @@ pub trait StateDir: Send + Sync + 'static {
     /// # Errors
     /// If the disk fails.
     fn stage(&self) -> Result<StagedStore, StorageError>;
+
+    /// Creates a directory next to the current storage, for the files of another member's storage.
+    ///
+    /// # Errors
+    /// If the disk fails, or if there is none.
+    fn stage_files(&self) -> Result<StagedFiles, StorageError> {
+        Err(StorageError::new("receiving files", io::ErrorKind::Unsupported.into()))
+    }
 
     /// Free disk space for a staged storage.
     fn free_bytes(&self) -> u64 {
@@ -41,9 +50,21 @@ pub trait StateDir: Send + Sync + 'static {
 pub struct StagedStore {
     /// The storage to fill.
     pub backend: Box<dyn Backend>,
-    /// Makes the storage the current one, atomically and durably. Its content must be durable already.
-    pub adopt: Box<dyn FnOnce() -> Result<(), StorageError> + Send + Sync>,
+    /// Makes the storage the current one.
+    pub adopt: Adopt,
 }
+
+/// Like [`StagedStore`], for a storage that arrives as files.
+pub struct StagedFiles {
+    /// Writes the files.
+    pub import: FileImport,
+    /// Makes the storage the current one.
+    pub adopt: Adopt,
+}
+
+/// Makes a staged storage the current one, atomically and durably. Its content must be durable already. If this is
+/// dropped instead, the storage's directory is deleted.
+pub type Adopt = Box<dyn FnOnce() -> Result<(), StorageError> + Send + Sync>;
 
 /// Storages in sled within a data directory.
 pub struct SledStateDir {
@@ -56,18 +77,32 @@ impl SledStateDir {
     pub fn new(data_dir: DataDir, cache_bytes: usize) -> SledStateDir {
         SledStateDir { data_dir: Arc::new(Mutex::new(data_dir)), cache_bytes }
     }
+
+    /// Creates an empty directory for a storage.
+    fn new_directory(&self) -> Result<(PathBuf, Adopt), StorageError> {
+        let making = failed("creating a directory for a snapshot");
+        let directory = self.data_dir.lock().new_staging_dir().map_err(making)?;
+        let path = directory.path().to_owned();
+        let data_dir = Arc::clone(&self.data_dir);
+        let adopt =
+            move || data_dir.lock().switch_to(directory).map_err(failed("adopting a snapshot"));
+        Ok((path, Box::new(adopt)))
+    }
+
+    fn options(&self) -> SledOptions {
+        SledOptions { cache_bytes: self.cache_bytes, ..SledOptions::default() }
+    }
 }
 
 impl StateDir for SledStateDir {
     fn stage(&self) -> Result<StagedStore, StorageError> {
-        let making = failed("creating a directory for a snapshot");
-        let directory = self.data_dir.lock().new_staging_dir().map_err(making)?;
-        let options = SledOptions { cache_bytes: self.cache_bytes, ..Default::default() };
-        let backend = Box::new(SledBackend::open(directory.path(), options)?);
-        let data_dir = Arc::clone(&self.data_dir);
-        let adopt =
-            move || data_dir.lock().switch_to(directory).map_err(failed("adopting a snapshot"));
-        Ok(StagedStore { backend, adopt: Box::new(adopt) })
+        let (path, adopt) = self.new_directory()?;
+        Ok(StagedStore { backend: Box::new(SledBackend::open(path, self.options())?), adopt })
+    }
+
+    fn stage_files(&self) -> Result<StagedFiles, StorageError> {
+        let (path, adopt) = self.new_directory()?;
+        Ok(StagedFiles { import: FileImport::new(&path, self.options())?, adopt })
     }
 
     fn free_bytes(&self) -> u64 {

@@ -426,6 +426,11 @@ mod crashes {
                 stage.cluster.cut(&mut stage.rng);
                 let armed = if point.scenario == Scenario::Receiver { vec![2] } else { vec![0, 1] };
                 stage.arm(&armed, point);
+                if point.scenario == Scenario::Receiver {
+                    for sender in &mut stage.cluster.members[..2] {
+                        sender.launch.environment.push(("FAILPOINTS".into(), point.with.into()));
+                    }
+                }
                 let all = stage.all();
                 stage.cluster.start(&all, &mut stage.rng);
                 return armed;
@@ -457,6 +462,14 @@ mod crashes {
         eprintln!("{}: {} writes, lost {lost:?}", point.name, stage.load.acknowledged());
     }
 
+    /// The failpoints of snapshots once more, with files instead of records.
+    fn with_files() -> impl Iterator<Item = Failpoint> {
+        let is_snapshot =
+            |it: &&Failpoint| matches!(it.scenario, Scenario::Receiver | Scenario::Sender);
+        let with = "snapshot_as_files=return";
+        FAILPOINTS.iter().filter(is_snapshot).map(move |point| Failpoint { with, ..*point })
+    }
+
     /// Crashes at each failpoint of `scenarios` and reports all failures together.
     async fn crash_everywhere(scenarios: &[Scenario]) {
         let only = std::env::var("QUORATE_FAILPOINT").unwrap_or_default();
@@ -465,13 +478,13 @@ mod crashes {
         let seed = seed();
         let mut failed = Vec::new();
         for round in 0..number("QUORATE_FAILPOINT_ROUNDS", 1) {
-            for (at, point) in FAILPOINTS.iter().enumerate() {
+            for (at, point) in FAILPOINTS.iter().copied().chain(with_files()).enumerate() {
                 if !scenarios.contains(&point.scenario) || !point.name.contains(&only) {
                     continue;
                 }
                 // Each crash has its own seed, so that it can be reproduced alone.
                 let own = seed.wrapping_add(round).wrapping_add(1_000_000 * at as u64);
-                let crash = crash_and_check(point, own);
+                let crash = crash_and_check(&point, own);
                 if AssertUnwindSafe(crash).catch_unwind().await.is_err() {
                     let seed = seed.wrapping_add(round);
                     failed.push(format!("QUORATE_SEED={seed} QUORATE_FAILPOINT={}", point.name));

@@ -134,8 +134,8 @@ impl Scene<'_> {
         tokio::time::sleep(self.transfer.mul_f64(part)).await;
     }
 
-    /// A transfer without failures, whose memory usage is measured.
-    async fn undisturbed(&mut self) {
+    /// A transfer without failures, whose memory usage is measured. Returns the receiver.
+    async fn undisturbed(&mut self) -> usize {
         let (away, leader) = self.follower_and_leader().await;
         self.cluster.members[away].kill().await;
         fill(self.cluster.members[leader].endpoint(), self.rng.u64(..)).await;
@@ -152,6 +152,8 @@ impl Scene<'_> {
         let sent = growth(sender, sender_before);
         let received = growth(receiver, receiver_before);
         sender.until_line("sent database snapshot", Duration::from_secs(5)).await;
+        let sending = sender.line("sending database snapshot").expect("it precedes the end");
+        assert!(sending.contains("files") && sending.contains("true"), "{sending}");
         receiver.until_ready().await;
         eprintln!(
             "a snapshot of {} MiB took {:?}; the sender grew by {} MiB from {}, the receiver by \
@@ -164,6 +166,7 @@ impl Scene<'_> {
             receiver_before >> 20
         );
         self.growths = [sent, received];
+        away
     }
 
     /// The receiver is killed during the transfer and starts over.
@@ -261,4 +264,34 @@ async fn member_that_starts_with_a_snapshot_serves_soon() {
     let member = &cluster.members[away];
     assert!(member.line("applied snapshot").is_some(), "{}", member.recent_log());
     assert!(took < Duration::from_secs(9), "ready after {took:?}:\n{}", member.recent_log());
+}
+
+/// A state above the size from which files are sent, while clients continue to write. The receiver must start again
+/// from these files.
+#[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
+async fn large_state_is_sent_as_files() {
+    let _busy = BUSY.lock().await;
+    let mut rng = fastrand::Rng::with_seed(seed());
+    let cluster = Cluster::start_with(&program_under_test(), 3, &FLAGS);
+    let endpoints = cluster.endpoints();
+    let load = Load::new(endpoints.clone(), Clients { putters: 2, counters: 1 }, rng.u64(..));
+    let acts = async {
+        let mut scene =
+            Scene { cluster, load: &load, rng, transfer: Duration::ZERO, growths: [0; 2] };
+        let receiver = scene.undisturbed().await;
+        load.until_more(100, time_limit()).await;
+        let receiver = &mut scene.cluster.members[receiver];
+        receiver.kill().await;
+        receiver.restart();
+        receiver.until_ready().await;
+        load.until_more(10, time_limit()).await;
+        load.stop();
+        scene
+    };
+    let (_scene, ()) = join(acts, load.run()).await;
+    for endpoint in &endpoints {
+        load.check(endpoint).await;
+    }
+    assert_same_data(&endpoints).await;
 }

@@ -45,8 +45,14 @@ pub(crate) struct Failpoint {
 }
 
 /// Failpoints that do not crash, but make certain events more frequent.
-pub(crate) const KNOBS: [&str; 5] =
-    ["exchange_is_unknown", "fold_often", "pack_often", "reopen_is_due", "rows_are_small"];
+pub(crate) const KNOBS: [&str; 6] = [
+    "exchange_is_unknown",
+    "fold_often",
+    "pack_often",
+    "reopen_is_due",
+    "rows_are_small",
+    "snapshot_as_files",
+];
 
 /// Failpoints of a takeover from etcd, in order; `it/takeover.rs` crashes a member at each.
 pub(crate) const TAKEOVER: [&str; 6] = [

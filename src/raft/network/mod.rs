@@ -4,6 +4,7 @@
 //! - `vote`: requests for votes
 //! - `snapshot`: sending snapshots
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use openraft::RaftNetworkFactory;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::{Backoff, NetBackoff, NetTransferLeader, RPCOption};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+use parking_lot::Mutex;
 
 use super::log::PurgePoint;
 use super::peers::{PeerChannel, Peers, wire};
@@ -32,7 +34,11 @@ pub(crate) struct Network {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
+    needs_records: NeedsRecords,
 }
+
+/// The members whose last snapshot has failed. The next one consists of records, not of files.
+type NeedsRecords = Arc<Mutex<BTreeSet<u64>>>;
 
 impl Network {
     pub(super) fn new(
@@ -40,7 +46,7 @@ impl Network {
         purge_point: Arc<PurgePoint>,
         conflicts: ConflictReporter,
     ) -> Self {
-        Network { peers, purge_point, conflicts }
+        Network { peers, purge_point, conflicts, needs_records: Arc::default() }
     }
 }
 
@@ -49,11 +55,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &MemberNode) -> NetworkClient {
         self.peers.update(std::iter::once((target, node.peer_urls.as_slice())));
-        let peers = Arc::clone(&self.peers);
-        let purge_point = Arc::clone(&self.purge_point);
-        let conflicts = self.conflicts.clone();
-        let metrics = self.peers.metrics_of(target);
-        NetworkClient { peers, purge_point, conflicts, target, metrics, channel: None, failures: 0 }
+        NetworkClient {
+            peers: Arc::clone(&self.peers),
+            purge_point: Arc::clone(&self.purge_point),
+            conflicts: self.conflicts.clone(),
+            needs_records: Arc::clone(&self.needs_records),
+            target,
+            metrics: self.peers.metrics_of(target),
+            channel: None,
+            failures: 0,
+        }
     }
 }
 
@@ -63,6 +74,7 @@ pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
     conflicts: ConflictReporter,
+    needs_records: NeedsRecords,
     target: u64,
     metrics: Arc<PeerMetrics>,
     channel: Option<PeerChannel>,

@@ -52,7 +52,8 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
-        let (frames, transfer) = send_snapshot(self.target, vote, snapshot)?;
+        let accepts_files = !self.needs_records.lock().contains(&self.target);
+        let (frames, transfer) = send_snapshot(self.target, vote, snapshot, accepts_files)?;
         let deadline = Arc::new(Mutex::new(clock::now() + limits::SNAPSHOT_FRAME_TIMEOUT));
         let extended = Arc::clone(&deadline);
         let frames =
@@ -74,6 +75,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
             TransferEnd::Installed(reply) => match wire::vote_from_pb(reply.vote) {
                 Ok(vote) => {
                     transfer.installed();
+                    self.needs_records.lock().remove(&self.target);
                     Ok(SnapshotResponse::new(vote))
                 }
                 Err(error) => Err(NetworkError::new(&error).into()),
@@ -87,6 +89,9 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 }
             }
             TransferEnd::Failed(status) => {
+                if is_rejected(&status) {
+                    self.needs_records.lock().insert(self.target);
+                }
                 if status.metadata().contains_key(CONFLICTING_HISTORY) {
                     self.peers.stale_disk().report_conflict(self.target);
                 }
@@ -111,6 +116,12 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
     }
 }
 
+/// Whether the stream ended early, or the receiver could not use it. With files, the same may happen again.
+fn is_rejected(status: &Status) -> bool {
+    use tonic::Code::{Aborted, Internal, InvalidArgument};
+    matches!(status.code(), Aborted | Internal | InvalidArgument)
+}
+
 /// How long the receiver of `frame` may take until it requests the next frame or, after the last, responds.
 fn frame_timeout(frame: &SnapshotFrame) -> Duration {
     match &frame.body {
@@ -118,7 +129,10 @@ fn frame_timeout(frame: &SnapshotFrame) -> Duration {
         Some(Body::Records(records)) => {
             limits::SNAPSHOT_FRAME_TIMEOUT + transfer_time(records.pairs.len())
         }
-        Some(Body::Header(_)) | None => limits::SNAPSHOT_FRAME_TIMEOUT,
+        Some(Body::Block(block)) => {
+            limits::SNAPSHOT_FRAME_TIMEOUT + transfer_time(block.data.len())
+        }
+        Some(Body::Header(_) | Body::FilesHeader(_)) | None => limits::SNAPSHOT_FRAME_TIMEOUT,
     }
 }
 

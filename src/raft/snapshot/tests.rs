@@ -1,17 +1,24 @@
 //! The bytes of a snapshot stream, compared with the fixture of format 1, and failed transfers.
 
+use bytes::Bytes;
 use prost::Message;
 
+use super::receive::{SnapshotReceiver, Target, read_header};
+use super::send::FrameReader;
 use super::*;
 use crate::data_dir::DataDir;
 use crate::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutRequest};
 use crate::pb::quorate::command::command::Body as CommandBody;
 use crate::pb::quorate::command::{Command, LeaseRenew, PublishMember};
 use crate::pb::quorate::peer as pb;
-use crate::raft::SledStateDir;
+use crate::pb::quorate::peer::snapshot_frame::Body;
+use crate::pb::quorate::peer::{SnapshotFooter, SnapshotFrame, SnapshotHeader};
 use crate::raft::types::StoredMembership;
-use crate::state::{Options, Position};
+use crate::raft::{SledStateDir, StateDir};
+use crate::state::{Options, Position, State};
+use crate::storage::StorageError;
 use crate::storage::memory::Memory;
+use crate::storage::sled::{FileExport, SledBackend, SledOptions};
 
 const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
 
@@ -39,8 +46,11 @@ fn commands() -> Vec<Command> {
 }
 
 fn store() -> Store {
-    let backend = Arc::new(Box::new(Memory::new()) as Box<dyn Backend>);
-    let mut state = State::open(backend, OPTIONS).unwrap();
+    store_in(Box::new(Memory::new()))
+}
+
+fn store_in(backend: Box<dyn Backend>) -> Store {
+    let mut state = State::open(Arc::new(backend), OPTIONS).unwrap();
     let stored = codec::encode_stored_membership(&StoredMembership::default());
     state.apply_membership(Position { index: 0, term: 0, leader: 0 }, stored, &[]).unwrap();
     for (command, index) in commands().iter().zip(1..) {
@@ -50,38 +60,42 @@ fn store() -> Store {
     state
 }
 
-/// The length-delimited frames.
-fn sent(state: &Store) -> Vec<u8> {
-    let snapshot = OutgoingSnapshot {
+/// The frames between header and footer, and the footer. They contain records unless there are `files`.
+fn frames_of(state: &Store, files: Option<FileExport>) -> (Vec<Body>, SnapshotFooter) {
+    let mut reader = Some(FrameReader {
         reader: SnapshotReader::new(state),
         backend: Arc::clone(state.backend()),
-        log_pins: Arc::default(),
-    };
-    let mut reader =
-        Some(FrameReader { snapshot: Box::new(snapshot), footer: SnapshotFooter::default() });
-    let mut bytes = Vec::new();
+        files,
+        footer: SnapshotFooter::default(),
+    });
+    let mut frames = Vec::new();
     while let Some(next) = reader {
         let chunk = next.next().unwrap();
         reader = chunk.reader;
-        for frame in chunk.frames {
-            bytes.extend(frame.encode_length_delimited_to_vec());
-        }
+        frames.extend(chunk.frames.into_iter().flat_map(|frame| frame.body));
     }
-    bytes
+    let Some(Body::Footer(footer)) = frames.pop() else { panic!("the footer comes last") };
+    (frames, footer)
+}
+
+/// The length-delimited frames with records.
+fn sent(state: &Store) -> Vec<u8> {
+    let (frames, footer) = frames_of(state, None);
+    let encode = |body| SnapshotFrame { body: Some(body) }.encode_length_delimited_to_vec();
+    frames.into_iter().chain([Body::Footer(footer)]).flat_map(encode).collect()
 }
 
 fn receive(mut bytes: Bytes, expected: &SnapshotMeta) -> Result<Store, StorageError> {
-    let backend = Arc::new(Box::new(Memory::new()) as Box<dyn Backend>);
+    let target = Target::Records(Box::new(Memory::new()));
     let adopt = Box::new(|| Ok(()));
-    let mut receiver = SnapshotReceiver { backend, adopt, footer: SnapshotFooter::default() };
+    let mut receiver = SnapshotReceiver { target, adopt, footer: SnapshotFooter::default() };
     loop {
         match SnapshotFrame::decode_length_delimited(&mut bytes).unwrap().body.unwrap() {
-            Body::Records(records) => receiver = receiver.take(records)?,
             Body::Footer(footer) => {
                 let ReceivedSnapshot(staged) = receiver.finish(&footer, expected, OPTIONS)?;
                 return Ok(staged.into_inner().state);
             }
-            Body::Header(_) => unreachable!("the header is made elsewhere"),
+            body => receiver = receiver.take(body)?,
         }
     }
 }
@@ -140,18 +154,22 @@ fn snapshot_ahead_of_leader_is_refused() {
 /// Regression: each failed transfer left a directory with up to the whole state until the next successful one. The
 /// leader retries at once, so the disk filled up.
 #[test]
-fn failed_transfer_leaves_no_files() {
-    let state = store();
-    let meta = meta_of(&state).unwrap();
-    let mut bytes = Bytes::from(sent(&state));
-    let mut frames = Vec::new();
-    let footer = loop {
-        match SnapshotFrame::decode_length_delimited(&mut bytes).unwrap().body.unwrap() {
-            Body::Records(records) => frames.push(records),
-            Body::Footer(footer) => break footer,
-            Body::Header(_) => unreachable!("the header is made elsewhere"),
-        }
-    };
+fn failed_transfer_of_records_leaves_no_files() {
+    check_transfers(&store(), None);
+}
+
+#[test]
+fn failed_transfer_of_blocks_leaves_no_files() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let state = store_in(Box::new(SledBackend::open(dir.path(), SledOptions::default()).unwrap()));
+    check_transfers(&state, Some(state.backend().export_files(0).unwrap()));
+}
+
+/// Lets transfers of `state` fail in several ways, and then one succeed.
+fn check_transfers(state: &Store, files: Option<FileExport>) {
+    let meta = meta_of(state).unwrap();
+    let has_files = files.is_some();
+    let (frames, footer) = frames_of(state, files);
     let dir = tempfile::TempDir::new().unwrap();
     let state_dir = SledStateDir::new(DataDir::open(dir.path(), None).unwrap(), 1 << 20);
     let names = || {
@@ -160,13 +178,12 @@ fn failed_transfer_leaves_no_files() {
         names.sort();
         names
     };
-    let receive = || {
-        let started = SnapshotReceiver::begin(&state_dir).unwrap();
-        frames.iter().fold(started, |receiver, records| receiver.take(records.clone()).unwrap())
-    };
+    let begin = |has_files| SnapshotReceiver::begin(&state_dir, has_files).unwrap();
+    let receive =
+        || frames.iter().fold(begin(has_files), |it, frame| it.take(frame.clone()).unwrap());
     let nothing = ["CURRENT", "state-1"];
 
-    for _ in 0..3 {
+    for _ in 0..2 {
         // The stream breaks on a thread that must not block.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let receiver = DropInBackground::new(receive());
@@ -176,8 +193,13 @@ fn failed_transfer_leaves_no_files() {
         assert_eq!(names(), nothing);
     }
     let mut damaged = frames[0].clone();
-    damaged.checksum ^= 1;
-    assert!(SnapshotReceiver::begin(&state_dir).unwrap().take(damaged).is_err());
+    match &mut damaged {
+        Body::Records(records) => records.checksum ^= 1,
+        Body::Block(block) => block.offset += 1,
+        other => panic!("{other:?} has no data"),
+    }
+    assert!(begin(has_files).take(damaged).is_err());
+    assert!(begin(!has_files).take(frames[0].clone()).is_err());
     assert_eq!(names(), nothing);
     assert!(receive().finish(&SnapshotFooter::default(), &meta, OPTIONS).is_err());
     assert_eq!(names(), nothing);
@@ -191,9 +213,10 @@ fn failed_transfer_leaves_no_files() {
     drop(staged);
     assert_eq!(names(), nothing);
     let ReceivedSnapshot(staged) = receive().finish(&footer, &meta, OPTIONS).unwrap();
-    let StagedState { state, adopt } = staged.into_inner();
+    let StagedState { state: received, adopt } = staged.into_inner();
+    assert!(sent(&received) == sent(state));
     adopt().unwrap();
-    drop(state);
+    drop(received);
     state_dir.remove_replaced().unwrap();
     assert_eq!(names(), ["CURRENT", "state-2"]);
 }

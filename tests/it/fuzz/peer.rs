@@ -245,7 +245,7 @@ fn repair(messages: &mut [Bytes]) {
                 footer.pairs += pairs_in(&records.pairs);
             }
             Some(Frame::Footer(sent)) => *sent = footer,
-            Some(Frame::Header(_)) | None => {}
+            Some(Frame::Header(_) | Frame::FilesHeader(_) | Frame::Block(_)) | None => {}
         }
         *message = frame.encode_to_vec().into();
     }

@@ -379,10 +379,10 @@ pub struct LeaseTime {
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// A frame of a snapshot, which consists of a header, records and a footer.
+/// A frame of a snapshot, which consists of a header, either records or blocks, and a footer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotFrame {
-    #[prost(oneof = "snapshot_frame::Body", tags = "1, 2, 3")]
+    #[prost(oneof = "snapshot_frame::Body", tags = "1, 2, 3, 4, 5")]
     pub body: ::core::option::Option<snapshot_frame::Body>,
 }
 /// Nested message and enum types in `SnapshotFrame`.
@@ -395,6 +395,11 @@ pub mod snapshot_frame {
         Records(super::SnapshotRecords),
         #[prost(message, tag = "3")]
         Footer(super::SnapshotFooter),
+        /// From feature level 2 on: a header after which blocks follow.
+        #[prost(message, tag = "4")]
+        FilesHeader(super::SnapshotHeader),
+        #[prost(message, tag = "5")]
+        Block(super::SnapshotBlock),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -447,6 +452,20 @@ pub struct PublishRequest {
     /// Whether it is a shard channel (SPUBLISH). These have their own namespace.
     #[prost(bool, tag = "4")]
     pub is_sharded: bool,
+}
+/// A part of one of the storage's files.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotBlock {
+    /// The path of the file within the storage's directory.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub data: ::prost::bytes::Bytes,
+    /// CRC32C of `name`, `offset` (8 bytes BE) and `data`, seeded with the checksum of the previous frame.
+    #[prost(fixed32, tag = "4")]
+    pub checksum: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishReply {

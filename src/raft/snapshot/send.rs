@@ -1,0 +1,218 @@
+//! Turns the leader's state into the frames of a snapshot.
+//!
+//! Records are read at the position that openraft was given, while the history is pinned against compaction. Files are
+//! captured once the receiver is connected, because that takes a flush, and an unreachable receiver is retried every
+//! second. So they may contain more entries than openraft assumes. It then sends these again, as it does after a lost
+//! response.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+use futures_util::{Stream, StreamExt, stream};
+use openraft::errors::{NetworkError, StreamingError};
+use prost::encoding::encode_varint;
+use tokio::task::JoinHandle;
+
+use super::{OutgoingSnapshot, Snapshot, SnapshotData, block_checksum, meta_of};
+use crate::level::V0_3;
+use crate::pb::quorate::peer::snapshot_frame::Body;
+use crate::pb::quorate::peer::{
+    SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
+};
+use crate::raft::codec;
+use crate::raft::log::SnapshotTransfer;
+use crate::raft::replica::Replica;
+use crate::raft::types::{SnapshotMeta, TypeConfig, Vote};
+use crate::state::SnapshotReader;
+use crate::storage::sled::{FileBlock, FileExport};
+use crate::storage::{Backend, StorageError};
+use crate::tasks;
+
+/// The size of a frame with records.
+const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
+
+/// The size of the chunks that the sender reads. It reads the next chunk while it sends the previous one. Smaller reads
+/// are expensive, because each starts a new scan and discards what the storage has read ahead.
+const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
+
+/// A smaller state is sent as records, which takes less than a second and needs no flush.
+const FILES_BYTES_MIN: u64 = 16 << 20;
+
+/// Streams the frames of `snapshot` at the speed of the `receiver`, as records unless it `accepts_files`. The returned
+/// transfer must be kept until the receiver has responded.
+pub(crate) fn send_snapshot(
+    receiver: u64,
+    vote: Vote,
+    snapshot: Snapshot,
+    accepts_files: bool,
+) -> Result<
+    (impl Stream<Item = SnapshotFrame> + Send + 'static, Arc<SnapshotTransfer>),
+    StreamingError<TypeConfig>,
+> {
+    let Snapshot { meta, snapshot: SnapshotData::Outgoing(outgoing) } = snapshot else {
+        return Err(NetworkError::from_string("a checkpoint has no data to send").into());
+    };
+    let OutgoingSnapshot { reader, backend, replica } = *outgoing;
+    let end = meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index());
+    let transfer = replica.log_pins.transfer(receiver, end);
+    let started = Arc::clone(&transfer);
+    // Runs once the stream is polled.
+    let start = async move {
+        started.begin();
+        let files = if accepts_files { export_files(&replica, &vote).await } else { None };
+        let (header, files) = files.unzip();
+        let header = header.unwrap_or_else(|| header_of(&vote, &meta, reader.revision()));
+        let has_files = files.is_some();
+        tracing::info!(revision = header.revision, files = has_files, "sending database snapshot");
+        let header = if has_files { Body::FilesHeader(header) } else { Body::Header(header) };
+        let reader = FrameReader { reader, backend, files, footer: SnapshotFooter::default() };
+        let ready = VecDeque::from([SnapshotFrame { body: Some(header) }]);
+        let frames = FrameStream { ready, next_chunk: Some(reader.read()) };
+        stream::unfold(frames, FrameStream::next)
+    };
+    Ok((stream::once(start).flatten(), transfer))
+}
+
+fn header_of(vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader {
+    SnapshotHeader {
+        vote: Some(codec::vote_to_pb(vote)),
+        last_log_id: meta.last_log_id.as_ref().map(codec::log_id_to_pb),
+        membership: Some(codec::stored_membership_to_pb(&meta.last_membership)),
+        revision,
+    }
+}
+
+/// The files of the current state, with their header. `None` if the state has to be sent as records.
+async fn export_files(replica: &Replica, vote: &Vote) -> Option<(SnapshotHeader, FileExport)> {
+    // No entry is committed to the storage while the state is locked.
+    let state = replica.state.read_async().await;
+    if state.cluster_version().level < V0_3 {
+        return None;
+    }
+    let header = header_of(vote, &meta_of(&state).ok()?, state.revision());
+    Some((header, state.backend().export_files(files_bytes_min())?))
+}
+
+fn files_bytes_min() -> u64 {
+    fail::fail_point!("snapshot_as_files", |_| 0);
+    FILES_BYTES_MIN
+}
+
+/// The stream of frames. The next chunk is read while the current one is being sent.
+struct FrameStream {
+    ready: VecDeque<SnapshotFrame>,
+    next_chunk: Option<JoinHandle<Result<Chunk, StorageError>>>,
+}
+
+/// Some frames of a snapshot.
+pub(super) struct Chunk {
+    pub(super) frames: VecDeque<SnapshotFrame>,
+    /// Reads the next chunk; `None` after the footer.
+    pub(super) reader: Option<FrameReader>,
+}
+
+impl FrameStream {
+    async fn next(mut self) -> Option<(SnapshotFrame, FrameStream)> {
+        if self.ready.is_empty() {
+            match self.next_chunk.take()?.await {
+                Ok(Ok(chunk)) => {
+                    self.ready = chunk.frames;
+                    self.next_chunk = chunk.reader.map(FrameReader::read);
+                }
+                // The stream ends without a footer, so the receiver refuses it and openraft retries.
+                Ok(Err(error)) => tracing::warn!(%error, "cannot read the snapshot to send"),
+                Err(_) => {}
+            }
+        }
+        Some((self.ready.pop_front()?, self))
+    }
+}
+
+/// Reads the state and builds frames.
+pub(super) struct FrameReader {
+    /// Also pins the history while files are sent: a compaction would replace many of their blocks.
+    pub(super) reader: SnapshotReader,
+    pub(super) backend: Arc<Box<dyn Backend>>,
+    /// If set, these are sent instead of the records of `reader`.
+    pub(super) files: Option<FileExport>,
+    pub(super) footer: SnapshotFooter,
+}
+
+impl FrameReader {
+    /// Runs [`FrameReader::next`] on a thread that may block.
+    fn read(self) -> JoinHandle<Result<Chunk, StorageError>> {
+        tasks::spawn_blocking(move || self.next())
+    }
+
+    /// The next frames.
+    pub(super) fn next(mut self) -> Result<Chunk, StorageError> {
+        fail::fail_point!("snapshot_before_frame");
+        let frames = match &mut self.files {
+            Some(files) => read_blocks(files, &mut self.footer)?,
+            None => self.read_records()?,
+        };
+        if !frames.is_empty() {
+            return Ok(Chunk { frames, reader: Some(self) });
+        }
+        tracing::info!(frames = self.footer.frames, "sent database snapshot");
+        let footer = SnapshotFrame { body: Some(Body::Footer(self.footer)) };
+        Ok(Chunk { frames: VecDeque::from([footer]), reader: None })
+    }
+
+    /// The next frames with records; none at the end.
+    fn read_records(&mut self) -> Result<VecDeque<SnapshotFrame>, StorageError> {
+        let pairs = self.reader.next_chunk(&*self.backend, SNAPSHOT_READ_BYTES)?;
+        let mut frames = VecDeque::new();
+        let mut encoded = BytesMut::new();
+        for (key, value) in pairs.unwrap_or_default() {
+            if encoded.is_empty() {
+                encoded.reserve(SNAPSHOT_FRAME_BYTES + key.len() + value.len() + 64);
+            }
+            put_bytes(&mut encoded, &key);
+            put_bytes(&mut encoded, &value);
+            self.footer.pairs += 1;
+            if encoded.len() >= SNAPSHOT_FRAME_BYTES {
+                frames.push_back(self.records_frame(encoded.split()));
+            }
+        }
+        if !encoded.is_empty() {
+            frames.push_back(self.records_frame(encoded));
+        }
+        Ok(frames)
+    }
+
+    fn records_frame(&mut self, pairs: BytesMut) -> SnapshotFrame {
+        let pairs = pairs.freeze();
+        let checksum = crc32c::crc32c_append(self.footer.checksum, &pairs);
+        let records = SnapshotRecords { sequence: self.footer.frames, pairs, checksum };
+        self.footer.frames += 1;
+        self.footer.checksum = checksum;
+        SnapshotFrame { body: Some(Body::Records(records)) }
+    }
+}
+
+/// The next frames with blocks, which are counted in `footer`; none at the end.
+fn read_blocks(
+    files: &mut FileExport,
+    footer: &mut SnapshotFooter,
+) -> Result<VecDeque<SnapshotFrame>, StorageError> {
+    let mut frames = VecDeque::new();
+    let mut bytes = 0;
+    while bytes < SNAPSHOT_READ_BYTES
+        && let Some(block) = files.next_block()?
+    {
+        bytes += block.data.len();
+        footer.frames += 1;
+        footer.checksum = block_checksum(footer.checksum, &block);
+        let FileBlock { name, offset, data } = block;
+        let block = SnapshotBlock { name, offset, data, checksum: footer.checksum };
+        frames.push_back(SnapshotFrame { body: Some(Body::Block(block)) });
+    }
+    Ok(frames)
+}
+
+fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    encode_varint(bytes.len() as u64, out);
+    out.put_slice(bytes);
+}
