@@ -57,6 +57,8 @@ struct PendingGroup {
     deadline: Instant,
     /// The last attempt was certainly not appended to any log, and the next one has not started.
     is_not_appended: bool,
+    /// Notified when this member has applied the group.
+    applied: Arc<Notify>,
 }
 
 /// A command that has reached its deadline.
@@ -72,6 +74,8 @@ struct Attempt {
     proposal: Proposal,
     /// The sequence number of this member's group.
     local_sequence: Option<u64>,
+    /// See [`PendingGroup::applied`].
+    applied: Arc<Notify>,
     forwarded: Vec<oneshot::Sender<Result<(), WriteError>>>,
     deadline: Instant,
     /// The groups of followers may only be written in this term.
@@ -270,6 +274,7 @@ impl Proposer {
         queue.forwarded_first = !is_forwarded_first && !queue.forwarded.is_empty();
         let EntryBuilder { commands, slots, mut groups, forwarded, .. } = entry;
         let mut local_sequence = None;
+        let applied = Arc::new(Notify::new());
         let attempt_deadline = clock::now() + self.request_timeout;
         if !commands.is_empty() {
             queue.last_sequence += 1;
@@ -277,7 +282,12 @@ impl Proposer {
             local_sequence = Some(sequence);
             // The time in the queue counts towards the timeout.
             let group_deadline = entry.deadline.unwrap_or(attempt_deadline);
-            let pending = PendingGroup { slots, deadline: group_deadline, is_not_appended: false };
+            let pending = PendingGroup {
+                slots,
+                deadline: group_deadline,
+                is_not_appended: false,
+                applied: Arc::clone(&applied),
+            };
             self.pending.lock().insert(sequence, pending);
             let origin = self.member_id;
             let epoch = self.epoch;
@@ -292,8 +302,14 @@ impl Proposer {
             self.queued.notify_one();
         }
         let proposal = Proposal { time_unix_ms: 0, groups };
-        let attempt =
-            Attempt { proposal, local_sequence, forwarded, deadline: attempt_deadline, term };
+        let attempt = Attempt {
+            proposal,
+            local_sequence,
+            applied,
+            forwarded,
+            deadline: attempt_deadline,
+            term,
+        };
         queue.batching.started(attempt.commands());
         Some(attempt)
     }
@@ -412,7 +428,9 @@ impl Proposer {
     ) -> Result<(), WriteError> {
         complete_forwarded(attempt, Err(WriteError::NotAppended));
         match attempt.proposal.groups.first() {
-            Some(group) => node.forward(group.clone(), leader, attempt.deadline).await,
+            Some(group) => {
+                node.forward(group.clone(), leader, &attempt.applied, attempt.deadline).await
+            }
             None => Err(WriteError::NotAppended),
         }
     }
@@ -434,6 +452,7 @@ impl Proposer {
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
         assert_eq!(pending.slots.len(), applied.len(), "one outcome for each command");
         self.queue.lock().answered(group.sequence);
+        pending.applied.notify_one();
         let outcomes = applied.into_iter().map(Ok);
         self.deliver(pending.slots.into_iter().zip(outcomes));
     }
@@ -475,7 +494,7 @@ impl Proposer {
                 group.deadline <= now && (group.is_not_appended || !awaits_outcomes)
             };
             for (_, group) in pending.extract_if(.., is_expired) {
-                let PendingGroup { slots, deadline, is_not_appended } = group;
+                let PendingGroup { slots, deadline, is_not_appended, .. } = group;
                 let timed_out = |slot| (slot, TimedOut { deadline, is_not_appended });
                 expired.extend(slots.into_iter().map(timed_out));
             }

@@ -39,6 +39,7 @@
 //! - `cluster_clock`: the clock that all members share, for leases and expiry
 //! - `network/`: openraft's outgoing calls
 //! - `service`: answers the calls of other members
+//! - `deferred`: sends responses that no member waits for together with later ones
 //! - `peers/`: connections to other members, and the identity that every call carries
 //! - `heartbeats`: sends a leader's heartbeats
 //! - `leader_contact`: whether this member has a leader that is alive
@@ -60,6 +61,7 @@ mod backlog_limit;
 mod checkpoints;
 mod cluster_clock;
 pub mod codec;
+mod deferred;
 mod feature_level;
 mod heartbeats;
 mod leader_contact;

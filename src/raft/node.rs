@@ -9,6 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::{Raft, RaftLogReader};
+use tokio::sync::Notify;
 
 use super::append_rate::AppendRate;
 use super::leader_contact::LeaderContact;
@@ -16,7 +17,7 @@ use super::log::{LogStore, PurgePoint};
 use super::lost_writes::{LeaderTerm, SentWrite};
 use super::network::Network;
 use super::options::{NodeOptions, StartError, raft_config};
-use super::peers::{Confirmations, Peers};
+use super::peers::{Confirmations, Forwarder, Peers};
 use super::recovery::regression::ConflictReporter;
 use super::replica::{Replica, ReplicaParts};
 use super::sole_member::SoleMember;
@@ -73,6 +74,7 @@ pub struct Node {
     /// Set during shutdown: errors no longer end the process.
     pub(super) is_stopping: AtomicBool,
     confirmations: Confirmations,
+    forwarder: Forwarder,
     pub(super) leader_contact: LeaderContact,
     /// Held while the membership changes.
     pub(super) membership_change: tokio::sync::Mutex<AppendRate>,
@@ -128,6 +130,7 @@ impl Node {
         let node = Arc::new(Node {
             raft,
             replica,
+            forwarder: Forwarder::new(Arc::clone(&peers)),
             peers,
             sole_member,
             leadership,
@@ -315,11 +318,13 @@ impl Node {
         }
     }
 
-    /// Sends `group` to `to`, which proposes it if it still leads in that term.
+    /// Sends `group` to `to`, which proposes it if it still leads in that term. The caller notifies `applied` when
+    /// this member has applied the group.
     pub async fn forward(
         &self,
         group: Group,
         to: LeaderTerm,
+        applied: &Notify,
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // A request sent to a silent leader might still arrive, leaving its outcome unknown. So do not send it; the
@@ -334,7 +339,7 @@ impl Node {
         let left = deadline.saturating_duration_since(clock::now());
         tokio::select! {
             biased;
-            answer = self.peers.propose(to, group, left) => answer,
+            answer = self.forwarder.forward(to, group, applied, left) => answer,
             // Do not wait for a leader that hangs: its successor can take the write.
             () = self.wait_other_leader(leader) => Err(WriteError::Unknown),
         }

@@ -10,6 +10,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::deferred::defer;
 use super::log::LogStore;
 use super::membership::bootstrap_plan::{BaseSnapshot, BootstrapStatus};
 use super::membership::empty_disk::is_blank;
@@ -24,13 +25,13 @@ use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
     AppendRequest, AppendResponse, ChangeRefusal, ChangeReply, ChangeRequest, ConfirmReply,
-    ConfirmRequest, HashReply, HashRequest, LeaseRenewReply, LeaseRenewRequest,
-    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply, MembersRequest, ProposeReply,
-    ProposeRequest, PublishReply, PublishRequest, ReadIndexReply, ReadIndexRequest,
-    RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest, RejoinReply,
-    RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply, StandingRequest,
-    Subscriptions, SubscriptionsRequest, TransferLeaderReply, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    ConfirmRequest, ForwardOutcome, ForwardReply, ForwardRequest, HashReply, HashRequest,
+    LeaseRenewReply, LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply,
+    MembersRequest, ProposeReply, ProposeRequest, PublishReply, PublishRequest, ReadIndexReply,
+    ReadIndexRequest, RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest,
+    RejoinReply, RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply,
+    StandingRequest, Subscriptions, SubscriptionsRequest, TransferLeaderReply,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
@@ -164,6 +165,12 @@ impl Peer for PeerService {
             Some((request, appends))
         });
         let answers = running.node.raft().stream_append(requests);
+        // An answer that reports no progress is usually that to a new commit index. The leader does not wait for it.
+        let mut last_matched = None;
+        let answers = defer(answers, move |answer| match answer {
+            Ok(Ok(matched)) => last_matched.replace(*matched) == Some(*matched),
+            _ => false,
+        });
         let responses = answers.map(|answer| match answer {
             Ok(result) => Ok(wire::append_result_to_pb(&result)),
             Err(fatal) => Err(Status::unavailable(fatal.to_string())),
@@ -391,6 +398,40 @@ impl Peer for PeerService {
                 Err(Status::unavailable("etcdserver: leader changed"))
             }
         }
+    }
+
+    type ForwardStream = Pin<Box<dyn Stream<Item = Result<ForwardReply, Status>> + Send>>;
+
+    async fn forward(
+        &self,
+        request: Request<Streaming<ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardStream>, Status> {
+        let handler = Arc::clone(&self.check(&request)?.1.handler);
+        let peers = Arc::clone(&self.peers);
+        let (metadata, _, requests) = request.into_parts();
+        let replies = requests.map(move |request| {
+            // The caller may have been removed since it opened the stream.
+            let is_accepted = peers.check(&metadata).is_ok();
+            let handler = Arc::clone(&handler);
+            async move {
+                let ForwardRequest { sequence, group, term } = request?;
+                let result = match group.filter(|_| is_accepted) {
+                    Some(group) => handler.propose(group, term).await,
+                    None => Err(WriteError::NotAppended),
+                };
+                let outcome = match result {
+                    Ok(()) => ForwardOutcome::Applied,
+                    Err(WriteError::NotAppended) => ForwardOutcome::NotAppended,
+                    Err(WriteError::Unknown | WriteError::Stopped) => ForwardOutcome::Unknown,
+                };
+                Ok(ForwardReply { sequence, outcome: outcome.into() })
+            }
+        });
+        let replies = replies.buffer_unordered(limits::PROPOSALS_IN_FLIGHT_MAX);
+        let is_applied = |reply: &Result<ForwardReply, Status>| {
+            reply.as_ref().is_ok_and(|reply| reply.outcome() == ForwardOutcome::Applied)
+        };
+        Ok(Response::new(Box::pin(defer(replies, is_applied))))
     }
 }
 

@@ -23,10 +23,11 @@ use quorate::pb::quorate::command::{
 use quorate::pb::quorate::peer::append_response::Outcome;
 use quorate::pb::quorate::peer::snapshot_frame::Body as Frame;
 use quorate::pb::quorate::peer::{
-    AppendRequest, AppendResponse, Base, ConfirmReply, ConfirmRequest, Entry, LeaseRenewReply,
-    LeaseRenewRequest, LeaseTime, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, LogId, MaybeLogId,
-    Membership, Node, ProposeRequest, ReadIndexReply, RedisEndpoint, RedisStatusReply, RejoinReply,
-    RejoinRequest, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords, SnapshotReply,
+    AppendRequest, AppendResponse, Base, ConfirmReply, ConfirmRequest, Entry, ForwardOutcome,
+    ForwardReply, ForwardRequest, LeaseRenewReply, LeaseRenewRequest, LeaseTime,
+    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, LogId, MaybeLogId, Membership, Node,
+    ProposeRequest, ReadIndexReply, RedisEndpoint, RedisStatusReply, RejoinReply, RejoinRequest,
+    SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords, SnapshotReply,
     Standing, StandingReply, StoredMembership, StoredVote, TransferLeaderReply,
     TransferLeaderRequest, Vote, VoteRequest, VoteResponse, VoterSet, entry,
 };
@@ -285,6 +286,26 @@ fn messages_of_redis(lines: &mut Lines) {
     lines.message("redis_status_reply", &status);
 }
 
+/// Messages added in feature level 2 for forwarded proposals, and for snapshots that consist of files.
+fn messages_of_streams(lines: &mut Lines) {
+    let request = ForwardRequest { sequence: 300, group: Some(group()), term: 5 };
+    lines.message("forward_request", &request);
+    for (name, outcome) in
+        [("applied", ForwardOutcome::Applied), ("not_appended", ForwardOutcome::NotAppended)]
+    {
+        let reply = ForwardReply { sequence: 300, outcome: outcome.into() };
+        lines.message(&format!("forward_reply_{name}"), &reply);
+    }
+    let header = SnapshotHeader { vote: Some(VOTE), revision: 300, ..SnapshotHeader::default() };
+    let name = "rows/0".to_owned();
+    let block = SnapshotBlock { name, offset: 1 << 40, data: "data".into(), checksum: 1 << 31 };
+    for (name, body) in
+        [("files_header", Frame::FilesHeader(header)), ("block", Frame::Block(block))]
+    {
+        lines.message(&format!("snapshot_{name}"), &SnapshotFrame { body: Some(body) });
+    }
+}
+
 #[test]
 fn messages_of_format_1_are_written_and_read() {
     check("format-1", |lines| {
@@ -299,6 +320,7 @@ fn messages_of_format_2_are_written_and_read() {
     check("format-2", |lines| {
         messages_of_level_1(lines);
         messages_of_redis(lines);
+        messages_of_streams(lines);
     });
 }
 

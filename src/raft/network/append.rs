@@ -34,7 +34,10 @@ type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPC
 
 /// Appends without an acknowledgement, oldest first.
 #[derive(Debug, Default)]
-struct InFlightAppends(VecDeque<InFlightAppend>);
+struct InFlightAppends {
+    appends: VecDeque<InFlightAppend>,
+    has_sent: bool,
+}
 
 /// An append that was sent.
 #[derive(Debug)]
@@ -42,21 +45,21 @@ struct InFlightAppend {
     /// When it was sent or, if later, when it became the oldest one in flight.
     since: Instant,
     bytes: usize,
-    /// An empty append sent while no other is in flight. It does not wait for the disk, so it measures the round-trip
-    /// time.
+    /// An empty append that is the first of its stream, as heartbeats are. It does not wait for the disk, and its
+    /// acknowledgement is not deferred, so it measures the round-trip time.
     is_probe: bool,
 }
 
 impl InFlightAppends {
     fn sent(&mut self, bytes: usize, is_empty: bool, now: Instant) {
-        let is_probe = is_empty && self.0.is_empty();
-        self.0.push_back(InFlightAppend { since: now, bytes, is_probe });
+        let is_probe = !std::mem::replace(&mut self.has_sent, true) && is_empty;
+        self.appends.push_back(InFlightAppend { since: now, bytes, is_probe });
     }
 
     /// Removes the oldest append. The timeout of the next one starts only now, because it was queued behind the oldest.
     fn acknowledged(&mut self, now: Instant) -> Option<InFlightAppend> {
-        let oldest = self.0.pop_front();
-        if let Some(next) = self.0.front_mut() {
+        let oldest = self.appends.pop_front();
+        if let Some(next) = self.appends.front_mut() {
             next.since = now;
         }
         oldest
@@ -64,7 +67,7 @@ impl InFlightAppends {
 
     /// Whether the oldest append has taken longer than even a slow connection would need.
     fn is_overdue(&self, now: Instant) -> bool {
-        self.0.front().is_some_and(|InFlightAppend { since, bytes, .. }| {
+        self.appends.front().is_some_and(|InFlightAppend { since, bytes, .. }| {
             let allowance = APPEND_ACK_TIMEOUT + transfer_time(*bytes);
             now.saturating_duration_since(*since) > allowance
         })
@@ -281,18 +284,18 @@ mod tests {
         assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
     }
 
-    /// Appends with entries wait for the follower's disk, and queued appends wait for the ones ahead of them.
+    /// Appends with entries wait for the follower's disk, and later empty ones for the next acknowledgement.
     #[test]
-    fn round_trip_is_measured_by_lone_heartbeats() {
+    fn round_trip_is_measured_by_heartbeats() {
         let now = clock::now();
-        let mut sent = InFlightAppends::default();
-        for (is_empty, is_probe) in [(true, true), (true, false), (false, false)] {
+        let is_probe = |sent: &mut InFlightAppends, is_empty| {
             sent.sent(60, is_empty, now);
-            assert_eq!(sent.0.back().map(|sent| sent.is_probe), Some(is_probe));
-        }
-        while sent.acknowledged(now).is_some() {}
-        sent.sent(60, false, now);
-        assert!(sent.acknowledged(now).is_some_and(|sent| !sent.is_probe));
+            sent.acknowledged(now).is_some_and(|sent| sent.is_probe)
+        };
+        let mut sent = InFlightAppends::default();
+        assert!(is_probe(&mut sent, true));
+        assert!(!is_probe(&mut sent, true));
+        assert!(!is_probe(&mut InFlightAppends::default(), false));
     }
 
     /// Regression: a message that a slow connection could not transfer within the timeout was sent again and again.

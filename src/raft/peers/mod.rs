@@ -8,7 +8,7 @@
 //! Files:
 //! - `connection`: opens connections. `channel`: adds metrics. `coalesce`: combines small writes. `metered_service`:
 //!   metrics of incoming calls.
-//! - `calls`: requests to other members.
+//! - `calls`: requests to other members. `forwarding`: the stream of a follower's proposals.
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
 //!   detects a restored disk. `reachability`: which members cannot be reached.
@@ -18,6 +18,7 @@ mod channel;
 mod coalesce;
 mod confirmations;
 mod connection;
+mod forwarding;
 mod metered_service;
 mod page;
 mod reachability;
@@ -47,6 +48,7 @@ pub(crate) use confirmations::{Confirmations, ConfirmedRound};
 pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
+pub(crate) use forwarding::Forwarder;
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;

@@ -17,9 +17,10 @@ use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, Group, LeaseRenew, Proposal};
 use quorate::pb::quorate::peer::snapshot_frame::Body as Frame;
 use quorate::pb::quorate::peer::{
-    AppendRequest, ConfirmRequest, Entry, LeaseRenewRequest, LeaseTimeToLiveRequest, LogId,
-    Membership, Node, ProposeRequest, SnapshotFooter, SnapshotFrame, SnapshotHeader,
-    SnapshotRecords, StoredMembership, TransferLeaderRequest, Vote, VoteRequest, VoterSet, entry,
+    AppendRequest, ConfirmRequest, Entry, ForwardRequest, LeaseRenewRequest,
+    LeaseTimeToLiveRequest, LogId, Membership, Node, ProposeRequest, SnapshotFooter, SnapshotFrame,
+    SnapshotHeader, SnapshotRecords, StoredMembership, TransferLeaderRequest, Vote, VoteRequest,
+    VoterSet, entry,
 };
 use quorate::state::{Options, Position, SnapshotReader, State};
 use tempfile::TempDir;
@@ -198,6 +199,7 @@ impl Cluster {
             to: self.ids[0],
             last_log_id: self.log_id(5, 3),
         };
+        let forwarded = ForwardRequest { sequence: 1, group: Some(self.group()), term: 1 };
         vec![
             ("Append", vec![self.append(), self.append()]),
             ("Vote", vec![vote.encode_to_vec()]),
@@ -213,6 +215,7 @@ impl Cluster {
                 "Propose",
                 vec![ProposeRequest { group: Some(self.group()), term: 1 }.encode_to_vec()],
             ),
+            ("Forward", vec![forwarded.encode_to_vec(); 2]),
             ("LeaseRenew", vec![LeaseRenewRequest { ids: vec![5, 6] }.encode_to_vec()]),
             ("LeaseTimeToLive", vec![LeaseTimeToLiveRequest { id: 5, keys: true }.encode_to_vec()]),
         ]

@@ -21,7 +21,7 @@ use quorate::pb::mvccpb::event::EventType;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::peer::append_response::Outcome;
 use quorate::pb::quorate::peer::{
-    AppendRequest, AppendResponse, ConfirmReply, Entry, ProposeRequest, entry,
+    AppendRequest, AppendResponse, ConfirmReply, Entry, ForwardRequest, ProposeRequest, entry,
 };
 use quorate::raft::proposal;
 use tokio::time::sleep;
@@ -138,10 +138,13 @@ fn description(
             }
             format!("Append: entry {} is on my disk", index - trace.before)
         }
-        ("Propose", true) => {
-            let group = ProposeRequest::decode(message).ok()?.group?;
+        ("Propose" | "Forward", true) => {
+            let group = match name {
+                "Propose" => ProposeRequest::decode(message).ok()?.group?,
+                _ => ForwardRequest::decode(message).ok()?.group?,
+            };
             let commands = group.commands.iter().filter_map(|command| command.body.as_ref());
-            format!("Propose: {}", commands.map(command).collect::<Vec<_>>().join(", "))
+            format!("{name}: {}", commands.map(command).collect::<Vec<_>>().join(", "))
         }
         ("Confirm", true) => "Confirm: do you still hold the vote for the leader?".to_owned(),
         ("Confirm", false) => {

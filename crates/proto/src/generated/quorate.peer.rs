@@ -202,6 +202,24 @@ pub struct ProposeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeReply {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForwardRequest {
+    /// Identifies the reply.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    #[prost(message, optional, tag = "2")]
+    pub group: ::core::option::Option<super::command::Group>,
+    /// As in ProposeRequest.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardReply {
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    #[prost(enumeration = "ForwardOutcome", tag = "2")]
+    pub outcome: i32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRenewRequest {
     #[prost(sfixed64, repeated, tag = "1")]
@@ -426,6 +444,20 @@ pub struct SnapshotRecords {
     #[prost(fixed32, tag = "3")]
     pub checksum: u32,
 }
+/// A part of one of the storage's files.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotBlock {
+    /// The path of the file within the storage's directory.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub data: ::prost::bytes::Bytes,
+    /// CRC32C of `name`, `offset` (8 bytes BE) and `data`, seeded with the checksum of the previous frame.
+    #[prost(fixed32, tag = "4")]
+    pub checksum: u32,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotFooter {
     #[prost(uint64, tag = "1")]
@@ -452,20 +484,6 @@ pub struct PublishRequest {
     /// Whether it is a shard channel (SPUBLISH). These have their own namespace.
     #[prost(bool, tag = "4")]
     pub is_sharded: bool,
-}
-/// A part of one of the storage's files.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SnapshotBlock {
-    /// The path of the file within the storage's directory.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub offset: u64,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub data: ::prost::bytes::Bytes,
-    /// CRC32C of `name`, `offset` (8 bytes BE) and `data`, seeded with the checksum of the previous frame.
-    #[prost(fixed32, tag = "4")]
-    pub checksum: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishReply {
@@ -518,6 +536,37 @@ pub struct SubscriptionCount {
     pub name: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub subscribers: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ForwardOutcome {
+    Unknown = 0,
+    /// The leader has applied the group.
+    Applied = 1,
+    /// The group is in no log, and will not be appended to one.
+    NotAppended = 2,
+}
+impl ForwardOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "FORWARD_OUTCOME_UNKNOWN",
+            Self::Applied => "FORWARD_OUTCOME_APPLIED",
+            Self::NotAppended => "FORWARD_OUTCOME_NOT_APPENDED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FORWARD_OUTCOME_UNKNOWN" => Some(Self::Unknown),
+            "FORWARD_OUTCOME_APPLIED" => Some(Self::Applied),
+            "FORWARD_OUTCOME_NOT_APPENDED" => Some(Self::NotAppended),
+            _ => None,
+        }
+    }
 }
 /// The receiver's knowledge about the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -898,6 +947,31 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Propose"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay. Missing
+        /// before 0.3.0.
+        pub async fn forward(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ForwardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ForwardReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.Peer/Forward",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Forward"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Forwards keep-alives from a follower to the leader.
         pub async fn lease_renew(
             &mut self,
@@ -1204,6 +1278,18 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::ProposeRequest>,
         ) -> std::result::Result<tonic::Response<super::ProposeReply>, tonic::Status>;
+        /// Server streaming response type for the Forward method.
+        type ForwardStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ForwardReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Like Propose, for many groups. Replies are sent in any order, and those for applied groups with a delay. Missing
+        /// before 0.3.0.
+        async fn forward(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ForwardRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::ForwardStream>, tonic::Status>;
         /// Forwards keep-alives from a follower to the leader.
         async fn lease_renew(
             &self,
@@ -1699,6 +1785,52 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.Peer/Forward" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForwardSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::StreamingService<super::ForwardRequest>
+                    for ForwardSvc<T> {
+                        type Response = super::ForwardReply;
+                        type ResponseStream = T::ForwardStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ForwardRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::forward(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForwardSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
