@@ -81,11 +81,14 @@ fn exports_are_unaffected_by_later_commits() {
 #[test]
 fn export_fails_if_the_store_is_reopened_or_closed() {
     let mut source = Source::new(eager());
+    // These leaves never change. An export that has copied all of its slots to memory would not fail.
+    let mut unchanged = Batch::default();
+    (0..2000).for_each(|n| unchanged.put(format!("p{n:04}"), n.to_string().repeat(20)));
+    source.store.commit(unchanged).unwrap();
     source.commit(1000);
     let mut export = source.store.export_files(0).unwrap();
-    // The writer reopens sled after it has completed a checkpoint, and before the next one.
-    for commits in [10_000, 1] {
-        source.commit(commits);
+    for _ in 0..12 {
+        source.commit(1000);
         source.store.checkpoint().unwrap();
     }
     assert!(export.next_block().unwrap_err().to_string().contains(TOO_MANY_CHANGES));
