@@ -3,11 +3,12 @@
 //! Each entry costs a message to every member, its reply and a flush on every disk. So while several clients are
 //! active, an entry starts no earlier than [`INTERVAL`] after the previous one. Three rules bound the delay:
 //!
-//! - With few clients, no command is held for longer than [`FEW_CLIENTS_DELAY_MAX`].
+//! - With few clients, a member holds no command for longer than [`FEW_CLIENTS_DELAY_MAX`], plus the resolution of
+//!   timers.
 //! - The hold ends once all clients are waiting. Their number is estimated as the highest number of concurrent commands
 //!   in recent entries. For clients that send again after each response, that is exact. For independent clients, it
-//!   grows with the arrival rate.
-//! - Spacing ends if holds gather nothing, and then starts again only after a backoff.
+//!   grows with the arrival rate. If commands stop arriving early in a hold, the estimate was too high and is lowered.
+//! - Spacing ends if holds gather no second command, and then starts again only after a backoff.
 //!
 //! A single client never has concurrent commands, so it is not held.
 
@@ -23,7 +24,7 @@ const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The estimate of the number of clients covers one to two times this many entries.
 const WINDOW_ENTRIES: u32 = 32;
 
-/// Spacing ends after at most this many consecutive holds that have gathered nothing.
+/// Spacing ends after at most this many consecutive holds of a single command.
 const CREDIT_MAX: u32 = 4;
 
 /// After spacing has ended, concurrent commands are ignored for 2, 4, … up to this many entries.
@@ -51,8 +52,15 @@ struct Hold {
     until: Instant,
     /// The maximum delay of a command.
     delay_max: Duration,
-    /// Since when a command is held.
-    since: Option<Instant>,
+    /// When the first and the last of the held commands arrived.
+    arrivals: Option<(Instant, Instant)>,
+}
+
+impl Hold {
+    /// When the hold ends if its first command arrives at `first`.
+    fn end(&self, first: Instant) -> Instant {
+        self.until.min(first + self.delay_max)
+    }
 }
 
 impl Spacing {
@@ -80,28 +88,30 @@ impl Spacing {
     pub(super) fn hold(&mut self, until: Instant) {
         let delay_max =
             if self.clients() <= FEW_CLIENTS { FEW_CLIENTS_DELAY_MAX } else { INTERVAL };
-        self.hold = Some(Hold { until, delay_max, since: None });
+        self.hold = Some(Hold { until, delay_max, arrivals: None });
     }
 
     /// There is a queued command at `now`.
     pub(super) fn queued(&mut self, now: Instant) {
         if let Some(hold) = self.hold.as_mut().filter(|hold| now < hold.until) {
-            hold.since.get_or_insert(now);
+            hold.arrivals.get_or_insert((now, now)).1 = now;
         }
     }
 
     /// When the hold ends. While no command is queued, the earliest time at which it may end for one that arrives
     /// later. So a timer that is set now is never late.
     pub(super) fn hold_end(&self, now: Instant) -> Option<Instant> {
-        self.hold.map(|hold| hold.until.min(hold.since.unwrap_or(now) + hold.delay_max))
+        self.hold.map(|hold| hold.end(hold.arrivals.map_or(now, |(first, _)| first)))
     }
 
     /// An entry with `commands` starts.
     pub(super) fn started(&mut self, commands: usize) {
-        if self.hold.take().is_none_or(|hold| hold.since.is_none()) {
-            return;
-        }
+        let Some(hold) = self.hold.take() else { return };
+        let Some((first, last)) = hold.arrivals else { return };
         if commands > 1 {
+            if commands < self.clients() && last < first + (hold.end(first) - first) / 2 {
+                self.peaks = [commands; 2];
+            }
             self.credit = (self.credit + 1).min(CREDIT_MAX);
             if self.credit == CREDIT_MAX {
                 self.backoff = 0;
@@ -171,8 +181,9 @@ mod tests {
                 }
                 let returned = if next_requests.0 == tick { next_requests.1 } else { 0 };
                 queued_returning += returned;
-                queued += returned + usize::from(arrives(tick));
-                if queued > 0 {
+                let arrived = returned + usize::from(arrives(tick));
+                queued += arrived;
+                if arrived > 0 {
                     self.batching.queued(now);
                 }
                 if queued == 0 || in_flight.is_some() {
@@ -233,5 +244,15 @@ mod tests {
     fn occasional_writer_hardly_delays_a_busy_one() {
         let run = Leader::new().run(1, |tick| tick % 200 == 7);
         assert!(run.held <= TICK * RUN_TICKS / 20, "{run:?}");
+    }
+
+    /// Regression: after a single extra command, all later entries waited for one more client than there was.
+    #[test]
+    fn occasional_writer_costs_returning_clients_one_hold() {
+        const WRITES: u32 = 10;
+        for clients in [2, 7, 30] {
+            let run = Leader::new().run(clients, |tick| tick % (RUN_TICKS / WRITES) == 7);
+            assert!(run.held <= INTERVAL * WRITES, "{clients}: {run:?}");
+        }
     }
 }

@@ -55,7 +55,7 @@ impl Queue {
             || self.batching.is_due(self.waiting(), self.weight, now)
     }
 
-    /// Must be called after commands were queued. Returns [`Queue::is_due`].
+    /// Records that a command or a group has arrived. Returns [`Queue::is_due`].
     pub(super) fn note_arrival(&mut self, now: Instant) -> bool {
         self.batching.queued(now);
         self.is_due(now)
