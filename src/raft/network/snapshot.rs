@@ -68,7 +68,10 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 Ok(reply) => TransferEnd::Installed(reply.into_inner()),
                 Err(status) => TransferEnd::Failed(status),
             },
-            () = deadline_passed(&deadline) => TransferEnd::Canceled(no_progress()),
+            () = deadline_passed(&deadline) => {
+                self.needs_records.lock().insert(self.target);
+                TransferEnd::Canceled(no_progress())
+            }
             () = transfer.canceled() => TransferEnd::Canceled(log_purged()),
         };
         match end {
@@ -116,10 +119,10 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
     }
 }
 
-/// Whether the stream ended early, or the receiver could not use it. With files, the same may happen again.
+/// Whether the stream stalled or ended early, or the receiver could not use it. With files, the same may happen again.
 fn is_rejected(status: &Status) -> bool {
-    use tonic::Code::{Aborted, Internal, InvalidArgument};
-    matches!(status.code(), Aborted | Internal | InvalidArgument)
+    use tonic::Code::{Aborted, DeadlineExceeded, Internal, InvalidArgument};
+    matches!(status.code(), Aborted | DeadlineExceeded | Internal | InvalidArgument)
 }
 
 /// How long the receiver of `frame` may take until it requests the next frame or, after the last, responds.
