@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, stream};
@@ -20,6 +21,7 @@ use super::recovery::rejoin::rejoin_reply;
 use super::snapshot::receive_snapshot;
 use super::types::TypeConfig;
 use super::{WriteError, codec};
+use crate::level::V0_3;
 use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
@@ -165,10 +167,15 @@ impl Peer for PeerService {
             Some((request, appends))
         });
         let answers = running.node.raft().stream_append(requests);
-        // An answer that reports no progress is usually that to a new commit index. The leader does not wait for it.
+        // An answer that reports no progress is usually that to a new commit index. The leader does not wait for it,
+        // but earlier releases measure the round-trip time with it.
         let mut last_matched = None;
+        let peers = Arc::clone(&self.peers);
         let answers = defer(answers, move |answer| match answer {
-            Ok(Ok(matched)) => last_matched.replace(*matched) == Some(*matched),
+            Ok(Ok(matched)) => {
+                last_matched.replace(*matched) == Some(*matched)
+                    && peers.version().cluster_version().level >= V0_3
+            }
             _ => false,
         });
         let responses = answers.map(|answer| match answer {
@@ -414,9 +421,12 @@ impl Peer for PeerService {
             let is_accepted = peers.check(&metadata).is_ok();
             let handler = Arc::clone(&handler);
             async move {
-                let ForwardRequest { sequence, group, term } = request?;
+                let ForwardRequest { sequence, group, term, timeout_ms } = request?;
+                let timeout = Duration::from_millis(timeout_ms.into());
                 let result = match group.filter(|_| is_accepted) {
-                    Some(group) => handler.propose(group, term).await,
+                    Some(group) => tokio::time::timeout(timeout, handler.propose(group, term))
+                        .await
+                        .unwrap_or(Err(WriteError::Unknown)),
                     None => Err(WriteError::NotAppended),
                 };
                 let outcome = match result {

@@ -288,7 +288,7 @@ fn messages_of_redis(lines: &mut Lines) {
 
 /// Messages added in feature level 2 for forwarded proposals, and for snapshots that consist of files.
 fn messages_of_streams(lines: &mut Lines) {
-    let request = ForwardRequest { sequence: 300, group: Some(group()), term: 5 };
+    let request = ForwardRequest { sequence: 300, group: Some(group()), term: 5, timeout_ms: 7000 };
     lines.message("forward_request", &request);
     for (name, outcome) in
         [("applied", ForwardOutcome::Applied), ("not_appended", ForwardOutcome::NotAppended)]

@@ -3,8 +3,8 @@
 //! A group on the stream costs one frame instead of a call with headers and a response. The leader defers its replies,
 //! because the follower usually learns of the success earlier, by applying the group.
 //!
-//! The stream is only an optimisation: groups are sent as single calls unless it is open. So a leader that cannot be
-//! reached, refuses this member or runs an earlier release is always handled by these calls.
+//! The stream is only an optimisation: groups are sent as single calls unless it is open. It does not open to a leader
+//! that cannot be reached, refuses this member or runs an earlier release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,6 +60,13 @@ struct PendingGroups {
     replies: BTreeMap<u64, oneshot::Sender<ForwardOutcome>>,
 }
 
+impl PendingGroups {
+    /// Whether a caller waits for a reply.
+    fn is_awaited(&self) -> bool {
+        self.replies.values().any(|reply| !reply.is_closed())
+    }
+}
+
 impl Forwarder {
     pub(crate) fn new(peers: Arc<Peers>) -> Forwarder {
         Forwarder { peers, state: Mutex::default() }
@@ -73,7 +80,7 @@ impl Forwarder {
         applied: &Notify,
         timeout: Duration,
     ) -> Result<(), WriteError> {
-        let (stream, reply) = match self.send(leader, group) {
+        let (stream, reply) = match self.send(leader, group, timeout) {
             Ok(sent) => sent,
             Err(group) => return self.peers.propose(leader, group, timeout).await,
         };
@@ -97,10 +104,11 @@ impl Forwarder {
         &self,
         leader: LeaderTerm,
         mut group: Group,
+        timeout: Duration,
     ) -> Result<(Arc<ForwardStream>, oneshot::Receiver<ForwardOutcome>), Group> {
         let mut state = self.state.lock();
         if let Some(stream) = state.stream.as_ref().filter(|stream| stream.leader == leader) {
-            match stream.send(group) {
+            match stream.send(group, timeout) {
                 Ok(reply) => return Ok((Arc::clone(stream), reply)),
                 Err(unsent) => group = unsent,
             }
@@ -117,14 +125,17 @@ impl Forwarder {
     }
 }
 
-/// Cancels the stream if the caller gives up on its group, which must not take effect at an unexpected time.
+/// Closes the stream if the caller gives up on its group. Also cancels it unless other groups are waiting, so that the
+/// leader drops the group if it still can.
 struct CancelOnDrop(Option<Arc<ForwardStream>>);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         if let Some(stream) = &self.0 {
             stream.close();
-            stream.cancel.notify_one();
+            if !stream.pending.lock().is_awaited() {
+                stream.cancel.notify_one();
+            }
         }
     }
 }
@@ -166,7 +177,7 @@ impl ForwardStream {
                 Err(_) => {
                     let mut pending = self.pending.lock();
                     let was_open = pending.requests.take().is_some();
-                    if !was_open && pending.replies.values().all(oneshot::Sender::is_closed) {
+                    if !was_open && !pending.is_awaited() {
                         return Err(Status::unavailable("the leader does not end the call"));
                     }
                 }
@@ -175,11 +186,17 @@ impl ForwardStream {
     }
 
     /// Returns `group` if the stream is not open.
-    fn send(&self, group: Group) -> Result<oneshot::Receiver<ForwardOutcome>, Group> {
+    fn send(
+        &self,
+        group: Group,
+        timeout: Duration,
+    ) -> Result<oneshot::Receiver<ForwardOutcome>, Group> {
         let mut pending = self.pending.lock();
         let Some(requests) = &pending.requests else { return Err(group) };
         let sequence = pending.last_sequence + 1;
-        let request = ForwardRequest { sequence, group: Some(group), term: self.leader.term };
+        let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+        let request =
+            ForwardRequest { sequence, group: Some(group), term: self.leader.term, timeout_ms };
         requests.send(request).map_err(|unsent| unsent.0.group.unwrap_or_default())?;
         let (sender, reply) = oneshot::channel();
         pending.last_sequence = sequence;

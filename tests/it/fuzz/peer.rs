@@ -199,7 +199,8 @@ impl Cluster {
             to: self.ids[0],
             last_log_id: self.log_id(5, 3),
         };
-        let forwarded = ForwardRequest { sequence: 1, group: Some(self.group()), term: 1 };
+        let forwarded =
+            ForwardRequest { sequence: 1, group: Some(self.group()), term: 1, timeout_ms: 1000 };
         vec![
             ("Append", vec![self.append(), self.append()]),
             ("Vote", vec![vote.encode_to_vec()]),

@@ -240,6 +240,15 @@ async fn trace_of_a_put(cluster: &SimCluster) -> String {
     record(cluster, async |_| {}, scenario).await
 }
 
+async fn trace_of_a_busy_follower(cluster: &SimCluster) -> String {
+    let two_puts = async |[_, follower, _]: &[usize; 3]| {
+        let connection = connection(&cluster.world, &cluster.hosts, *follower);
+        connection.call(put(0)).await;
+        connection.call(put(0)).await;
+    };
+    record(cluster, two_puts, two_puts).await
+}
+
 async fn trace_of_a_watch(cluster: &SimCluster) -> String {
     let scenario = async |[leader, follower, _]: &[usize; 3]| {
         let watch = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
@@ -265,8 +274,9 @@ async fn trace_of_a_lease(cluster: &SimCluster) -> String {
 #[test]
 fn traces_match_their_golden_files() {
     type Scenario = fn(u64) -> String;
-    let scenarios: [(&str, Scenario); 3] = [
+    let scenarios: [(&str, Scenario); 4] = [
         ("put", |seed| run(seed, trace_of_a_put)),
+        ("busy_follower", |seed| run(seed, trace_of_a_busy_follower)),
         ("watch", |seed| run(seed, trace_of_a_watch)),
         ("lease", |seed| run(seed, trace_of_a_lease)),
     ];

@@ -212,6 +212,9 @@ pub struct ForwardRequest {
     /// As in ProposeRequest.
     #[prost(uint64, tag = "3")]
     pub term: u64,
+    /// The receiver drops the group if it has not proposed it after this time.
+    #[prost(uint32, tag = "4")]
+    pub timeout_ms: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardReply {
