@@ -15,7 +15,7 @@
 use std::time::{Duration, Instant};
 
 /// The target interval between the starts of two entries.
-pub(super) const INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const INTERVAL: Duration = Duration::from_millis(6);
 
 /// Up to this many concurrent commands, the whole interval would gather too few to be worth its delay.
 const FEW_CLIENTS: usize = 8;
@@ -221,7 +221,7 @@ mod tests {
     fn entry_rate_levels_off() {
         for ticks_per_command in [5, 3, 2] {
             let run = Leader::new().run(0, |tick| tick % ticks_per_command == 0);
-            assert!(run.entries <= 220 && run.hold_max < INTERVAL, "{ticks_per_command}: {run:?}");
+            assert!(run.entries <= 190 && run.hold_max < INTERVAL, "{ticks_per_command}: {run:?}");
         }
     }
 
