@@ -91,15 +91,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                     Err(_) => Err(Unreachable::new(&status).into()),
                 }
             }
-            TransferEnd::Failed(status) => {
-                if is_rejected(&status) {
-                    self.needs_records.lock().insert(self.target);
-                }
-                if status.metadata().contains_key(CONFLICTING_HISTORY) {
-                    self.peers.stale_disk().report_conflict(self.target);
-                }
-                Err(self.failed(&status).into())
-            }
+            TransferEnd::Failed(status) => Err(self.transfer_failed(&status)),
             TransferEnd::Canceled(status) => {
                 let member = format!("{:x}", self.target);
                 let reason = status.message();
@@ -116,6 +108,19 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 }
             }
         }
+    }
+}
+
+impl NetworkClient {
+    /// Records what the failure of a transfer says about its receiver.
+    fn transfer_failed(&mut self, status: &Status) -> StreamingError<TypeConfig> {
+        if is_rejected(status) {
+            self.needs_records.lock().insert(self.target);
+        }
+        if status.metadata().contains_key(CONFLICTING_HISTORY) {
+            self.peers.stale_disk().report_conflict(self.target);
+        }
+        self.failed(status).into()
     }
 }
 
