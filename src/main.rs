@@ -13,7 +13,7 @@ use quorate::config::{Config, ConfigExit, Url};
 use quorate::logging;
 use quorate::release::QUORATE_VERSION;
 use quorate::server::{ExitReason, Server, signals};
-use quorate_files::text;
+use quorate_etcd_files::text;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

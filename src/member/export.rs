@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_files::Pair;
-use quorate_files::write::{File, Tree, write_leaf};
+use quorate_etcd_files::Pair;
+use quorate_etcd_files::write::{File, Tree, write_leaf};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 

@@ -1,4 +1,4 @@
-//! Converts openraft's types to and from the messages of `crates/proto/quorate/peer.proto`.
+//! Converts openraft's types to and from the messages of `proto/quorate/peer.proto`.
 //!
 //! The same encoding is used on the network and in the log. It does not depend on openraft's own serialization, so a
 //! new openraft release cannot change the format on disk.

@@ -385,7 +385,7 @@ fn database(users: &[(&str, &[u8])]) -> Vec<u8> {
     ];
     let users = users.iter().map(user).collect();
     let small = [("auth", settings), ("authUsers", users), ("meta", Vec::new())];
-    quorate_files::write::whole(&small, &[("key", &[])])
+    quorate_etcd_files::write::whole(&small, &[("key", &[])])
 }
 
 /// etcd stores an empty hash for an empty password. Tokens are signed with the user's password hash, so a token for

@@ -118,7 +118,7 @@ fn environment_variables_remain() {
 #[test]
 fn calls_remain() {
     let mut found = Names::new();
-    for text in read_sources(&["crates/proto/etcd", "crates/proto/quorate"], "proto") {
+    for text in read_sources(&["proto/etcd", "proto/quorate"], "proto") {
         let mut package = "";
         let mut service = "";
         for line in text.lines() {

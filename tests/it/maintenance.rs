@@ -17,7 +17,7 @@ use quorate::pb::etcdserverpb::{
 };
 use quorate::storage::sled::{SledBackend, SledOptions};
 use quorate::storage::{Backend, Batch};
-use quorate_files::read::{BoltError, Reader};
+use quorate_etcd_files::read::{BoltError, Reader};
 use rustix::process::Signal;
 use sha2::{Digest, Sha256};
 use tonic::metadata::MetadataValue;

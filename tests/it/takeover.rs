@@ -23,7 +23,7 @@ use quorate::pb::etcdserverpb::{
     CompactionRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
-use quorate_files::log::Log;
+use quorate_etcd_files::log::Log;
 use rustix::process::Signal;
 use tempfile::TempDir;
 

@@ -9,7 +9,7 @@ const IMPURE_PACKAGES: &[&str] = &[
     "src/",            // the server: threads, networks and clocks
     "crates/ctl/",     // a program
     "crates/space/",   // free disk space
-    "crates/srv/",     // network requests
+    "crates/dns-srv/", // network requests
     "crates/proto/",   // message types with gRPC clients
     "crates/storage/", // threads and files
     "crates/tasks/",   // threads, tasks and clocks

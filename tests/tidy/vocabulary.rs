@@ -66,7 +66,7 @@ const SKIPPED: &[&str] = &[
     "Cargo.lock",
     "console/dist/",
     "console/package-lock.json",
-    "crates/proto/etcd/",
+    "proto/etcd/",
     "crates/proto/src/generated/",
     "tests/corpus/",
     "tests/fixtures/",

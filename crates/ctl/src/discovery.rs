@@ -1,6 +1,6 @@
 //! `--discovery-srv`: endpoints from the SRV records of a domain.
 
-use quorate_srv::Resolver;
+use quorate_dns_srv::Resolver;
 
 use crate::error::Error;
 use crate::flags::GlobalFlags;

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Write};
 
 use bytes::Bytes;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use quorate_files::text::Lines;
+use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;

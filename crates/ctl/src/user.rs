@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
-use quorate_files::text::Lines;
+use quorate_etcd_files::text::Lines;
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{

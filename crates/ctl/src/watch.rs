@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_files::text::Lines;
+use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use tokio::sync::watch::{Receiver, channel};
 

@@ -147,7 +147,8 @@ fn values(name: &str, files: &FileDescriptorSet) -> Vec<(String, i32)> {
 fn generated_types_are_fresh() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let fresh = tempfile::tempdir().expect("a scratch directory");
-    let descriptors = protox::compile(FILES, [root]).expect("the files are well formed");
+    let descriptors =
+        protox::compile(FILES, [root.join("../../proto")]).expect("the files are well formed");
     fs::write(fresh.path().join("tables.rs"), tables(&descriptors)).expect("it can be written");
     let builder = tonic_prost_build::configure().bytes(".").out_dir(fresh.path());
     builder.compile_fds(descriptors).expect("types can be made");

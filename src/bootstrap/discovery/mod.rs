@@ -4,7 +4,7 @@
 mod records;
 mod registry;
 
-use quorate_srv::Resolver;
+use quorate_dns_srv::Resolver;
 
 use crate::config::{ClusterState, Config, ConfigError, Discovery, InitialCluster, Url};
 use crate::data_dir;

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use quorate_srv::{Resolver, Service};
+use quorate_dns_srv::{Resolver, Service};
 
 use crate::config::{Config, ConfigError, InitialCluster, Scheme};
 

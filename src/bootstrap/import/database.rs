@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use prost::Message;
-use quorate_files::read::{BoltError, Reader};
+use quorate_etcd_files::read::{BoltError, Reader};
 
 use super::etcd_log::{ListedMember, LogTail};
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
@@ -241,7 +241,7 @@ fn number(value: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_files::write::whole;
+    use quorate_etcd_files::write::whole;
 
     use super::*;
     use crate::pb::etcdserverpb::PutRequest;

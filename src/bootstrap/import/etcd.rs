@@ -10,7 +10,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_files::log::Log;
+use quorate_etcd_files::log::Log;
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
-use quorate_files::log::Entry;
+use quorate_etcd_files::log::Entry;
 use serde::Deserialize;
 
 use crate::member::hash_password;

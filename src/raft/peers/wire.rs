@@ -1,4 +1,4 @@
-//! Converts openraft's requests and responses to and from the messages of `crates/proto/quorate/peer.proto`.
+//! Converts openraft's requests and responses to and from the messages of `proto/quorate/peer.proto`.
 //!
 //! openraft trusts its peers, and panics if they violate its assumptions. So incoming messages are validated here.
 

@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use flate2::bufread::MultiGzDecoder;
 use md5::{Digest, Md5};
-use quorate_files::text::{self, Lines};
+use quorate_etcd_files::text::{self, Lines};
 use serde_json::Value;
 
 use crate::error::Error;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use quorate_files::text::{self, Lines};
+use quorate_etcd_files::text::{self, Lines};
 use serde_json::{Value, json};
 use tonic::Code;
 

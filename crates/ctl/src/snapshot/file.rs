@@ -9,7 +9,7 @@ use std::io::{Read, Seek, Write};
 use std::path::Path;
 
 use prost::Message;
-use quorate_files::read::{BoltError, Reader, Source};
+use quorate_etcd_files::read::{BoltError, Reader, Source};
 use quorate_proto::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
 
@@ -267,8 +267,8 @@ fn revision_of(key: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_files::Pair;
-    use quorate_files::write::whole;
+    use quorate_etcd_files::Pair;
+    use quorate_etcd_files::write::whole;
 
     fn record(main: i64, key: &str, is_tombstone: bool) -> Pair {
         let mut at = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();

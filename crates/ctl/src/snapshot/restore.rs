@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_files::read::BoltError;
+use quorate_etcd_files::read::BoltError;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -207,7 +207,7 @@ fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use quorate_files::write::whole;
+    use quorate_etcd_files::write::whole;
 
     use super::*;
     use crate::snapshot::SnapshotVerb;

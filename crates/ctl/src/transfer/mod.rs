@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_files::text;
+use quorate_etcd_files::text;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use self::plan::Plan;
