@@ -4,8 +4,8 @@
 
 use super::command::properties;
 use super::response::Response;
-use super::write::PendingWrites;
 use super::{RequestError, State};
+use crate::kv::write::PendingWrites;
 use crate::level::{V0_3, V0_4};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};

@@ -7,8 +7,8 @@ use prost::Message;
 
 use super::response::Response;
 use super::schema;
-use super::write::PendingWrites;
 use super::{RequestError, State};
+use crate::kv::write::PendingWrites;
 use crate::level::{ClusterVersion, Level, V0_3};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 use quorate_storage::Backend;

@@ -9,13 +9,14 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, LeaseRenew};
 use quorate_storage::{Backend, StorageError};
 
+use crate::State;
 use crate::auth::Access;
+use crate::cost::kv::KvEstimate;
 use crate::error::RequestError;
-use crate::kv_cost::KvEstimate;
+use crate::kv::write::{Changes, PendingWrites, WriteTxn};
+use crate::kv::{check, txn};
 use crate::level::{Level, V0_2, V0_3, V0_4};
 use crate::response::{OpResult, Response};
-use crate::write::{Changes, PendingWrites, WriteTxn};
-use crate::{State, check, txn};
 
 /// The API through which a client has sent a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,22 +16,15 @@
 //! | modules | content |
 //! |---|---|
 //! | `command`, `response`, `event`, `error` | properties of commands; results, events, refusals |
-//! | `check` | validation that needs only the request |
-//! | `revision`, `key_range` | basic types |
-//! | `schema`, `records`, `open` | layout of the storage; long records in chunks; loading at a start |
-//! | `partial` | large deletions, whose records are committed in several batches |
-//! | `mvcc` | the key index and the encoding of a change |
-//! | `write`, `txn`, `txn_read` | the write transaction; compares and branches of a Txn; Txns that only read |
-//! | `range`, `encoded_kvs`, `creation` | reads in bounded steps; the first and the last created key |
-//! | `lease`, `renewals` | leases and their keys; how renewals are stored |
+//! | `cost` | what a command may take before it is proposed |
+//! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
+//! | `lease` | leases and their keys |
+//! | `compact` | deletion of history |
+//! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
 //! | `auth`, `rate_limits` | users, roles and permissions; limits for their writes |
-//! | `model_store`, `redis`, `dynamodb`, `zookeeper` | data models without revisions and history |
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
-//! | `compact`, `pins` | deletion of history; readers that delay it |
-//! | `history` | events of past revisions |
-//! | `hash`, `model_sums`, `retained` | checksums to compare members; the records that a compaction retains |
-//! | `snapshot`, `export`, `import` | copies for members; copies in etcd's file format |
-//! | `cost`, `kv_cost`, `stored_bytes` | which entries are expensive to apply; the disk space for a command |
+//! | `schema`, `records`, `open` | layout of the storage; long records in chunks; loading at a start |
+//! | `snapshot` | copies for members, and copies in etcd's file format |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,87 +33,66 @@ use bytes::Bytes;
 
 mod alarm;
 pub mod auth;
-pub mod check;
 mod cluster;
 mod command;
 mod compact;
 mod cost;
-mod creation;
-mod dynamodb;
-mod encoded_kvs;
 pub mod error;
-mod event;
-mod export;
-pub mod hash;
-pub mod history;
-mod import;
-pub mod key_range;
-mod kv_cost;
+mod kv;
 mod lease;
 pub mod level;
-mod model_store;
-mod model_sums;
+mod models;
 mod mvcc;
 mod open;
-mod partial;
-mod pins;
-pub mod range;
 mod rate_limits;
 mod records;
-mod redis;
-mod renewals;
 pub mod response;
-mod retained;
 pub mod revision;
 mod schema;
 pub mod snapshot;
-mod stored_bytes;
-pub mod txn;
-mod txn_read;
-mod write;
-mod zookeeper;
 
 pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
-pub use creation::CreatedKey;
-pub use dynamodb::read_changes;
-pub use encoded_kvs::FetchedPair;
+pub use compact::pins::Pin;
+pub use cost::stored_bytes::{contained_bytes, fixed_stored_bytes_max};
 pub use error::RequestError;
-pub use event::{Event, EventKind};
-pub use export::{Export, RecordSizes, SizesStep};
-pub use hash::{HashJob, HashResult};
-pub use history::{History, HistoryLimits};
-pub use import::{Import, ImportError, ImportOptions};
-pub use key_range::KeyRange;
+pub use kv::creation::CreatedKey;
+pub use kv::encoded_kvs::FetchedPair;
+pub use kv::event::{Event, EventKind};
+pub use kv::hash::{HashJob, HashResult};
+pub use kv::history::{History, HistoryLimits};
+pub use kv::key_range::KeyRange;
+pub use kv::range::{RangePlan, SizeLimit};
+pub use kv::txn_read::{TxnPlan, TxnRead};
+pub use kv::{check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
-pub use model_store::ModelExport;
-pub use model_sums::ModelKind;
-pub use pins::Pin;
-pub use range::{RangePlan, SizeLimit};
+pub use models::dynamodb::read_changes;
+pub use models::store::ModelExport;
+pub use models::sums::ModelKind;
 pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
     Response, TxnOpResult, TxnResult,
 };
 pub use revision::{Position, Revision};
+pub use snapshot::export::{Export, RecordSizes, SizesStep};
+pub use snapshot::import::{Import, ImportError, ImportOptions};
 pub use snapshot::{SnapshotReader, SnapshotWriter};
-pub use stored_bytes::{contained_bytes, fixed_stored_bytes_max};
-pub use txn_read::{TxnPlan, TxnRead};
 
 use compact::Compaction;
+use compact::pins::Pins;
+use kv::range::View;
+use kv::write::{Changes, PendingWrites, WriteTxn};
 use lease::Leases;
-use model_store::ModelStore;
+use models::redis::Redis;
+use models::store::ModelStore;
 use mvcc::index::Index;
-use pins::Pins;
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Cluster, Command, PublishMember};
 use quorate_storage::{Backend, StorageError};
-use range::View;
-use redis::Redis;
 use schema::Progress;
-use write::{Changes, PendingWrites, WriteTxn};
 
 /// Local settings. They must not influence the result of any command.
 #[derive(Debug, Clone, Copy)]

@@ -12,20 +12,20 @@ use prost::Message;
 
 use super::auth::Auth;
 use super::compact::{COMPACT_REVISION_NONE, Compaction};
-use super::event::EventKind;
 use super::lease::Leases;
-use super::model_store::ModelStore;
 use super::mvcc::entry::KeyVersion;
 use super::mvcc::index::{Index, IndexWrite};
 use super::mvcc::record::{self, Pair};
-use super::partial;
-use super::pins::Pins;
 use super::records;
-use super::redis::Redis;
 use super::revision::Revision;
 use super::schema::{self, Progress, damaged};
 use super::{Options, State};
+use crate::compact::pins::Pins;
+use crate::kv::event::EventKind;
+use crate::kv::partial;
 use crate::level::Level;
+use crate::models::redis::Redis;
+use crate::models::store::ModelStore;
 use quorate_proto::quorate::command::{Cluster, PublishMember};
 use quorate_storage::{Backend, Batch, StorageError};
 

@@ -3,7 +3,7 @@
 use quorate_proto::quorate::command::RateLimit;
 use quorate_storage::Backend;
 
-use crate::write::PendingWrites;
+use crate::kv::write::PendingWrites;
 use crate::{AuthError, RequestError, Response, State};
 
 impl<B: Backend> State<B> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 
 use super::error::RequestError;
-use super::event::Event;
+use crate::kv::event::Event;
 use quorate_proto::etcdserverpb::AlarmMember;
 
 /// The result of one command of a log entry.

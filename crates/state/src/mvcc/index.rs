@@ -5,12 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use super::super::key_range::KeyRange;
 use super::super::revision::Revision;
 use super::creation_bounds::ByCreation;
 use super::entry::{Compacted, Entry, KeyVersion};
 use super::record::Pair;
 use super::tree::{Span, Summary, Sweep, Tree};
+use crate::kv::key_range::KeyRange;
 
 /// The key index.
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 
-use super::super::event::EventKind;
 use super::super::revision::Revision;
 use super::super::schema::{self, RECORD_KEY_BYTES};
+use crate::kv::event::EventKind;
 
 const KIND_PUT: u8 = 0;
 const KIND_TOMBSTONE: u8 = 1;

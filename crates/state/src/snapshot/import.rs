@@ -6,16 +6,16 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::compact::COMPACT_REVISION_NONE;
-use super::event::EventKind;
-use super::lease::LEASE_TTL_SECONDS_MAX;
-use super::lease::{self, expiry_ms};
-use super::mvcc::record::{Pair, Record};
-use super::records;
-use super::response::LeaseInfo;
-use super::revision::{Position, Revision};
-use super::schema::{self, Progress};
+use crate::compact::COMPACT_REVISION_NONE;
+use crate::kv::event::EventKind;
+use crate::lease::LEASE_TTL_SECONDS_MAX;
+use crate::lease::{self, expiry_ms};
 use crate::level::{self, Level, UnsupportedLevel, V0_2};
+use crate::mvcc::record::{Pair, Record};
+use crate::records;
+use crate::response::LeaseInfo;
+use crate::revision::{Position, Revision};
+use crate::schema::{self, Progress};
 use quorate_proto::quorate::command::Cluster;
 use quorate_storage::{Backend, Batch, StorageError};
 
@@ -36,7 +36,7 @@ const BACKLOG_BYTES_MAX: usize = 16 << 20;
 const INITIAL_POSITION: Position = Position { index: 1, term: 0, leader: 0 };
 
 /// The key under which a backup stores the feature level and the clock of its cluster. Files of level 1 do not have it.
-pub(super) const MODELS_LEVEL: &[u8] = b"level";
+pub(crate) const MODELS_LEVEL: &[u8] = b"level";
 
 /// The reason why a file cannot be imported.
 #[derive(Debug, thiserror::Error)]
@@ -158,12 +158,12 @@ impl<'a, B: Backend> Import<'a, B> {
         Ok(())
     }
 
-    /// Imports a pair of one of the [`AUTH_BUCKETS`](super::auth::AUTH_BUCKETS).
+    /// Imports a pair of one of the [`AUTH_BUCKETS`](crate::auth::AUTH_BUCKETS).
     pub fn auth(&mut self, bucket: &[u8], key: &[u8], value: &[u8]) {
         self.batch.put(schema::auth_key(bucket, key), Bytes::copy_from_slice(value));
     }
 
-    /// Imports a pair from [`ModelExport::step`](super::ModelExport::step).
+    /// Imports a pair from [`ModelExport::step`](crate::ModelExport::step).
     ///
     /// # Errors
     /// If it belongs to no known data model, or the storage fails.

@@ -8,14 +8,14 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use super::check;
-use super::error::RequestError;
 use super::key_range::KeyRange;
-use super::mvcc::entry::{Entry, KeyVersion};
-use super::mvcc::index::Traversal;
-use super::mvcc::record::Pair;
 use super::range::View;
-use super::response::{OpResult, TxnOpResult, TxnResult};
 use super::write::WriteTxn;
+use crate::error::RequestError;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::index::Traversal;
+use crate::mvcc::record::Pair;
+use crate::response::{OpResult, TxnOpResult, TxnResult};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
@@ -47,7 +47,7 @@ struct Path<'r> {
 }
 
 /// The reads among `ops`.
-pub(super) fn ranges(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest> {
+pub(crate) fn ranges(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest> {
     ops.iter().filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) => Some(range),
         Some(Request::RequestPut(_) | Request::RequestDeleteRange(_) | Request::RequestTxn(_))
@@ -56,7 +56,7 @@ pub(super) fn ranges(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest> {
 }
 
 /// Executes a Txn that may write.
-pub(super) fn execute<B: Backend>(
+pub(crate) fn execute<B: Backend>(
     txn: &mut WriteTxn<'_, B>,
     request: &TxnRequest,
 ) -> Result<Result<TxnResult, RequestError>, StorageError> {
@@ -107,7 +107,7 @@ fn check_path<B: Backend>(txn: &WriteTxn<'_, B>, path: &Path<'_>) -> Result<(), 
 }
 
 /// As in etcd, a negative revision inside a Txn counts as compacted, not as the latest one.
-pub(super) fn check_range(view: View<'_>, range: &RangeRequest) -> Result<(), RequestError> {
+pub(crate) fn check_range(view: View<'_>, range: &RangeRequest) -> Result<(), RequestError> {
     if range.revision > view.revision {
         return Err(RequestError::FutureRev);
     }
@@ -151,7 +151,7 @@ fn holds<B: Backend>(txn: &WriteTxn<'_, B>, compare: &Compare) -> Result<bool, S
 
 /// How far a compare has been evaluated.
 #[derive(Debug)]
-pub(super) struct CompareScan {
+pub(crate) struct CompareScan {
     revision: i64,
     /// The key to continue with.
     next: Option<Vec<u8>>,
@@ -161,7 +161,7 @@ pub(super) struct CompareScan {
 
 impl CompareScan {
     /// Begins a compare with the keys as they were at `revision`.
-    pub(super) fn at(revision: i64) -> Self {
+    pub(crate) fn at(revision: i64) -> Self {
         CompareScan { revision, next: None, found: false }
     }
 
@@ -169,7 +169,7 @@ impl CompareScan {
     /// compare's range satisfies it, or `None` if there are more keys to visit.
     ///
     /// `passes` tests the pair of a key if the compare needs its value or lease.
-    pub(super) fn step<E>(
+    pub(crate) fn step<E>(
         &mut self,
         view: View<'_>,
         compare: &Compare,
@@ -212,7 +212,7 @@ impl CompareScan {
 }
 
 /// Whether the compare needs more of a pair than the index has.
-pub(super) fn needs_pair(compare: &Compare) -> bool {
+pub(crate) fn needs_pair(compare: &Compare) -> bool {
     match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Value | CompareTarget::Lease) => true,
         Ok(CompareTarget::Version | CompareTarget::Create | CompareTarget::Mod) | Err(_) => false,
@@ -229,7 +229,7 @@ fn pair_without_value(version: &KeyVersion) -> Pair<'static> {
 }
 
 /// Whether `pair` satisfies the compare.
-pub(super) fn holds_for(compare: &Compare, pair: &Pair<'_>) -> bool {
+pub(crate) fn holds_for(compare: &Compare, pair: &Pair<'_>) -> bool {
     let wanted = compare.target_union.as_ref();
     // As in etcd, a missing operand, or one for another target, is 0 or empty; an unknown target is always equal.
     let order = match CompareTarget::try_from(compare.target) {

@@ -8,10 +8,10 @@
 use bytes::Bytes;
 
 use super::event::EventKind;
-use super::mvcc::entry::KeyVersion;
-use super::mvcc::record::{self, Pair};
-use super::revision::Revision;
-use super::schema::damaged;
+use crate::mvcc::entry::KeyVersion;
+use crate::mvcc::record::{self, Pair};
+use crate::revision::Revision;
+use crate::schema::damaged;
 use quorate_storage::StorageError;
 
 /// Field 2 of `RangeResponse`, length-delimited.
@@ -20,13 +20,13 @@ const TAG_KVS: u8 = 0x12;
 /// A pair that was read from the storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedPair {
-    pub(super) revision: Revision,
-    pub(super) kv: Bytes,
+    pub(crate) revision: Revision,
+    pub(crate) kv: Bytes,
 }
 
 /// The encoded pairs of a response.
 #[derive(Debug)]
-pub(super) struct EncodedKvs {
+pub(crate) struct EncodedKvs {
     bytes: Vec<u8>,
     len: usize,
     placeholders: Vec<Placeholder>,
@@ -45,7 +45,7 @@ struct Placeholder {
 
 impl EncodedKvs {
     /// An empty buffer for at most `bytes_max` bytes.
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         EncodedKvs {
             bytes: Vec::new(),
             len: 0,
@@ -55,28 +55,28 @@ impl EncodedKvs {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn bytes_len(&self) -> usize {
+    pub(crate) fn bytes_len(&self) -> usize {
         self.bytes.len()
     }
 
-    pub(super) fn omitted_bytes(&self) -> usize {
+    pub(crate) fn omitted_bytes(&self) -> usize {
         self.omitted_bytes
     }
 
-    pub(super) fn is_cached(&self) -> bool {
+    pub(crate) fn is_cached(&self) -> bool {
         self.placeholders.is_empty()
     }
 
-    pub(super) fn into_bytes(self) -> Bytes {
+    pub(crate) fn into_bytes(self) -> Bytes {
         Bytes::from(self.bytes)
     }
 
     /// Lowers the size limit to `bytes_max`.
-    pub(super) fn limit_bytes(&mut self, bytes_max: usize) {
+    pub(crate) fn limit_bytes(&mut self, bytes_max: usize) {
         self.bytes_max = self.bytes_max.min(bytes_max);
         if self.bytes.len() > self.bytes_max {
             self.omit_all();
@@ -84,14 +84,14 @@ impl EncodedKvs {
     }
 
     /// Appends an encoded pair.
-    pub(super) fn push(&mut self, kv: &[u8]) {
+    pub(crate) fn push(&mut self, kv: &[u8]) {
         if self.begin(kv.len()) {
             self.bytes.extend_from_slice(kv);
         }
     }
 
     /// Appends a pair without value and lease, which needs only the index.
-    pub(super) fn push_key(&mut self, key: &[u8], version: &KeyVersion) {
+    pub(crate) fn push_key(&mut self, key: &[u8], version: &KeyVersion) {
         self.push_pair(&Pair {
             key,
             create_revision: version.create_revision,
@@ -102,7 +102,7 @@ impl EncodedKvs {
     }
 
     /// Appends a placeholder for the pair of `version`.
-    pub(super) fn push_placeholder(&mut self, version: &KeyVersion) {
+    pub(crate) fn push_placeholder(&mut self, version: &KeyVersion) {
         let len = version.len as usize;
         if self.begin(len) {
             let at = self.bytes.len();
@@ -112,7 +112,7 @@ impl EncodedKvs {
     }
 
     /// Fills all placeholders. `fetch` reads the value of a record. Returns the pairs it read.
-    pub(super) fn fill(
+    pub(crate) fn fill(
         &mut self,
         mut fetch: impl FnMut(Revision) -> Result<Bytes, StorageError>,
     ) -> Result<Vec<FetchedPair>, StorageError> {
@@ -129,7 +129,7 @@ impl EncodedKvs {
     }
 
     /// Sorts the pairs by value, stably, and truncates them to `limit`. All pairs must be present.
-    pub(super) fn sort_by_value(
+    pub(crate) fn sort_by_value(
         &mut self,
         descending: bool,
         limit: usize,
@@ -192,7 +192,7 @@ impl EncodedKvs {
 }
 
 /// The encoded pair in `record`, the value of the put at `revision`.
-pub(super) fn put_pair(record: &Bytes, revision: Revision) -> Result<Bytes, StorageError> {
+pub(crate) fn put_pair(record: &Bytes, revision: Revision) -> Result<Bytes, StorageError> {
     match record::split(record) {
         Some((EventKind::Put, _)) => Ok(record.slice(1..)),
         Some((EventKind::Delete, _)) | None => {

@@ -16,15 +16,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::check;
 use super::encoded_kvs::{EncodedKvs, FetchedPair, put_pair};
-use super::error::RequestError;
 use super::key_range::KeyRange;
-use super::mvcc::entry::{Entry, KeyVersion};
-use super::mvcc::index::{Index, Traversal};
-use super::pins::Pin;
-use super::response::RangeResult;
-use super::revision::Revision;
-use super::{State, check, records};
+use crate::compact::pins::Pin;
+use crate::error::RequestError;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::index::{Index, Traversal};
+use crate::response::RangeResult;
+use crate::revision::Revision;
+use crate::{State, records};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_storage::{Backend, StorageError};
@@ -41,11 +42,11 @@ pub const RANGE_STEP_KEYS_MAX: usize = 4096;
 
 /// The index at a revision.
 #[derive(Clone, Copy)]
-pub(super) struct View<'a> {
-    pub(super) index: &'a Index,
+pub(crate) struct View<'a> {
+    pub(crate) index: &'a Index,
     /// The current revision. Inside a Txn that has written, the revision of that Txn.
-    pub(super) revision: i64,
-    pub(super) compact_revision: i64,
+    pub(crate) revision: i64,
+    pub(crate) compact_revision: i64,
 }
 
 /// The limit for the size of a response.
@@ -123,7 +124,7 @@ impl<B: Backend> State<B> {
     }
 
     /// Keeps the revision of `plan` readable until the plan is finished.
-    pub(super) fn pin_plan(&self, mut plan: RangePlan) -> RangePlan {
+    pub(crate) fn pin_plan(&self, mut plan: RangePlan) -> RangePlan {
         if !plan.is_cached() {
             plan.pin = Some(self.pins.pin(plan.revision));
         }
@@ -155,7 +156,7 @@ impl<B: Backend> State<B> {
 
 impl RangePlan {
     /// Plans the first step.
-    pub(super) fn new(
+    pub(crate) fn new(
         view: View<'_>,
         request: &RangeRequest,
         limit: SizeLimit,
@@ -166,7 +167,7 @@ impl RangePlan {
     }
 
     /// Plans the first step of a valid request at `revision`, which must be readable.
-    pub(super) fn at(
+    pub(crate) fn at(
         view: View<'_>,
         revision: i64,
         request: &RangeRequest,
@@ -205,12 +206,12 @@ impl RangePlan {
     }
 
     /// The number of keys that were scanned so far.
-    pub(super) fn scanned_keys(&self) -> usize {
+    pub(crate) fn scanned_keys(&self) -> usize {
         self.scanned_keys
     }
 
     /// The size of the pairs that were collected so far.
-    pub(super) fn bytes_len(&self) -> usize {
+    pub(crate) fn bytes_len(&self) -> usize {
         self.kvs.bytes_len()
     }
 
@@ -244,7 +245,7 @@ impl RangePlan {
     }
 
     /// Completes the response. `fetch` reads the value of a record.
-    pub(super) fn finish_with(
+    pub(crate) fn finish_with(
         mut self,
         fetch: impl FnMut(Revision) -> Result<Bytes, StorageError>,
     ) -> Result<(RangeResult, Vec<FetchedPair>), StorageError> {
@@ -263,7 +264,7 @@ impl RangePlan {
     }
 
     /// Executes the next step.
-    pub(super) fn step(&mut self, view: View<'_>) {
+    pub(crate) fn step(&mut self, view: View<'_>) {
         match std::mem::replace(&mut self.stage, Stage::Complete) {
             Stage::Scan(Remaining { start, end }) => {
                 self.scan(view, KeyRange::Span { start: &start, end: end.as_deref() });
@@ -392,7 +393,7 @@ impl RangePlan {
 }
 
 /// The current encoded pair of `key`. `fetch` reads the value of a record.
-pub(super) fn read_with(
+pub(crate) fn read_with(
     view: View<'_>,
     key: &[u8],
     fetch: impl FnOnce(Revision) -> Result<Bytes, StorageError>,
@@ -422,7 +423,7 @@ fn read_revision(view: View<'_>, revision: i64) -> Result<i64, RequestError> {
 
 /// The options of a request, besides keys and revision.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Query {
+pub(crate) struct Query {
     order: Order,
     filter: Filter,
     /// The maximum number of pairs in the response.
@@ -430,7 +431,7 @@ pub(super) struct Query {
     /// The maximum number of keys that are collected to be sorted.
     items_max: usize,
     keys_only: bool,
-    pub(super) count_only: bool,
+    pub(crate) count_only: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -442,7 +443,7 @@ enum Order {
 }
 
 impl Query {
-    pub(super) fn new(request: &RangeRequest) -> Self {
+    pub(crate) fn new(request: &RangeRequest) -> Self {
         let limit = usize::try_from(request.limit).ok().filter(|&limit| limit > 0);
         let limit = limit.unwrap_or(usize::MAX);
         let filter = Filter::new(request);
@@ -473,16 +474,16 @@ impl Query {
     }
 
     /// Whether the scanned keys have to be sorted.
-    pub(super) fn is_sorted(&self) -> bool {
+    pub(crate) fn is_sorted(&self) -> bool {
         matches!(self.order, Order::By { .. })
     }
 
-    pub(super) fn is_backwards(&self) -> bool {
+    pub(crate) fn is_backwards(&self) -> bool {
         self.order == Order::Key { backwards: true }
     }
 
     /// The number of live keys after which no more pairs are collected.
-    pub(super) fn scanned_max(&self) -> usize {
+    pub(crate) fn scanned_max(&self) -> usize {
         match self.order {
             Order::Key { .. } if self.filter.is_open() => self.limit,
             Order::Key { .. } => usize::MAX,
@@ -491,7 +492,7 @@ impl Query {
     }
 
     /// The maximum number of pairs that are read for the response.
-    pub(super) fn pairs_max(&self) -> usize {
+    pub(crate) fn pairs_max(&self) -> usize {
         if self.count_only {
             0
         } else if self.is_by_value() {

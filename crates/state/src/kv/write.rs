@@ -8,21 +8,21 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::State;
-use super::error::RequestError;
 use super::event::{Event, EventKind};
 use super::key_range::KeyRange;
-use super::level;
-use super::mvcc::entry::KeyVersion;
-use super::mvcc::index::{IndexWrite, Traversal};
-use super::mvcc::record::{self, Pair, Record};
 use super::partial::{self, PART_RECORDS};
 use super::range::RESPONSE_BYTES_MAX;
 use super::range::{RangePlan, SizeLimit, View, read_with};
-use super::records;
-use super::response::{DeleteRangeResult, LeaseExpireResult, PutResult, RangeResult};
-use super::revision::Revision;
-use super::schema;
+use crate::State;
+use crate::error::RequestError;
+use crate::level;
+use crate::mvcc::entry::KeyVersion;
+use crate::mvcc::index::{IndexWrite, Traversal};
+use crate::mvcc::record::{self, Pair, Record};
+use crate::records;
+use crate::response::{DeleteRangeResult, LeaseExpireResult, PutResult, RangeResult};
+use crate::revision::Revision;
+use crate::schema;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use quorate_proto::quorate::command::LeaseExpire;
 use quorate_storage::{Backend, Batch, StorageError};
@@ -35,13 +35,13 @@ const EVENTS_MAX: usize = 20_000;
 
 /// The writes of one log entry until they are committed.
 #[derive(Debug, Default)]
-pub(super) struct PendingWrites {
+pub(crate) struct PendingWrites {
     /// Records in revision order.
-    pub(super) records: Batch,
+    pub(crate) records: Batch,
     /// All other pairs: leases, members and so on.
-    pub(super) metadata: Batch,
+    pub(crate) metadata: Batch,
     /// No client awaits the result of the current command, so it needs no key-value pairs.
-    pub(super) omits_pairs: bool,
+    pub(crate) omits_pairs: bool,
 }
 
 impl PendingWrites {
@@ -54,7 +54,7 @@ impl PendingWrites {
     }
 
     /// All writes in one batch.
-    pub(super) fn into_batch(mut self) -> Batch {
+    pub(crate) fn into_batch(mut self) -> Batch {
         let mut batch = records::in_chunks(self.records);
         batch.writes.append(&mut self.metadata.writes);
         batch
@@ -63,11 +63,11 @@ impl PendingWrites {
 
 /// The changes of a transaction so far.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     /// The number of written and deleted keys.
-    pub(super) count: usize,
+    pub(crate) count: usize,
     /// One event per change; empty if there are more than [`EVENTS_MAX`].
-    pub(super) events: Vec<Event>,
+    pub(crate) events: Vec<Event>,
 }
 
 impl Changes {
@@ -77,13 +77,13 @@ impl Changes {
     }
 
     /// Whether there are too many changes for events.
-    pub(super) fn events_omitted(&self) -> bool {
+    pub(crate) fn events_omitted(&self) -> bool {
         self.count > EVENTS_MAX
     }
 }
 
 /// A write transaction.
-pub(super) struct WriteTxn<'a, B> {
+pub(crate) struct WriteTxn<'a, B> {
     state: &'a mut State<B>,
     pending: &'a mut PendingWrites,
     changes: Changes,
@@ -92,7 +92,7 @@ pub(super) struct WriteTxn<'a, B> {
 }
 
 impl<'a, B: Backend> WriteTxn<'a, B> {
-    pub(super) fn new(state: &'a mut State<B>, pending: &'a mut PendingWrites) -> Self {
+    pub(crate) fn new(state: &'a mut State<B>, pending: &'a mut PendingWrites) -> Self {
         WriteTxn {
             state,
             pending,
@@ -102,24 +102,24 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// The revision at which reads inside the transaction are executed.
-    pub(super) fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.state.revision() + i64::from(self.changes.count > 0)
     }
 
     /// The index, including the transaction's own writes.
-    pub(super) fn view(&self) -> View<'_> {
+    pub(crate) fn view(&self) -> View<'_> {
         View { revision: self.revision(), ..self.state.view() }
     }
 
     /// Ends the transaction, which makes its revision the current one.
-    pub(super) fn finish(self) -> Changes {
+    pub(crate) fn finish(self) -> Changes {
         let revision = self.revision();
         self.state.revision = revision;
         self.changes
     }
 
     /// Refuses a Put if its lease does not exist, or if it keeps the value or the lease of a missing key.
-    pub(super) fn check_put(&self, request: &PutRequest) -> Result<(), RequestError> {
+    pub(crate) fn check_put(&self, request: &PutRequest) -> Result<(), RequestError> {
         if request.lease != 0 && self.state.lease(request.lease).is_none() {
             return Err(RequestError::LeaseNotFound);
         }
@@ -131,7 +131,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Writes a key. The request has passed all checks.
-    pub(super) fn put(&mut self, request: &PutRequest) -> Result<PutResult, StorageError> {
+    pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResult, StorageError> {
         let returns_pair = request.prev_kv && !self.pending.omits_pairs;
         let is_read = returns_pair || request.ignore_value || request.ignore_lease;
         let before = if is_read { self.read(&request.key)? } else { None };
@@ -157,7 +157,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Deletes the keys of a range, in key order.
-    pub(super) fn delete_range(
+    pub(crate) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
     ) -> Result<DeleteRangeResult, StorageError> {
@@ -252,7 +252,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Revokes a lease and deletes its keys in key order.
-    pub(super) fn revoke_lease(&mut self, lease_id: i64) -> Result<(), RequestError> {
+    pub(crate) fn revoke_lease(&mut self, lease_id: i64) -> Result<(), RequestError> {
         let keys = self.state.leases.remove(lease_id);
         for key in keys.ok_or(RequestError::LeaseNotFound)? {
             self.delete_key(&key);
@@ -262,7 +262,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Revokes an expired lease, unless its expiry time has changed since the request was made.
-    pub(super) fn expire_lease(&mut self, request: &LeaseExpire) -> LeaseExpireResult {
+    pub(crate) fn expire_lease(&mut self, request: &LeaseExpire) -> LeaseExpireResult {
         let id = request.id;
         let lease = self.state.lease(id);
         let is_same = lease.is_some_and(|lease| lease.expires_at_ms() == request.expires_at_ms);
@@ -270,7 +270,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// Executes a Range that sees the transaction's own writes. The request has passed all checks.
-    pub(super) fn range(&mut self, request: &RangeRequest) -> Result<RangeResult, StorageError> {
+    pub(crate) fn range(&mut self, request: &RangeRequest) -> Result<RangeResult, StorageError> {
         if self.pending.omits_pairs {
             return Ok(RangeResult::default());
         }
@@ -287,7 +287,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// The current encoded pair of `key`.
-    pub(super) fn read(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+    pub(crate) fn read(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         read_with(self.view(), key, |revision| self.record(revision))
     }
 
@@ -296,7 +296,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     }
 
     /// The value of a record of this log entry or an earlier one.
-    pub(super) fn record(&self, revision: Revision) -> Result<Bytes, StorageError> {
+    pub(crate) fn record(&self, revision: Revision) -> Result<Bytes, StorageError> {
         match self.pending.record(revision) {
             Some(record) => Ok(record),
             None => records::read(&**self.state.backend(), revision),

@@ -4,17 +4,20 @@
 //! up to its revision, while the state continues to change. Written to an empty storage, the pairs make an equal state
 //! at the same position.
 
+pub(crate) mod export;
+pub(crate) mod import;
+
 use std::ops::ControlFlow;
 use std::vec;
 
 use bytes::Bytes;
 use prost::Message;
 
-use super::pins::Pin;
 use super::response::LeaseInfo;
 use super::revision::{Position, Revision};
 use super::schema::{self, Progress, StoredPair, damaged};
 use super::{State, lease};
+use crate::compact::pins::Pin;
 use quorate_storage::{Backend, Batch, StorageError};
 
 /// Reads a state as it was when the reader was created.

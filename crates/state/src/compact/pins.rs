@@ -11,11 +11,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// Called when more records may be deleted.
-pub(super) type Wake = Box<dyn FnOnce() + Send>;
+pub(crate) type Wake = Box<dyn FnOnce() + Send>;
 
 /// The pins of one state.
 #[derive(Clone, Default)]
-pub(super) struct Pins {
+pub(crate) struct Pins {
     pinned: Arc<Mutex<Pinned>>,
 }
 
@@ -30,18 +30,18 @@ impl Pins {
     /// Keeps everything readable at revision `main` and later until the pin is dropped.
     ///
     /// Call it while the state cannot change.
-    pub(super) fn pin(&self, main: i64) -> Pin {
+    pub(crate) fn pin(&self, main: i64) -> Pin {
         *self.pinned.lock().counts.entry(main).or_default() += 1;
         Pin { pins: self.clone(), main }
     }
 
     /// The lowest pinned revision.
-    pub(super) fn lowest(&self) -> Option<i64> {
+    pub(crate) fn lowest(&self) -> Option<i64> {
         self.pinned.lock().counts.keys().next().copied()
     }
 
     /// Calls `wake` once when the lowest pinned revision rises, or immediately if nothing is pinned.
-    pub(super) fn on_raised(&self, wake: Wake) {
+    pub(crate) fn on_raised(&self, wake: Wake) {
         let mut pinned = self.pinned.lock();
         if pinned.counts.is_empty() {
             drop(pinned);
@@ -66,12 +66,12 @@ pub struct Pin {
 
 impl Pin {
     /// The pinned revision.
-    pub(super) fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.main
     }
 
     /// Whether this is a pin of `pins`.
-    pub(super) fn belongs_to(&self, pins: &Pins) -> bool {
+    pub(crate) fn belongs_to(&self, pins: &Pins) -> bool {
         Arc::ptr_eq(&self.pins.pinned, &pins.pinned)
     }
 }

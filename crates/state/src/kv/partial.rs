@@ -12,15 +12,15 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_storage::{Backend, Batch, StorageError};
 
-use super::revision::Revision;
-use super::schema;
+use crate::revision::Revision;
+use crate::schema;
 
 /// The number of records in a part. An entry that deletes this many keys is applied on a thread that may block.
-pub(super) const PART_RECORDS: usize = 50_000;
+pub(crate) const PART_RECORDS: usize = 50_000;
 
 /// Commits `part`, some records of an entry whose last batch will be `last`. Waits for the previous part first, so that
 /// at most two are in memory.
-pub(super) fn commit<B: Backend>(
+pub(crate) fn commit<B: Backend>(
     backend: &B,
     mut part: Batch,
     last: &mut Batch,
@@ -32,7 +32,7 @@ pub(super) fn commit<B: Backend>(
 }
 
 /// Removes the records of a partly stored entry, if there is one. `revision` is that of the last complete entry.
-pub(super) fn roll_back<B: Backend>(backend: &B, revision: i64) -> Result<(), StorageError> {
+pub(crate) fn roll_back<B: Backend>(backend: &B, revision: i64) -> Result<(), StorageError> {
     if backend.get(schema::PARTIAL)?.is_none() {
         return Ok(());
     }

@@ -2,9 +2,12 @@
 //!
 //! The estimate selects the commands that share an entry, and the thread that applies it. It never influences the result.
 
+pub(crate) mod kv;
+pub(crate) mod stored_bytes;
+
 use super::command;
-use super::kv_cost::{KEYS_MAX, KvEstimate};
 use super::{Backend, State};
+use crate::cost::kv::{KEYS_MAX, KvEstimate};
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 
 /// Frequent Redis commands whose time does not depend on the size of their keys, so that the keys need no lookup.

@@ -14,21 +14,21 @@ use bytes::Bytes;
 use quorate_data_model::{DataModel, Loader, Slot, Stored};
 use quorate_storage::{Backend, Batch, StorageError};
 
-use super::import::MODELS_LEVEL;
-use super::model_sums::ModelSums;
-use super::pins::{Pin, Pins};
-use super::records;
-use super::schema::{self, damaged};
 use crate::State;
+use crate::compact::pins::{Pin, Pins};
 use crate::level::Level;
+use crate::models::sums::ModelSums;
+use crate::records;
 use crate::schema::StoredPair;
+use crate::schema::{self, damaged};
+use crate::snapshot::import::MODELS_LEVEL;
 
 /// The maximum number of outdated records that one entry or one step removes, in addition to the number that the entry
 /// replaced.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// A data model and its place in the storage.
-pub(super) trait StoredModel: DataModel {
+pub(crate) trait StoredModel: DataModel {
     /// The storage key of the metadata: all data of the model that is not in records.
     const METADATA: &'static [u8];
     /// The first byte of the records' keys. Smaller than the first byte of [`StoredModel::METADATA`].
@@ -37,11 +37,11 @@ pub(super) trait StoredModel: DataModel {
 
 /// A data model with the records that have yet to be removed.
 #[derive(Debug, Default)]
-pub(super) struct ModelStore<M> {
-    pub(super) model: M,
+pub(crate) struct ModelStore<M> {
+    pub(crate) model: M,
     /// Whether the current log entry has used the model.
     is_begun: bool,
-    pub(super) sums: ModelSums,
+    pub(crate) sums: ModelSums,
     pins: Pins,
     /// Outdated records, to be removed in this order: tombstones come last.
     ordered: VecDeque<Stored>,
@@ -51,18 +51,18 @@ pub(super) struct ModelStore<M> {
 
 /// The part of one data model in a snapshot or a backup.
 #[derive(Debug)]
-pub(super) struct ModelPart {
+pub(crate) struct ModelPart {
     /// The storage key and value of the metadata.
-    pub(super) metadata: StoredPair,
+    pub(crate) metadata: StoredPair,
     /// The storage keys of the records: the first one, and the first one after them.
-    pub(super) records: (Vec<u8>, Vec<u8>),
+    pub(crate) records: (Vec<u8>, Vec<u8>),
     /// Keeps the records readable.
-    pub(super) pin: Pin,
+    pub(crate) pin: Pin,
 }
 
 impl<M: StoredModel> ModelStore<M> {
     /// Loads the model from the storage.
-    pub(super) fn read<B: Backend>(backend: &B) -> Result<Self, StorageError> {
+    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Self, StorageError> {
         let Some(metadata) = backend.get(M::METADATA)? else { return Ok(Self::new(M::default())) };
         let name = M::METADATA.escape_ascii();
         let mut loader =
@@ -94,7 +94,7 @@ impl<M: StoredModel> ModelStore<M> {
     }
 
     /// Prepares the model for a log entry. Further calls for the same entry have no effect.
-    pub(super) fn begin(&mut self, time_ms: u64, seed: u64) {
+    pub(crate) fn begin(&mut self, time_ms: u64, seed: u64) {
         if !std::mem::replace(&mut self.is_begun, true) {
             self.sums.note(time_ms, self.model.checksum());
             self.model.begin(time_ms, seed, self.is_pinned() || !self.ordered.is_empty());
@@ -102,7 +102,7 @@ impl<M: StoredModel> ModelStore<M> {
     }
 
     /// Adds the entry's changes to `batch`. Returns the notices, or `None` if the entry did not use the model.
-    pub(super) fn finish(&mut self, batch: &mut Batch) -> Option<Vec<M::Notice>> {
+    pub(crate) fn finish(&mut self, batch: &mut Batch) -> Option<Vec<M::Notice>> {
         let mut notices = None;
         let mut replaced = 0;
         if std::mem::take(&mut self.is_begun) {
@@ -131,7 +131,7 @@ impl<M: StoredModel> ModelStore<M> {
     ///
     /// # Errors
     /// When the storage fails.
-    pub(super) fn clean_up<B: Backend>(&mut self, backend: &B) -> Result<bool, StorageError> {
+    pub(crate) fn clean_up<B: Backend>(&mut self, backend: &B) -> Result<bool, StorageError> {
         let mut batch = Batch::default();
         self.remove_some(REMOVED_AT_ONCE, &mut batch);
         if !batch.is_empty() {
@@ -141,18 +141,18 @@ impl<M: StoredModel> ModelStore<M> {
     }
 
     /// Whether outdated records can be removed now.
-    pub(super) fn has_outdated(&self) -> bool {
+    pub(crate) fn has_outdated(&self) -> bool {
         let has_outdated = !self.ordered.is_empty() || !self.orphaned.is_empty();
         has_outdated && !self.is_pinned()
     }
 
     /// Removes `records` later, in any order.
-    pub(super) fn outdate(&mut self, records: Vec<Stored>) {
+    pub(crate) fn outdate(&mut self, records: Vec<Stored>) {
         self.orphaned.extend(records);
     }
 
     /// The model's part of a snapshot or a backup; `None` if the model was never used.
-    pub(super) fn part(&self) -> Option<ModelPart> {
+    pub(crate) fn part(&self) -> Option<ModelPart> {
         let key = |slot| schema::model_key(M::PREFIX, slot).to_vec();
         let end = key(Slot { main: self.model.next_slot(), sub: 0 });
         (!self.model.is_unused()).then(|| ModelPart {
@@ -163,12 +163,12 @@ impl<M: StoredModel> ModelStore<M> {
     }
 
     /// A checksum of the metadata.
-    pub(super) fn checksum(&self) -> u32 {
+    pub(crate) fn checksum(&self) -> u32 {
         crc32c::crc32c(&self.model.encode_metadata())
     }
 
     #[cfg(test)]
-    pub(super) fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         self.ordered.is_empty()
     }
 
@@ -196,13 +196,13 @@ impl<M: StoredModel> ModelStore<M> {
 }
 
 /// The space for records of `bytes`. The storage splits long records into chunks, each with a key of its own.
-pub(super) fn with_chunk_keys(bytes: u64) -> u64 {
+pub(crate) fn with_chunk_keys(bytes: u64) -> u64 {
     bytes + bytes / 16
 }
 
 /// The records of a model in `slots`, which are in order; `None` for one that was removed. The state does not have to
 /// be locked.
-pub(super) fn records_in<M: StoredModel, B: Backend>(
+pub(crate) fn records_in<M: StoredModel, B: Backend>(
     backend: &B,
     slots: impl Iterator<Item = Slot>,
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
@@ -224,7 +224,7 @@ pub struct ModelExport {
 
 impl ModelExport {
     /// An export of `parts`, in the order of their prefixes; `None` if there are none.
-    pub(super) fn new(parts: Vec<ModelPart>, level: Level, clock_ms: u64) -> Option<ModelExport> {
+    pub(crate) fn new(parts: Vec<ModelPart>, level: Level, clock_ms: u64) -> Option<ModelExport> {
         debug_assert!(
             parts.is_sorted_by(|a, b| a.records.0 < b.records.0 && a.metadata.0 < b.metadata.0)
         );

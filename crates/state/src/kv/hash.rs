@@ -5,14 +5,14 @@
 
 use std::ops::ControlFlow;
 
-use super::State;
-use super::error::RequestError;
 use super::event::EventKind;
-use super::mvcc::record;
-use super::pins::Pin;
-use super::retained::{RecordReader, RetainedRecords, etcd_record};
-use super::schema;
+use crate::State;
+use crate::compact::pins::Pin;
+use crate::compact::retained::{RecordReader, RetainedRecords, etcd_record};
+use crate::error::RequestError;
 use crate::level::V0_2;
+use crate::mvcc::record;
+use crate::schema;
 use quorate_storage::{Backend, StorageError};
 
 /// A checksum of the history.

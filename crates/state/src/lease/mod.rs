@@ -8,6 +8,8 @@
 //!
 //! **Invariant:** an attached key is live, and its pair names its lease.
 
+mod renewals;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -15,11 +17,11 @@ use std::sync::Arc;
 use super::State;
 use super::error::RequestError;
 use super::level::V0_3;
-use super::renewals::Renewals;
 use super::response::LeaseInfo;
 use super::schema::StoredPair;
 use super::schema::{self, damaged};
-use super::write::PendingWrites;
+use crate::kv::write::PendingWrites;
+use crate::lease::renewals::Renewals;
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_storage::{Backend, StorageError};
 

@@ -10,15 +10,17 @@
 //! them. So all records are collected before the first one is deleted (see [`deletion_queue`]).
 
 mod deletion_queue;
+pub(crate) mod pins;
+pub(crate) mod retained;
 
 use deletion_queue::DeletionQueue;
 
 use super::State;
 use super::error::RequestError;
-use super::pins::Pin;
 use super::records;
 use super::schema::{self, COMPACT, damaged};
-use super::write::PendingWrites;
+use crate::compact::pins::Pin;
+use crate::kv::write::PendingWrites;
 use quorate_storage::{Backend, Batch, StorageError};
 
 /// A step ends once the records that it has deleted reach this total size. The storage rewrites the leaves around them

@@ -3,9 +3,9 @@
 //! The waiters of a lock are keys with a common prefix, ordered by create revision. These lookups need only the index:
 //! they read no values and sort nothing.
 
-use super::State;
 use super::key_range::KeyRange;
-use super::mvcc::creation_bounds::ByCreation;
+use crate::State;
+use crate::mvcc::creation_bounds::ByCreation;
 use quorate_storage::Backend;
 
 /// A live key and its create revision.

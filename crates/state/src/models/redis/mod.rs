@@ -8,9 +8,9 @@ mod apply;
 use quorate_redis::{Keyspace, Notice, Rules};
 use quorate_storage::{Backend, Batch, StorageError};
 
-use super::model_store::{ModelStore, StoredModel};
-use super::schema;
 use crate::level::{Level, V0_3, V0_4};
+use crate::models::store::{ModelStore, StoredModel};
+use crate::schema;
 
 impl StoredModel for Keyspace {
     const METADATA: &'static [u8] = schema::REDIS;
@@ -19,8 +19,8 @@ impl StoredModel for Keyspace {
 
 /// The keys of all databases.
 #[derive(Debug, Default)]
-pub(super) struct Redis {
-    pub(super) store: ModelStore<Keyspace>,
+pub(crate) struct Redis {
+    pub(crate) store: ModelStore<Keyspace>,
     notices: Vec<Notice>,
 }
 
@@ -34,17 +34,17 @@ fn rules(level: Level) -> Rules {
 
 impl Redis {
     /// Loads the keys from the storage.
-    pub(super) fn read<B: Backend>(backend: &B) -> Result<Redis, StorageError> {
+    pub(crate) fn read<B: Backend>(backend: &B) -> Result<Redis, StorageError> {
         Ok(Redis { store: ModelStore::read(backend)?, ..Redis::default() })
     }
 
     /// Executes further commands by the rules of `level`.
-    pub(super) fn set_level(&mut self, level: Level) {
+    pub(crate) fn set_level(&mut self, level: Level) {
         self.store.model.set_rules(rules(level));
     }
 
     /// Adds the entry's changes to `batch`.
-    pub(super) fn finish(&mut self, batch: &mut Batch) {
+    pub(crate) fn finish(&mut self, batch: &mut Batch) {
         if let Some(notices) = self.store.finish(batch) {
             self.notices.extend(notices);
         }

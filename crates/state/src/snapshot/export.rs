@@ -4,13 +4,13 @@
 
 use std::ops::ControlFlow;
 
-use super::State;
-use super::key_range::KeyRange;
-use super::mvcc::index::{Index, Traversal};
-use super::mvcc::record;
-use super::pins::Pin;
-use super::retained::{RecordReader, RetainedRecords, etcd_key, etcd_record};
-use super::revision::Revision;
+use crate::State;
+use crate::compact::pins::Pin;
+use crate::compact::retained::{RecordReader, RetainedRecords, etcd_key, etcd_record};
+use crate::kv::key_range::KeyRange;
+use crate::mvcc::index::{Index, Traversal};
+use crate::mvcc::record;
+use crate::revision::Revision;
 use quorate_storage::{Backend, StorageError};
 
 /// The history of a state at one moment, as the records of etcd's bucket `key`.
@@ -39,7 +39,7 @@ impl Export {
         self.reader = RecordReader::new(self.retained.compact_revision, self.last_revision);
     }
 
-    /// See [`HashJob::read_ahead`](super::HashJob::read_ahead).
+    /// See [`HashJob::read_ahead`](crate::HashJob::read_ahead).
     ///
     /// # Errors
     /// When the storage fails.

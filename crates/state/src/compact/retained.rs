@@ -3,22 +3,22 @@
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
-use super::State;
-use super::event::EventKind;
-use super::mvcc::entry::{Entry, KeyVersion};
-use super::mvcc::index::Index;
-use super::mvcc::record;
-use super::records;
-use super::revision::Revision;
-use super::schema::{self, damaged};
+use crate::State;
+use crate::kv::event::EventKind;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::index::Index;
+use crate::mvcc::record;
+use crate::records;
+use crate::revision::Revision;
+use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
 /// Selects the records that a compaction retains.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RetainedRecords {
-    pub(super) compact_revision: i64,
+pub(crate) struct RetainedRecords {
+    pub(crate) compact_revision: i64,
     /// Of the history up to the compact revision, only the pairs that were the latest at this revision are retained.
-    pub(super) kept_revision: i64,
+    pub(crate) kept_revision: i64,
 }
 
 /// The size of records that are read at a time. Starting a scan costs as much as reading a thousand records.
@@ -30,7 +30,7 @@ const LOCKED_READ_BYTES: usize = 224 << 10;
 
 /// Reads the records of a history ahead of their use.
 #[derive(Debug)]
-pub(super) struct RecordReader {
+pub(crate) struct RecordReader {
     /// The storage key with which the scan continues; `None` at the end.
     next: Option<Vec<u8>>,
     end: Vec<u8>,
@@ -45,7 +45,7 @@ pub(super) struct RecordReader {
 
 impl RecordReader {
     /// Starts with the first record and ends after those of `last_revision`.
-    pub(super) fn new(compact_revision: i64, last_revision: i64) -> RecordReader {
+    pub(crate) fn new(compact_revision: i64, last_revision: i64) -> RecordReader {
         RecordReader {
             next: Some(schema::record_key(Revision::default()).to_vec()),
             end: schema::record_key(Revision::first(last_revision.max(0) + 1)).to_vec(),
@@ -57,7 +57,7 @@ impl RecordReader {
     }
 
     /// Reads the next records without the state's lock, where this is safe.
-    pub(super) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
         // Up to this revision, a compaction may have deleted some chunks of a long record and not others.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
         let is_settled = self.next.as_ref().is_some_and(|next| next[..] >= settled[..]);
@@ -101,7 +101,7 @@ impl RecordReader {
 impl RetainedRecords {
     /// Reads up to `records_max` records and visits those that are retained. Returns whether there are more records.
     /// `visit` returns `None` if a record is malformed.
-    pub(super) fn step<B: Backend>(
+    pub(crate) fn step<B: Backend>(
         self,
         state: &State<B>,
         reader: &mut RecordReader,
@@ -140,7 +140,7 @@ impl RetainedRecords {
     }
 
     /// The versions of a key whose records are retained.
-    pub(super) fn retained_versions(&self, entry: &Entry) -> impl Iterator<Item = KeyVersion> {
+    pub(crate) fn retained_versions(&self, entry: &Entry) -> impl Iterator<Item = KeyVersion> {
         let newest =
             entry.version_at(self.kept_revision).filter(|newest| self.is_latest_retained(newest));
         let newest = newest.as_ref().map(KeyVersion::revision);
@@ -152,7 +152,7 @@ impl RetainedRecords {
 }
 
 /// A record in etcd's format; `None` if it is malformed.
-pub(super) fn etcd_record(revision: Revision, record: &[u8]) -> Option<(Vec<u8>, Cow<'_, [u8]>)> {
+pub(crate) fn etcd_record(revision: Revision, record: &[u8]) -> Option<(Vec<u8>, Cow<'_, [u8]>)> {
     let kind = record::split_kind(record)?;
     let kv = record.get(1..)?;
     let key = etcd_key(revision, matches!(kind, EventKind::Delete));
@@ -168,7 +168,7 @@ pub(super) fn etcd_record(revision: Revision, record: &[u8]) -> Option<(Vec<u8>,
 }
 
 /// The key of a record in etcd's format.
-pub(super) fn etcd_key(revision: Revision, is_tombstone: bool) -> Vec<u8> {
+pub(crate) fn etcd_key(revision: Revision, is_tombstone: bool) -> Vec<u8> {
     let mut key = Vec::with_capacity(18);
     key.extend_from_slice(&revision.main.to_be_bytes());
     key.push(b'_');

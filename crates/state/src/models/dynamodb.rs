@@ -8,10 +8,10 @@ use quorate_dynamodb::{Access, ChangePage, Command, Error, ErrorKind, Tables};
 use quorate_proto::quorate::command;
 use quorate_storage::{Backend, StorageError};
 
-use super::auth::{Auth, Caller, Credential, requester};
-use super::command::unknown_command;
-use super::model_store::{self, StoredModel};
-use super::{KeyRange, Response, State, schema};
+use crate::auth::{Auth, Caller, Credential, requester};
+use crate::command::unknown_command;
+use crate::models::store::{self, StoredModel};
+use crate::{KeyRange, Response, State, schema};
 
 /// The first key after those of all tables.
 const ALL_END: &[u8] = b"dynamodb0";
@@ -30,7 +30,7 @@ pub fn read_changes<B: Backend>(
     backend: &B,
     page: &ChangePage,
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
-    model_store::records_in::<Tables, B>(backend, page.slots())
+    store::records_in::<Tables, B>(backend, page.slots())
 }
 
 impl<B: Backend> State<B> {
@@ -42,7 +42,7 @@ impl<B: Backend> State<B> {
     /// An upper bound of the bytes that an encoded command stores if it is applied to the state as it is now; 0 if it
     /// only frees space. See [`Tables::stored_bytes_max`].
     pub(crate) fn dynamodb_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
-        model_store::with_chunk_keys(self.dynamodb.model.stored_bytes_max(encoded))
+        store::with_chunk_keys(self.dynamodb.model.stored_bytes_max(encoded))
     }
 
     /// Checks whether `caller` has the permissions for `accesses`.
@@ -74,14 +74,14 @@ impl<B: Backend> State<B> {
     }
 
     /// Removes the access keys of a user who has just been deleted.
-    pub(super) fn remove_access_keys_of(&mut self, user: &str) {
+    pub(crate) fn remove_access_keys_of(&mut self, user: &str) {
         if self.dynamodb.model.access_keys().any(|(_, key)| key.user == user) {
             self.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
             self.dynamodb.model.remove_access_keys_of(user);
         }
     }
 
-    pub(super) fn apply_dynamodb(
+    pub(crate) fn apply_dynamodb(
         &mut self,
         command: &command::Command,
         encoded: &[u8],

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use quorate_data_model::DataModel as _;
 use quorate_storage::Backend;
 
-use super::State;
+use crate::State;
 
 /// The data models besides etcd's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ const SUMS_MAX: usize = 64;
 
 /// The saved checksums of one data model.
 #[derive(Debug, Default)]
-pub(super) struct ModelSums {
+pub(crate) struct ModelSums {
     /// Times on the cluster's clock, with the checksum of everything written before.
     saved: VecDeque<(u64, u32)>,
     /// The last of these times that has passed; `None` if it is not known yet.
@@ -36,7 +36,7 @@ pub(super) struct ModelSums {
 
 impl ModelSums {
     /// Saves `sum` for the last multiple of the interval, at the first log entry after it.
-    pub(super) fn note(&mut self, time_ms: u64, sum: u32) {
+    pub(crate) fn note(&mut self, time_ms: u64, sum: u32) {
         let moment_ms = time_ms / INTERVAL_MS * INTERVAL_MS;
         let before_ms = self.passed_ms.replace(moment_ms);
         // Skip the first call after a start: `sum` may already include log entries after `moment_ms`.

@@ -6,15 +6,16 @@
 
 use std::convert::Infallible;
 
+use super::check;
 use super::encoded_kvs::{FetchedPair, put_pair};
-use super::error::RequestError;
-use super::mvcc::entry::{Entry, KeyVersion};
-use super::mvcc::record::Pair;
-use super::pins::Pin;
 use super::range::{RANGE_STEP_BYTES_MAX, RANGE_STEP_KEYS_MAX, RangePlan, SizeLimit, View};
-use super::revision::Revision;
 use super::txn::{CompareScan, check_range, holds_for, is_read_only, ranges};
-use super::{State, check, records};
+use crate::compact::pins::Pin;
+use crate::error::RequestError;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::record::Pair;
+use crate::revision::Revision;
+use crate::{State, records};
 use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_storage::{Backend, StorageError};
 

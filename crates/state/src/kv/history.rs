@@ -7,15 +7,15 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::State;
 use super::encoded_kvs::put_pair;
-use super::error::RequestError;
 use super::event::Event;
-use super::mvcc::record::{self, Pair};
-use super::pins::Pin;
-use super::records;
-use super::revision::Revision;
-use super::schema::{self, damaged};
+use crate::State;
+use crate::compact::pins::Pin;
+use crate::error::RequestError;
+use crate::mvcc::record::{self, Pair};
+use crate::records;
+use crate::revision::Revision;
+use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
 /// An iterator over the events of a range of revisions.

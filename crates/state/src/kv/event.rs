@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::revision::Revision;
+use crate::revision::Revision;
 
 /// The kind of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use quorate_proto::etcdserverpb::{
 use quorate_storage::Backend;
 
 use crate::State;
-use crate::key_range::KeyRange;
+use crate::kv::key_range::KeyRange;
+use crate::kv::range::Query;
+use crate::kv::txn::needs_pair;
 use crate::mvcc::index::Traversal;
-use crate::range::Query;
-use crate::txn::needs_pair;
 
 /// The number of keys that an entry may delete or read on the raft thread, where it delays heartbeats. This takes about
 /// ten milliseconds.

@@ -20,10 +20,10 @@
 use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
 
-use super::lease::{Leases, expiry_ms, stored};
-use super::response::LeaseInfo;
-use super::schema::{self, damaged};
-use super::write::PendingWrites;
+use crate::kv::write::PendingWrites;
+use crate::lease::{Leases, expiry_ms, stored};
+use crate::response::LeaseInfo;
+use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
 /// The maximum number of ids in a record. The storage needs short entries, see `records`.
@@ -51,7 +51,7 @@ struct Entry {
 
 /// The stored renewals.
 #[derive(Debug)]
-pub(super) struct Renewals {
+pub(crate) struct Renewals {
     /// Oldest first.
     entries: VecDeque<Entry>,
     bytes: usize,
@@ -77,7 +77,7 @@ impl Default for Renewals {
 
 impl Renewals {
     /// Stores the renewals that the log entry at `index` made at `time_unix_ms`.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         index: u64,
         time_unix_ms: u64,
@@ -152,7 +152,7 @@ impl Renewals {
 
 impl Leases {
     /// Continues the current fold, or starts one if it is due. `added` is the number of renewals that were just stored.
-    pub(super) fn fold_renewals(&mut self, added: usize, pending: &mut PendingWrites) {
+    pub(crate) fn fold_renewals(&mut self, added: usize, pending: &mut PendingWrites) {
         let due = || self.renewals.due(self.leases.len());
         let Some(mut fold) = self.renewals.fold.or_else(due) else { return };
         let writes_max = STEP_WRITES + 2 * added;
@@ -194,7 +194,7 @@ impl Leases {
     }
 
     /// Applies the stored renewals to the leases, which have been loaded already.
-    pub(super) fn read_renewals<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    pub(crate) fn read_renewals<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
         let (start, end) = schema::renewals_keys();
         let mut is_malformed = false;
         backend.scan(start, end, &mut |key, value| {

@@ -6,9 +6,9 @@
 use quorate_storage::{Backend, StorageError};
 use quorate_zookeeper::{Command, Notice, Tree};
 
-use super::command::unknown_command;
-use super::model_store::{self, StoredModel};
-use super::{Response, State, schema};
+use crate::command::unknown_command;
+use crate::models::store::{self, StoredModel};
+use crate::{Response, State, schema};
 
 impl StoredModel for Tree {
     const METADATA: &'static [u8] = schema::ZOOKEEPER;
@@ -25,7 +25,7 @@ impl<B: Backend> State<B> {
     /// only frees space. See [`Tree::stored_bytes_max`].
     pub(crate) fn zookeeper_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
         let stored = |command| self.zookeeper.model.stored_bytes_max(&command);
-        model_store::with_chunk_keys(Command::decode(encoded).map_or(0, stored))
+        store::with_chunk_keys(Command::decode(encoded).map_or(0, stored))
     }
 
     /// The events of ZooKeeper's nodes and sessions since the last call, in order.
@@ -33,7 +33,7 @@ impl<B: Backend> State<B> {
         std::mem::take(&mut self.zookeeper_notices)
     }
 
-    pub(super) fn apply_zookeeper(&mut self, encoded: &[u8]) -> Result<Response, StorageError> {
+    pub(crate) fn apply_zookeeper(&mut self, encoded: &[u8]) -> Result<Response, StorageError> {
         let command = Command::decode(encoded).ok_or_else(unknown_command)?;
         self.zookeeper.begin(self.time_unix_ms, self.cluster.incarnation);
         Ok(Response::ZooKeeper(self.zookeeper.model.apply(&command)))

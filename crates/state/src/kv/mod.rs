@@ -1,0 +1,24 @@
+//! etcd's keys: reads, writes, transactions and history.
+//!
+//! - `check`: validation that needs only the request.
+//! - `key_range`, `event`: basic types.
+//! - `write`: the write transaction.
+//! - `txn`, `txn_read`: compares and branches of a Txn; Txns that only read.
+//! - `partial`: large deletions, whose records are committed in several batches.
+//! - `range`, `encoded_kvs`: reads in bounded steps.
+//! - `creation`: the first and the last created key of a range.
+//! - `history`: events of past revisions.
+//! - `hash`: the checksum by which members are compared.
+
+pub mod check;
+pub(crate) mod creation;
+pub(crate) mod encoded_kvs;
+pub(crate) mod event;
+pub mod hash;
+pub mod history;
+pub mod key_range;
+pub(crate) mod partial;
+pub mod range;
+pub mod txn;
+pub(crate) mod txn_read;
+pub(crate) mod write;

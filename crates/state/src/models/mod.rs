@@ -1,0 +1,11 @@
+//! The data models of the Redis, ZooKeeper and DynamoDB APIs. They have no revisions and no history.
+//!
+//! - `store`: the records of one model.
+//! - `sums`: the checksums by which members are compared.
+//! - `redis`, `zookeeper`, `dynamodb`: the commands and reads of each model.
+
+pub(crate) mod dynamodb;
+pub(crate) mod redis;
+pub(crate) mod store;
+pub(crate) mod sums;
+pub(crate) mod zookeeper;
