@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the releases that users upgrade from, and a next release, and runs `tests/it/releases.rs`, in which members of
+# Builds the releases that users upgrade from, and a next release, and runs `tests/it/compatibility/releases.rs`, in which members of
 # each of them and of this tree form one cluster. Takes up to 85 minutes, so it runs at night.
 #
 #   tests/releases.sh [TEST]      TEST is the start of a test's name

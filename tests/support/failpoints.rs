@@ -1,6 +1,6 @@
 //! All failpoints of the program, and the scenario that reaches each.
 //!
-//! A new failpoint must be added here: `it/failpoints.rs` compares this list with `src/`, and then crashes a member at
+//! A new failpoint must be added here: `it/durability/failpoints.rs` compares this list with `src/`, and then crashes a member at
 //! each one.
 
 /// The scenario around the member that crashes.
@@ -55,7 +55,7 @@ pub(crate) const KNOBS: [&str; 7] = [
     "snapshot_as_files",
 ];
 
-/// Failpoints of a takeover from etcd, in order; `it/takeover.rs` crashes a member at each.
+/// Failpoints of a takeover from etcd, in order; `it/operations/takeover.rs` crashes a member at each.
 pub(crate) const TAKEOVER: [&str; 6] = [
     "switch_before_exchange",
     "switch_between_names",

@@ -25,7 +25,8 @@ pub(crate) fn is_generated(path: &str) -> bool {
 pub(crate) fn can_mention_files(path: &str) -> bool {
     let is_text = [".rs", ".md", ".sh", ".proto"].iter().any(|end| path.ends_with(end));
     // These name files of other releases, of a patch, and of a package.
-    let is_exempt = ["CHANGELOG.md", "tests/it/mutants.rs", "tests/tidy", "crates/proto/tests/"];
+    let is_exempt =
+        ["CHANGELOG.md", "tests/it/sim/mutants.rs", "tests/tidy", "crates/proto/tests/"];
     is_text && !is_generated(path) && !is_exempt.iter().any(|exempt| path.starts_with(exempt))
 }
 

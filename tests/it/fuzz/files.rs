@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use prost::Message;
 
+use crate::compatibility::upgrade::{folder, stored, unpack};
 use crate::support::fuzz::fuzz;
-use crate::upgrade::{folder, stored, unpack};
 
 /// The modifications of the files.
 #[derive(Clone, PartialEq, Message)]

@@ -8,31 +8,18 @@
 //! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs a range on all
 //! cores, and with `QUORATE_SIM_SEEDS=5003` one seed. A seed that fails writes its log to `target/sim-<seed>.log`.
 
-mod calls;
-mod connection;
-pub(crate) mod directed;
-mod disks;
-mod dynamodb;
-mod grown;
-mod host;
+mod clients;
 mod invariants;
-mod links;
-mod liveness;
-mod log;
-mod membership;
+mod machines;
+#[cfg(feature = "failpoints")]
+mod mutants;
 mod nemesis;
-mod net;
 mod operators;
-mod overload;
 mod plan;
-mod redis;
-mod responses;
 mod restoration;
 mod run;
-mod store;
-mod takeover;
+mod scenarios;
 mod traces;
-mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

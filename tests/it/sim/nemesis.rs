@@ -18,11 +18,11 @@ use quorate::raft::codec::decode_stored_membership;
 use quorate::tasks;
 use tokio::time::Instant;
 
-use super::host::{
+use crate::sim::machines::host::{
     Crash, DAMAGED, DiskCopy, FLUSH_FAILED, Host, NO_ROOM, NOT_ADDED, REMOVED, TOO_OLD, World,
 };
-use super::log::now;
-use super::net::{Link, peer_urls};
+use crate::sim::machines::log::now;
+use crate::sim::machines::net::{Link, peer_urls};
 
 /// The number of faults per kind.
 pub(crate) type FaultCounts = BTreeMap<&'static str, u64>;

@@ -23,10 +23,10 @@ use quorate::raft::log::LogStore;
 use quorate::tasks;
 use tokio::time::{Instant, sleep};
 
-use super::host::{Crash, Host, NOT_ADDED, REMOVED, World};
-use super::log::now;
 use super::nemesis::FaultCounts;
-use super::net::peer_urls;
+use crate::sim::machines::host::{Crash, Host, NOT_ADDED, REMOVED, World};
+use crate::sim::machines::log::now;
+use crate::sim::machines::net::peer_urls;
 
 /// The number of operators.
 const OPERATORS: u64 = 2;

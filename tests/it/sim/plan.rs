@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use quorate::level::{self, Level};
 
-use super::net::Link;
+use crate::sim::machines::net::Link;
 use crate::support::workload::Mix;
 
 /// Seeds from here on select short runs with fewer calls, for quick tests.

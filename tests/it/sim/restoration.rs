@@ -14,8 +14,10 @@ use quorate::raft::codec::decode_stored_membership;
 use quorate::tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::host::{Crash, DiskCopy, Host, NOT_ADDED, OLD_DISK, REMOVED, World, member_id};
-use super::net::peer_urls;
+use crate::sim::machines::host::{
+    Crash, DiskCopy, Host, NOT_ADDED, OLD_DISK, REMOVED, World, member_id,
+};
+use crate::sim::machines::net::peer_urls;
 
 /// Limit for growing to three members after all faults have ended.
 const GROWN_MAX: Duration = Duration::from_secs(60);

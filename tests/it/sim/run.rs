@@ -13,18 +13,18 @@ use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::raft::log::LogStore;
 use tokio::time::{sleep, timeout};
 
-use super::connection::SimClient;
-use super::dynamodb;
-use super::host::{Crash, Host, World};
 use super::invariants::{Checks, LoggedEntry};
-use super::log::{EventLog, now};
 use super::nemesis::{FaultCounts, Nemesis};
-use super::net::Net;
 use super::operators::Operators;
 use super::plan::Plan;
-use super::redis;
 use super::restoration::Restoration;
-use super::zookeeper;
+use crate::sim::clients::dynamodb;
+use crate::sim::clients::redis;
+use crate::sim::clients::zookeeper;
+use crate::sim::machines::connection::SimClient;
+use crate::sim::machines::host::{Crash, Host, World};
+use crate::sim::machines::log::{EventLog, now};
+use crate::sim::machines::net::Net;
 use crate::support::checkers;
 use crate::support::checkers::lease::Tolerance;
 use crate::support::history::{History, Op, Outcome};
@@ -78,7 +78,7 @@ pub(crate) fn run(seed: u64) -> Report {
 }
 
 /// Runs `scenario` with the members of a new world, and returns its result. The world ends with it.
-pub(super) fn in_simulation<T>(
+pub(crate) fn in_simulation<T>(
     plan: Plan,
     scenario: impl AsyncFnOnce(&Arc<World>, &Rc<[Arc<Host>]>) -> T,
 ) -> T {
@@ -162,7 +162,7 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
     report(world, faults, &workload.history().borrow())
 }
 
-pub(super) fn connection(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>, client: usize) -> SimClient {
+pub(crate) fn connection(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>, client: usize) -> SimClient {
     let member = Cell::new(client % hosts.len());
     SimClient { world: Arc::clone(world), hosts: Rc::clone(hosts), client, member }
 }
@@ -276,7 +276,7 @@ async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>) {
 }
 
 /// Waits until all members have the same state.
-pub(super) async fn check_convergence(world: &World, hosts: &[Arc<Host>]) {
+pub(crate) async fn check_convergence(world: &World, hosts: &[Arc<Host>]) {
     let alive = || hosts.iter().filter(|host| !host.is_lost());
     let position = |host: &Arc<Host>| host.with(|member, _| member.state().applied());
     let deadline = now() + Duration::from_secs(60);

@@ -26,9 +26,9 @@ use quorate::pb::quorate::peer::{
 use quorate::raft::proposal;
 use tokio::time::sleep;
 
-use super::directed::{SimCluster, run_scenario_in};
 use super::plan::Plan;
 use super::run::connection;
+use crate::sim::scenarios::{SimCluster, run_scenario_in};
 use crate::support::history::Op;
 use crate::support::workload::{ClusterClient, WatchStream};
 
@@ -77,12 +77,12 @@ fn write(with: impl FnOnce(&mut Trace)) {
 }
 
 /// `member` starts to flush its log.
-pub(super) fn flushes(member: usize) {
+pub(crate) fn flushes(member: usize) {
     write(|trace| trace.step(member, "flushes its log"));
 }
 
 /// `member` has applied the entry at `index`.
-pub(super) fn applied(member: usize, index: u64) {
+pub(crate) fn applied(member: usize, index: u64) {
     write(|trace| {
         let entry = index - trace.before;
         trace.step(member, &format!("applies entry {entry}"));
@@ -90,7 +90,7 @@ pub(super) fn applied(member: usize, index: u64) {
 }
 
 /// Records a frame of a call of `method` when it is sent.
-pub(super) fn sends(route: (usize, usize), method: &str, is_request: bool, frame: &Bytes) {
+pub(crate) fn sends(route: (usize, usize), method: &str, is_request: bool, frame: &Bytes) {
     write(|trace| {
         let mut rest = frame.clone();
         // Each gRPC message is preceded by a compression flag and its length.

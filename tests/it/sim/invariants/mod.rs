@@ -8,8 +8,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate::storage::Batch;
 
-use super::log::EventLog;
 use super::traces;
+use crate::sim::machines::log::EventLog;
 
 mod applied_in_order;
 mod applied_is_durable;

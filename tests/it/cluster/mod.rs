@@ -1,0 +1,9 @@
+//! Clusters of real processes: starting, membership, snapshots, TLS and faults.
+
+mod discovery;
+mod faults;
+pub(crate) mod members;
+mod replacement;
+mod snapshot;
+mod starting;
+mod tls;

@@ -1,0 +1,381 @@
+//! Rolling upgrades with real processes: members are switched to another release one by one, also back to the older
+//! one, while clients write. No acknowledged write is lost or applied twice, and a new leader is elected soon. Features
+//! of the newer release stay disabled until all members run it.
+//!
+//! `tests/releases.sh` builds every earlier release, and a next release, which is this one with
+//! `tests/next-level.patch`. It runs these tests against each.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `QUORATE_OLD_SERVER` | the binary of an earlier release |
+//! | `QUORATE_NEXT_SERVER` | the binary of the next release |
+//! | `QUORATE_SEED` | the seed that a failed run printed |
+//! | `QUORATE_STRICT=1` | hold the cluster to [`UNAVAILABLE_MAX`] |
+//! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use quorate::level::{self, Level};
+use quorate::pb::etcdserverpb::DowngradeRequest;
+use quorate::pb::etcdserverpb::downgrade_request::DowngradeAction;
+use quorate::{clock, limits};
+use rustix::process::Signal;
+use tonic::{Code, Status};
+
+use super::upgrade_apis::{API_FLAGS, Clients as ApiClients};
+use crate::operations::backup::restore;
+use crate::support::client::{assert_same_data, channel, kv, maintenance, put, save};
+use crate::support::cluster::Cluster;
+use crate::support::files::prints;
+use crate::support::load::{Clients, Load};
+use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
+use crate::support::{BUSY, is_strict, seed};
+
+/// The longest time without an acknowledged write while members are restarted.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
+
+/// How long a step may take on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Well above the time in which the feature level rises if nothing holds it back.
+const LEVEL_TIME: Duration = limits::LEVEL_RAISE_DELAY.saturating_mul(2);
+
+/// The only file that a program touches before it knows whether it can read the data directory.
+const LOCK: &str = "member/LOCK";
+
+/// Low limits, so that a member that missed 400 entries needs a snapshot.
+const SHORT_LOG: [&str; 2] = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
+
+/// A program, and its name in the output.
+struct Release {
+    name: &'static str,
+    program: PathBuf,
+}
+
+/// The release that `variable` names, and the one under test.
+fn releases(name: &'static str, variable: &str) -> (Release, Release) {
+    let program = std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set"));
+    let other = Release { name, program: program.into() };
+    (other, Release { name: "tested", program: program_under_test() })
+}
+
+/// Stops a member with SIGTERM.
+async fn stop(member: &mut Server) {
+    member.signal(Signal::TERM);
+    let status = member.until_exit(TIMEOUT).await;
+    assert!(ended_well(status), "a stopped member ended with {status}:\n{}", member.recent_log());
+}
+
+/// Starts a stopped member with the program of `release`, and waits until it serves.
+async fn start_as(member: &mut Server, release: &Release) {
+    member.restart_as(&release.program);
+    member.until_ready().await;
+}
+
+/// Switches the member `at` to `release` while it is the leader, which is the hardest moment.
+async fn exchange(cluster: &mut Cluster, load: &Load, at: usize, release: &Release) {
+    cluster.make_leader(at).await;
+    load.until_more(200, TIMEOUT).await;
+    let begin = clock::now();
+    stop(&mut cluster.members[at]).await;
+    let stopped = clock::now() - begin;
+    load.until_more(200, TIMEOUT).await;
+    start_as(&mut cluster.members[at], release).await;
+    let ready = clock::now() - begin;
+    load.until_more(200, TIMEOUT).await;
+    let gap = load.longest_gap(begin, clock::now());
+    let revision = assert_same_data(&cluster.endpoints()).await;
+    eprintln!(
+        "member {at} has the {} release: stopped after {} ms, back after {} ms, {} ms without a write; all \
+         members are equal at revision {revision}",
+        release.name,
+        stopped.as_millis(),
+        ready.as_millis(),
+        gap.as_millis()
+    );
+}
+
+/// The value of `key` in a member's `IDENTITY` file.
+fn identity(member: &Server, key: &str) -> Option<String> {
+    let path = member.launched().data_dir.join("member/IDENTITY");
+    let text = fs::read_to_string(path).expect("a member has an identity");
+    text.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned)
+}
+
+/// The feature level that the files of `member` require.
+fn level_of(member: &Server) -> Level {
+    Level(identity(member, "level ").map_or(0, |level| level.parse().expect("a level is a number")))
+}
+
+/// Waits until the files of all members have reached `level`.
+async fn until_level(cluster: &Cluster, level: Level) {
+    let deadline = clock::now() + TIMEOUT;
+    for member in &cluster.members {
+        while level_of(member) < level {
+            let name = &member.launched().place.name;
+            assert!(clock::now() < deadline, "{name} is at level {} for ever", level_of(member));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// Panics unless `release` refuses the data of `member` with a message that contains all `words`, and leaves every file
+/// unchanged. The member then continues with its own program.
+async fn assert_refuses_newer_data(member: &mut Server, release: &Release, words: &[&str]) {
+    stop(member).await;
+    let dir = member.launched().data_dir.clone();
+    let own = member.launched().program.clone();
+    let before = prints(&dir, LOCK);
+    member.restart_as(&release.program);
+    let status = member.until_exit(TIMEOUT).await;
+    assert_eq!(status.code(), Some(1), "{}", member.recent_log());
+    let line = member.until_line("cannot start", TIMEOUT).await;
+    for word in words {
+        assert!(line.contains(word), "{word:?} is not in: {line}");
+    }
+    assert_eq!(prints(&dir, LOCK), before, "a release touched data that it cannot read");
+    member.restart_as(&own);
+    member.until_ready().await;
+}
+
+/// Panics unless every member has all acknowledged writes, and all members have the same data.
+async fn check(cluster: &Cluster, load: &Load) {
+    let endpoints = cluster.endpoints();
+    for endpoint in &endpoints {
+        load.check(endpoint).await;
+    }
+    assert_same_data(&endpoints).await;
+}
+
+/// Two members are upgraded, downgraded and upgraded again before the last one follows. Until then the cluster must
+/// stay at a feature level whose data the older release can read.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn rolling_upgrade_can_be_reverted_and_repeated() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let _busy = BUSY.lock().await;
+    let seed = seed();
+    let mut cluster = Cluster::start(&old.program, 3);
+    let load = Load::new(cluster.endpoints(), Clients { putters: 6, counters: 3 }, seed);
+    let begin = clock::now();
+    let upgrade = async {
+        for (release, members) in [(&new, 0..2), (&old, 0..2), (&new, 0..3)] {
+            for at in members {
+                exchange(&mut cluster, &load, at, release).await;
+            }
+        }
+        until_level(&cluster, level::LATEST).await;
+        load.until_more(200, TIMEOUT).await;
+        load.stop();
+    };
+    join(upgrade, load.run()).await;
+    let gap = load.longest_gap(begin, clock::now());
+    eprintln!(
+        "{} writes acknowledged, {} in doubt; at most {} ms without a write",
+        load.acknowledged(),
+        load.in_doubt(),
+        gap.as_millis()
+    );
+    check(&cluster, &load).await;
+    assert_refuses_newer_data(&mut cluster.members[0], &old, &["IDENTITY"]).await;
+    check(&cluster, &load).await;
+    assert!(!is_strict() || gap <= UNAVAILABLE_MAX, "{gap:?} without any write");
+}
+
+/// A member that was down during its upgrade may need a snapshot from a leader that runs another release.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn members_of_two_releases_exchange_snapshots() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let _busy = BUSY.lock().await;
+    let mut cluster = Cluster::start_with(&old.program, 3, &SHORT_LOG);
+    // From the old release to the new one, and vice versa.
+    for (leader, away, release) in [(0, 1, &new), (1, 2, &old)] {
+        cluster.make_leader(leader).await;
+        stop(&mut cluster.members[away]).await;
+        write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
+        start_as(&mut cluster.members[away], release).await;
+        // The member may serve before it has received the snapshot.
+        assert_same_data(&cluster.endpoints()).await;
+        cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
+    }
+}
+
+/// Every member serves the same data in all four APIs, whichever releases write and read them: through an upgrade, a
+/// downgrade, a snapshot in each direction, and the rise of the feature level.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn four_apis_survive_a_rolling_upgrade() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let _busy = BUSY.lock().await;
+    let mut cluster = Cluster::start_with(&old.program, 3, &[&API_FLAGS[..], &SHORT_LOG].concat());
+    until_level(&cluster, level::V0_3).await;
+    ApiClients::new(&cluster.members[0]).await.fill().await;
+    let mut data = change_and_compare(&cluster).await;
+    for (away, release) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
+        // The releases of the leader and of the member that needs its snapshot differ, except at the end.
+        let leader = if release.name == old.name || away == 2 { 0 } else { 2 };
+        cluster.make_leader(leader).await;
+        stop(&mut cluster.members[away]).await;
+        write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
+        start_as(&mut cluster.members[away], release).await;
+        assert_eq!(ApiClients::new(&cluster.members[away]).await.describe().await, data);
+        cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
+        cluster.make_leader(away).await;
+        data = change_and_compare(&cluster).await;
+    }
+    until_level(&cluster, level::LATEST).await;
+    assert_eq!(ApiClients::new(&cluster.members[0]).await.describe().await, data);
+    change_and_compare(&cluster).await;
+}
+
+/// Changes the data of all APIs through each member. Returns the data, which must be the same on all members.
+async fn change_and_compare(cluster: &Cluster) -> String {
+    for member in &cluster.members {
+        ApiClients::new(member).await.change().await;
+    }
+    let data = ApiClients::new(&cluster.members[0]).await.describe().await;
+    for member in &cluster.members[1..] {
+        assert_eq!(ApiClients::new(member).await.describe().await, data);
+    }
+    assert_same_data(&cluster.endpoints()).await;
+    data
+}
+
+/// A cluster that an earlier release has restored is not new: the absent member may return with that release.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn absent_member_holds_back_a_restored_cluster() {
+    let (old, new) = releases("old", "QUORATE_OLD_SERVER");
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("snapshot.db");
+    let source = Server::start_alone(&old.program);
+    fs::write(&file, save(source.endpoint()).await).unwrap();
+    let all: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
+    let start = |place: &Place| {
+        let dir = scratch.path().join(&place.name);
+        restore(&file, place, &all, &dir, &[]);
+        let alone = Launch::alone(&old.program, &dir, &[]);
+        Server::launch(Launch { place: place.clone(), all: all.clone(), ..alone })
+    };
+    let mut cluster = Cluster { members: all[..2].iter().map(start).collect() };
+    for member in &mut cluster.members {
+        member.until_ready().await;
+    }
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    cluster.members.iter_mut().for_each(|member| member.restart_as(&new.program));
+    for member in &mut cluster.members {
+        member.until_ready().await;
+    }
+    let leader = &cluster.members[cluster.leader().await];
+    leader.until_line("holds back the feature level: it is unreachable", TIMEOUT).await;
+    assert_eq!(level_of(leader), level::V0_2);
+}
+
+/// Writes at least several hundred entries through the member at `endpoint`.
+async fn write(endpoint: &str, prefix: &str) {
+    let writer = |writer| {
+        let mut kv = kv(channel(endpoint, TIMEOUT));
+        async move {
+            // Long enough for the log to be purged, even where writes are fast. A leader does not purge it while it is
+            // trying to reach the stopped member, and tries again later.
+            let end = clock::now() + 8 * limits::CHECKPOINT_POLL;
+            for number in (0..).take_while(|number| *number < 400 || clock::now() < end) {
+                let put = put(format!("{prefix}/{writer}/{number}"), "x");
+                kv.put(put).await.expect("two members take writes");
+            }
+        }
+    };
+    join_all((0..8).map(writer)).await;
+}
+
+/// An action of Downgrade that exists only in the next release.
+const MARK: i32 = 99;
+
+/// Sends the command that only the next release has; returns the number of marks on the member at `endpoint`.
+async fn mark(endpoint: &str) -> Result<u64, Status> {
+    let request = DowngradeRequest { action: MARK, ..DowngradeRequest::default() };
+    let answer = maintenance(channel(endpoint, TIMEOUT)).downgrade(request).await?.into_inner();
+    Ok(answer.version.parse().expect("the next release answers with a count"))
+}
+
+/// Panics unless `members`, which run the next release, refuse its command for as long as the feature level may take to
+/// rise, and the whole cluster keeps working.
+async fn assert_not_capable(cluster: &Cluster, load: &Load, members: &[Server]) {
+    let deadline = clock::now() + LEVEL_TIME;
+    while clock::now() < deadline {
+        for member in members {
+            let refusal = mark(member.endpoint()).await.expect_err("not all may read a mark");
+            let error = (refusal.code(), refusal.message());
+            assert_eq!(error, (Code::FailedPrecondition, "etcdserver: not capable"));
+        }
+        load.until_more(20, TIMEOUT).await;
+    }
+    assert!(cluster.members.iter().all(|member| level_of(member) == level::LATEST));
+    assert_same_data(&cluster.endpoints()).await;
+}
+
+/// Enables or cancels a downgrade, which holds the cluster's feature level.
+async fn downgrade(endpoint: &str, action: DowngradeAction, version: &str) {
+    let request = DowngradeRequest { action: action.into(), version: version.to_owned() };
+    let answer = maintenance(channel(endpoint, TIMEOUT)).downgrade(request).await;
+    answer.expect("a cluster with a leader holds its level");
+}
+
+/// Panics unless the count of marks rises by one at each member, starting from `counted`.
+async fn assert_counts(cluster: &Cluster, counted: u64) {
+    for (member, expected) in cluster.members.iter().zip(counted + 1..) {
+        assert_eq!(mark(member.endpoint()).await.expect("all know marks"), expected);
+    }
+}
+
+/// One member gets a release with a new feature level and a new command; then all are upgraded, downgraded and upgraded
+/// again. The command is not used until every member can read it, and no downgrade is possible after that.
+#[tokio::test]
+#[ignore = "it needs another release: tests/releases.sh runs it"]
+async fn new_command_needs_all_members_upgraded() {
+    let (next, own) = releases("next", "QUORATE_NEXT_SERVER");
+    let _busy = BUSY.lock().await;
+    let seed = seed();
+    let mut cluster = Cluster::start(&own.program, 3);
+    until_level(&cluster, level::LATEST).await;
+    let load = Load::new(cluster.endpoints(), Clients { putters: 6, counters: 3 }, seed);
+    let changes = async {
+        exchange(&mut cluster, &load, 0, &next).await;
+        assert_not_capable(&cluster, &load, &cluster.members[..1]).await;
+        downgrade(cluster.members[0].endpoint(), DowngradeAction::Enable, "3.6").await;
+        for (release, members) in [(&next, 1..3), (&own, 0..3), (&next, 0..3)] {
+            for at in members {
+                exchange(&mut cluster, &load, at, release).await;
+            }
+            if release.name == next.name {
+                assert_not_capable(&cluster, &load, &cluster.members).await;
+            }
+        }
+        downgrade(cluster.members[1].endpoint(), DowngradeAction::Cancel, "").await;
+        until_level(&cluster, Level(level::LATEST.0 + 1)).await;
+        assert_counts(&cluster, 0).await;
+        load.stop();
+    };
+    join(changes, load.run()).await;
+    for member in &mut cluster.members {
+        stop(member).await;
+    }
+    cluster.members.iter_mut().for_each(Server::restart);
+    for member in &mut cluster.members {
+        member.until_ready().await;
+    }
+    assert_counts(&cluster, 3).await;
+    check(&cluster, &load).await;
+    let brought_by = identity(&cluster.members[0], "release ").expect("newer data name a release");
+    let releases =
+        [&*format!("release {brought_by}"), concat!("release ", env!("CARGO_PKG_VERSION"))];
+    assert_refuses_newer_data(&mut cluster.members[0], &own, &releases).await;
+    assert_counts(&cluster, 6).await;
+    check(&cluster, &load).await;
+}

@@ -1,0 +1,13 @@
+//! The etcd API.
+
+mod auth;
+mod conformance;
+mod gateway;
+mod known_bugs;
+mod lease;
+mod lock;
+mod maintenance;
+mod quota;
+mod watch;
+mod watch_compaction;
+mod web_tokens;

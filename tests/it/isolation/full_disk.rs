@@ -1,0 +1,298 @@
+//! Clients fill the disks of a cluster and free them again, without an operator. Also: damage that a member finds
+//! while it runs.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate::clock;
+use quorate::pb::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, SnapshotRequest,
+};
+use quorate_zookeeper::Code as ZooKeeperCode;
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::durability::broken_environment::SmallDisk;
+use crate::support::client::{channel, http_get, kv, maintenance, put, revision};
+use crate::support::dynamodb::{self, DynamoDb};
+use crate::support::files::files_below;
+use crate::support::redis::Redis;
+use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
+use crate::support::skip::skip;
+use crate::support::zookeeper::{self, ZooKeeper};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The interval at which a test looks whether there is space again.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Of a disk, 16 MiB are the reserve, and the log needs two segments.
+const DISK_MIB: usize = 36;
+const FLAGS: [&str; 4] = [
+    "--quorate-wal-segment-bytes=2097152",
+    "--quorate-redis-urls=redis://127.0.0.1:0",
+    "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
+    "--quorate-dynamodb-urls=http://127.0.0.1:0",
+];
+
+const VALUE_BYTES: usize = 100_000;
+
+/// At least this many values fit on a disk. A refusal before that lasts only until the log has been purged.
+const VALUES_MIN: usize = 100;
+
+/// Members that have a small disk each.
+struct SmallCluster {
+    members: Vec<Server>,
+    disks: Vec<SmallDisk>,
+}
+
+impl SmallCluster {
+    /// `None` if this user may not mount.
+    async fn start(count: usize) -> Option<SmallCluster> {
+        let disks: Option<Vec<_>> = (0..count).map(|_| SmallDisk::mount(DISK_MIB)).collect();
+        let Some(disks) = disks else {
+            skip("this user may not mount a small file system");
+            return None;
+        };
+        let all: Vec<Place> = (0..count).map(|number| Place::free(&format!("m{number}"))).collect();
+        let launch = |(disk, place): (&SmallDisk, &Place)| {
+            let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), &FLAGS);
+            Server::launch(Launch { place: place.clone(), all: all.clone(), ..alone })
+        };
+        let mut members: Vec<Server> = disks.iter().zip(&all).map(launch).collect();
+        for member in &mut members {
+            member.until_ready().await;
+        }
+        Some(SmallCluster { members, disks })
+    }
+
+    async fn restart(&mut self) {
+        for member in &mut self.members {
+            assert!(member.ended().is_none(), "{}", member.recent_log());
+            member.kill().await;
+        }
+        self.members.iter_mut().for_each(Server::restart);
+        for member in &mut self.members {
+            member.until_ready().await;
+        }
+    }
+}
+
+/// Waits until `/health` of the member succeeds.
+pub(crate) async fn until_healthy(member: &Server) {
+    let deadline = clock::now() + TIMEOUT;
+    while !http_get(member.endpoint(), "/health").await.contains("true") {
+        assert!(clock::now() < deadline, "it is not healthy: {}", member.recent_log());
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Api {
+    Etcd,
+    Redis,
+    ZooKeeper,
+    DynamoDb,
+}
+
+fn value(number: usize) -> String {
+    let mut random = fastrand::Rng::with_seed(number as u64);
+    std::iter::repeat_with(|| random.alphanumeric()).take(VALUE_BYTES).collect()
+}
+
+impl Api {
+    /// Stores value `number`. Returns false if that is refused for lack of space.
+    async fn write(self, member: &Server, number: usize) -> bool {
+        let (key, value) = (format!("/{number}"), value(number));
+        let (result, refusal) = match self {
+            Api::Etcd => {
+                let written = kv(channel(member.endpoint(), TIMEOUT)).put(put(key, value)).await;
+                (written.map(drop).map_err(|status| status.to_string()), "space exceeded")
+            }
+            Api::Redis => {
+                let set = [b"set", key.as_bytes(), value.as_bytes()];
+                let reply = Redis::to(member).await.call_bytes(&set).await.unwrap();
+                (if reply == "+OK" { Ok(()) } else { Err(reply) }, "OOM the disk")
+            }
+            Api::ZooKeeper => {
+                let mut client = ZooKeeper::open(&zookeeper::address(member).await).await;
+                let mut written = client.call(zookeeper::create(&key, 0)).await;
+                if matches!(written, Ok(_) | Err(ZooKeeperCode::NodeExists)) {
+                    written = client.call(zookeeper::set_data(&key, value.as_bytes())).await;
+                }
+                (written.map(drop).map_err(|code| format!("{code:?}")), "QuotaExceeded")
+            }
+            Api::DynamoDb => {
+                let item = json!({"id": {"S": key}, "value": {"S": value}});
+                let request = json!({"TableName": "items", "Item": item});
+                (
+                    DynamoDb::to(member).await.call("PutItem", &request).await.map(drop),
+                    "LimitExceeded",
+                )
+            }
+        };
+        result.inspect_err(|error| assert!(error.contains(refusal), "{error}")).is_ok()
+    }
+
+    async fn delete(self, member: &Server, numbers: impl Iterator<Item = usize>) {
+        let keys: Vec<String> = numbers.map(|number| format!("/{number}")).collect();
+        match self {
+            Api::Etcd => {
+                let mut kv = kv(channel(member.endpoint(), TIMEOUT));
+                let mut last = 0;
+                for key in keys {
+                    let request = DeleteRangeRequest { key: key.into(), ..Default::default() };
+                    last = revision(&kv.delete_range(request).await.unwrap().into_inner().header);
+                }
+                kv.compact(CompactionRequest { revision: last, physical: false }).await.unwrap();
+            }
+            Api::Redis => {
+                let reply = Redis::to(member).await.call(&format!("del {}", keys.join(" "))).await;
+                assert_eq!(reply, format!(":{}", keys.len()));
+            }
+            Api::ZooKeeper => {
+                let mut client = ZooKeeper::open(&zookeeper::address(member).await).await;
+                for key in &keys {
+                    client.call(zookeeper::delete(key)).await.unwrap();
+                }
+            }
+            Api::DynamoDb => {
+                let mut client = DynamoDb::to(member).await;
+                for key in keys {
+                    let request = json!({"TableName": "items", "Key": {"id": {"S": key}}});
+                    client.call("DeleteItem", &request).await.unwrap();
+                }
+            }
+        }
+    }
+
+    /// Writes values from `first` on until there are `end_min` and one is refused. Returns the number of that one.
+    async fn fill(self, member: &Server, first: usize, end_min: usize) -> usize {
+        let deadline = clock::now() + TIMEOUT;
+        let mut number = first;
+        loop {
+            assert!(clock::now() < deadline, "at value {number}: {}", member.recent_log());
+            match self.write(member, number).await {
+                true => number += 1,
+                false if number >= end_min => return number,
+                false => tokio::time::sleep(POLL).await,
+            }
+        }
+    }
+}
+
+/// Regression: the members exited while they returned the space, and could not start again.
+async fn deleting_frees_a_full_disk(api: Api, members: usize) {
+    let Some(mut cluster) = SmallCluster::start(members).await else { return };
+    let mut dynamodb = DynamoDb::to(&cluster.members[0]).await;
+    dynamodb.call("CreateTable", &dynamodb::table("items")).await.unwrap();
+    let count = api.fill(&cluster.members[0], 0, VALUES_MIN).await;
+    cluster.restart().await;
+    api.delete(&cluster.members[0], (0..count).filter(|number| number % 5 < 3)).await;
+    for member in &cluster.members {
+        until_healthy(member).await;
+    }
+    // These fit only if the space was returned.
+    api.fill(&cluster.members[0], count, count + VALUES_MIN * 3 / 5).await;
+    cluster.restart().await;
+}
+
+#[tokio::test]
+async fn deleting_redis_keys_frees_a_full_disk() {
+    deleting_frees_a_full_disk(Api::Redis, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
+async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
+    for api in [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb] {
+        deleting_frees_a_full_disk(api, 3).await;
+    }
+}
+
+/// Regression: it was acknowledged, and then ended every member.
+#[tokio::test]
+async fn write_larger_than_the_free_space_is_refused() {
+    let Some(cluster) = SmallCluster::start(1).await else { return };
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    let reply = redis.call_bytes(&[b"set", b"large", &vec![7; DISK_MIB << 20]]).await.unwrap();
+    assert!(reply.starts_with("-OOM the disk"), "{reply}");
+    assert_eq!(redis.call("set small 1").await, "+OK");
+}
+
+/// The size of a script says nothing about what it stores.
+#[tokio::test]
+async fn script_that_exceeds_the_disk_can_be_undone() {
+    let Some(mut cluster) = SmallCluster::start(1).await else { return };
+    let script =
+        format!("for i = 1, {DISK_MIB} do redis.call('set', i, string.rep('x', 2^20)) end");
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    redis.call_bytes(&[b"eval", script.as_bytes(), b"0"]).await.unwrap();
+    for is_restarted in [false, true] {
+        let member = &mut cluster.members[0];
+        if is_restarted {
+            member.signal(Signal::TERM);
+            assert!(ended_well(member.until_exit(TIMEOUT).await), "{}", member.recent_log());
+            member.restart();
+            member.until_ready().await;
+        }
+        member.until_line("writing it is paused", TIMEOUT).await;
+        let metrics = http_get(member.endpoint(), "/metrics").await;
+        assert!(metrics.contains("\nquorate_storage_paused 1\n"));
+        assert!(!Api::Redis.write(member, 0).await);
+    }
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    assert_eq!(redis.call("dbsize").await, format!(":{DISK_MIB}"));
+    assert_eq!(redis.call("flushall").await, "+OK");
+    until_healthy(&cluster.members[0]).await;
+    assert!(Api::Redis.write(&cluster.members[0], 0).await);
+}
+
+/// Regression: the member exited at every start.
+#[tokio::test]
+async fn start_on_a_full_disk_waits_for_space() {
+    let Some(mut cluster) = SmallCluster::start(1).await else { return };
+    let member = &mut cluster.members[0];
+    assert!(Api::Redis.write(member, 0).await);
+    member.kill().await;
+    // The member would give up its spare file, and start with that space.
+    for file in files_below(&member.launched().data_dir) {
+        if file.extension().is_some_and(|extension| extension == "spare") {
+            fs::remove_file(file).unwrap();
+        }
+    }
+    let ballast = cluster.disks[0].dir.path().join("ballast");
+    fs::write(&ballast, vec![1; DISK_MIB << 20]).expect_err("the disk is full");
+    member.restart();
+    member.until_line("writing it is paused", TIMEOUT).await;
+    fs::remove_file(ballast).unwrap();
+    member.until_ready().await;
+    until_healthy(member).await;
+    assert_eq!(Redis::to(member).await.call("get /0").await, value(0));
+}
+
+/// Regression: a backup failed, but the log was silent and the member healthy.
+#[tokio::test]
+async fn damage_found_by_a_running_member_is_reported() {
+    let member = Server::start_alone_with(&program_under_test(), &FLAGS);
+    assert!(Api::Redis.write(&member, 0).await);
+    let mut operator = maintenance(channel(member.endpoint(), TIMEOUT));
+    operator.defragment(DefragmentRequest {}).await.unwrap();
+    let mut files = files_below(&member.launched().data_dir);
+    files.retain(|file| file.parent().is_some_and(|dir| dir.ends_with("rows")));
+    let mut bytes = fs::read(&files[0]).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&files[0], bytes).unwrap();
+    let backup = async {
+        let mut parts = operator.snapshot(SnapshotRequest {}).await?.into_inner();
+        while parts.message().await?.is_some() {}
+        Ok::<_, tonic::Status>(())
+    };
+    backup.await.unwrap_err();
+    member.until_line("the state on disk is damaged", TIMEOUT).await;
+    assert!(http_get(member.endpoint(), "/health").await.contains("DATA DAMAGED"));
+    assert!(
+        http_get(member.endpoint(), "/metrics").await.contains("\nquorate_storage_damaged 1\n")
+    );
+    assert!(Api::Redis.write(&member, 1).await, "the cluster does not lose the member's vote");
+}

@@ -1,0 +1,8 @@
+//! No client can stop the cluster, or cost another client its lock.
+
+mod bad_input;
+mod client_memory;
+mod fair_shares;
+pub(crate) mod full_disk;
+mod liveness;
+mod long_entries;

@@ -1,0 +1,12 @@
+//! Tools and procedures for operators.
+
+pub(crate) mod backup;
+mod console;
+mod ctl;
+mod deploy;
+mod migrate;
+mod operator;
+mod pages;
+mod process;
+mod runbook;
+mod takeover;

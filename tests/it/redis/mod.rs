@@ -1,0 +1,6 @@
+//! The Redis API.
+
+mod clients;
+mod keys;
+mod limits;
+mod sessions;

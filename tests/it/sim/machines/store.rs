@@ -1,0 +1,252 @@
+//! The disk below a simulated member's state. After a crash it holds a prefix of the commits.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use fastrand::Rng;
+use parking_lot::Mutex;
+use quorate::identity::Identity;
+use quorate::level::ClusterVersion;
+use quorate::raft::{StagedStore, StateDir};
+use quorate::storage::memory::Memory;
+use quorate::storage::{Backend, Batch, StorageError};
+
+use crate::sim::invariants::Checks;
+
+/// Maximum number of commits that are pending without a checkpoint; beyond it the oldest are written.
+const UNWRITTEN_MAX: usize = 4096;
+
+/// One stored state.
+#[derive(Default)]
+pub(crate) struct Volume {
+    now: Memory,
+    /// Whether it is the member's current state, not a snapshot being received.
+    counts: AtomicBool,
+    disk: Mutex<Written>,
+    /// While the disk hangs, the backlog is too long for further commits.
+    is_hung: AtomicBool,
+    on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
+}
+
+#[derive(Default)]
+struct Written {
+    durable: BTreeMap<Bytes, Bytes>,
+    /// Commits since the last checkpoint. A crash may lose the last ones of them.
+    unwritten: Vec<Batch>,
+}
+
+impl Written {
+    fn write(&mut self, commits: usize) {
+        for batch in self.unwritten.drain(..commits) {
+            for (key, value) in batch.writes {
+                match value {
+                    Some(value) => self.durable.insert(key, value),
+                    None => self.durable.remove(&key),
+                };
+            }
+        }
+    }
+}
+
+impl Volume {
+    /// The state after a crash. `kept` receives the number of commits since the last checkpoint, and returns how many
+    /// of them survive.
+    fn after_crash(&self, kept: impl FnOnce(usize) -> usize) -> Volume {
+        let mut disk = self.disk.lock();
+        let commits = kept(disk.unwritten.len());
+        disk.write(commits);
+        drop(disk);
+        self.durable_copy()
+    }
+
+    /// A copy of the durable state.
+    fn durable_copy(&self) -> Volume {
+        let disk = self.disk.lock();
+        let mut batch = Batch::default();
+        for (key, value) in &disk.durable {
+            batch.put(key.clone(), value.clone());
+        }
+        let now = Memory::new();
+        now.commit(batch).expect("memory takes everything");
+        let written = Written { durable: disk.durable.clone(), ..Written::default() };
+        Volume {
+            now,
+            counts: AtomicBool::new(true),
+            disk: Mutex::new(written),
+            ..Volume::default()
+        }
+    }
+}
+
+/// The states of one member. Clones share them.
+#[derive(Clone)]
+pub(crate) struct SimStateDir {
+    current: Arc<Mutex<Arc<Volume>>>,
+    /// The contents of a real member's IDENTITY file, once a member has claimed the disk.
+    cluster_version: Arc<Mutex<Option<ClusterVersion>>>,
+    owner: Arc<Mutex<Option<Identity>>>,
+    checks: Arc<Checks>,
+    member: usize,
+}
+
+impl SimStateDir {
+    pub(crate) fn new(member: usize, checks: &Arc<Checks>) -> SimStateDir {
+        let volume = Volume { counts: AtomicBool::new(true), ..Volume::default() };
+        let current = Arc::new(Mutex::new(Arc::new(volume)));
+        let cluster_version = Arc::default();
+        let owner = Arc::default();
+        SimStateDir { current, cluster_version, owner, checks: Arc::clone(checks), member }
+    }
+
+    /// Opens the current state.
+    pub(crate) fn open(&self) -> Box<dyn Backend> {
+        self.backend(Arc::clone(&self.current.lock()))
+    }
+
+    /// The feature level and the incarnation of the cluster that the files belong to; `None` if they are unclaimed.
+    pub(crate) fn cluster_version(&self) -> Option<ClusterVersion> {
+        *self.cluster_version.lock()
+    }
+
+    /// The member that owns the files.
+    pub(crate) fn owner(&self) -> Option<Identity> {
+        *self.owner.lock()
+    }
+
+    /// Records `owner` as the owner of the files.
+    pub(crate) fn claim(&self, owner: Identity, cluster_version: ClusterVersion) {
+        *self.owner.lock() = Some(owner);
+        self.enter(cluster_version);
+    }
+
+    fn enter(&self, cluster_version: ClusterVersion) {
+        let mut own = self.cluster_version.lock();
+        if own
+            .is_none_or(|own| cluster_version.level > own.level || cluster_version.incarnation != 0)
+        {
+            *own = Some(cluster_version);
+        }
+    }
+
+    /// Makes the disk of the current state hang, or work again. A restart also ends it.
+    pub(crate) fn hang(&self, is_hung: bool) {
+        let volume = self.current.lock();
+        volume.is_hung.store(is_hung, Ordering::Relaxed);
+        if let Some(wake) = volume.on_drain.lock().as_ref().filter(|_| !is_hung) {
+            wake();
+        }
+    }
+
+    /// A separate copy of the durable files.
+    pub(crate) fn durable_copy(&self) -> SimStateDir {
+        let volume = self.current.lock().durable_copy();
+        let current = Arc::new(Mutex::new(Arc::new(volume)));
+        let cluster_version = Arc::new(Mutex::new(self.cluster_version()));
+        let owner = Arc::new(Mutex::new(self.owner()));
+        SimStateDir {
+            current,
+            cluster_version,
+            owner,
+            checks: Arc::clone(&self.checks),
+            member: self.member,
+        }
+    }
+
+    /// Ends the process. With `rng`, it ends abruptly, and may lose its last commits since the checkpoint.
+    pub(crate) fn crash(&self, rng: Option<&mut Rng>) {
+        let mut current = self.current.lock();
+        let after = current.after_crash(|commits| match rng {
+            Some(rng) => rng.usize(..=commits),
+            None => commits,
+        });
+        *current = Arc::new(after);
+    }
+
+    fn backend(&self, volume: Arc<Volume>) -> Box<dyn Backend> {
+        Box::new(SimBackend { volume, checks: Arc::clone(&self.checks), member: self.member })
+    }
+}
+
+impl StateDir for SimStateDir {
+    fn stage(&self) -> Result<StagedStore, StorageError> {
+        let volume = Arc::new(Volume::default());
+        let state_dir = self.clone();
+        let adopted = Arc::clone(&volume);
+        let adopt = move || {
+            let unwritten = adopted.disk.lock().unwritten.len();
+            if unwritten > 0 {
+                let text = format!("a snapshot is adopted with {unwritten} commits not durable");
+                state_dir.checks.violated("storage (crates/storage/src/lib.rs)", text);
+            }
+            adopted.counts.store(true, Ordering::Relaxed);
+            state_dir.checks.installed(state_dir.member);
+            *state_dir.current.lock() = adopted;
+            Ok(())
+        };
+        Ok(StagedStore { backend: self.backend(volume), adopt: Box::new(adopt) })
+    }
+
+    fn record_version(&self, cluster_version: ClusterVersion) -> Result<(), StorageError> {
+        self.enter(cluster_version);
+        Ok(())
+    }
+
+    fn remove_replaced(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+}
+
+struct SimBackend {
+    volume: Arc<Volume>,
+    checks: Arc<Checks>,
+    member: usize,
+}
+
+impl Backend for SimBackend {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.volume.now.get(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.volume.now.scan(start, end, visit)
+    }
+
+    fn commit(&self, batch: Batch) -> Result<(), StorageError> {
+        let mut disk = self.volume.disk.lock();
+        if self.volume.counts.load(Ordering::Relaxed) {
+            self.checks.committed(self.member, &batch);
+        }
+        disk.unwritten.push(batch.clone());
+        if disk.unwritten.len() > UNWRITTEN_MAX {
+            disk.write(UNWRITTEN_MAX / 2);
+        }
+        self.volume.now.commit(batch)
+    }
+
+    fn checkpoint(&self) -> Result<(), StorageError> {
+        let mut disk = self.volume.disk.lock();
+        let commits = disk.unwritten.len();
+        disk.write(commits);
+        Ok(())
+    }
+
+    fn backlog_bytes(&self) -> usize {
+        if self.volume.is_hung.load(Ordering::Relaxed) { usize::MAX } else { 0 }
+    }
+
+    fn on_drain(&self, _: usize, wake: Box<dyn Fn() + Send + Sync>) {
+        *self.volume.on_drain.lock() = Some(wake);
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.volume.now.size_bytes()
+    }
+}

@@ -1,0 +1,220 @@
+//! Mutation tests of the simulation: each mutant breaks one guarantee in one place, and the simulation must detect it.
+//!
+//! The product contains no mutants: `tests/mutants.patch` adds them to a copy, and `tests/mutants.sh` runs this test
+//! there. It runs the simulation with one mutant after another until each is caught; none may need more than
+//! [`SEEDS_MAX`] seeds. `QUORATE_MUTANTS_TABLE=1` writes the results into `docs/testing.md`; `QUORATE_MUTANT=name` runs
+//! only that mutant. Mutants are enabled for the whole process, so no other test may run at the same time.
+
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::panic;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::sim::run_seed;
+use crate::sim::scenarios::SCENARIOS;
+use crate::state::model;
+use crate::support::number;
+use crate::support::skip::skip;
+
+/// The number of seeds within which a mutant must be caught.
+const SEEDS_MAX: u64 = 200;
+
+/// Seeds that run before the scenarios.
+const SEEDS_FIRST: u64 = 10;
+
+/// Seeds per scenario.
+const SCENARIO_SEEDS_MAX: u64 = 5;
+
+/// The markers around the table in `docs/testing.md`.
+const MARKS: [&str; 2] = ["<!-- mutants -->", "<!-- end of mutants -->"];
+
+/// The name of each mutant, and its effect.
+const MUTANTS: &[(&str, &str)] = &[
+    ("mutant_skip_fsync", "The log is written, but not flushed."),
+    ("mutant_ack_before_flush", "Appended entries count before they are on disk."),
+    (
+        "mutant_apply_before_durable",
+        "Entries are applied before they are on the member's own disk.",
+    ),
+    ("mutant_forget_vote", "A vote is not saved."),
+    ("mutant_truncate_too_little", "A conflicting entry is left in the log."),
+    ("mutant_restore_leader", "A restarted leader continues in its old term."),
+    ("mutant_purge_beyond_checkpoint", "The log is purged beyond the last checkpoint."),
+    ("mutant_reply_before_commit", "A write is answered when it is queued."),
+    ("mutant_forward_twice", "A forwarded group of unknown outcome is proposed again."),
+    ("mutant_apply_twice_after_snapshot", "The first entry after a snapshot is applied twice."),
+    ("mutant_read_without_index", "Linearizable reads do not confirm the leader with a majority."),
+    ("mutant_confirm_any_vote", "A voter confirms a leader whose vote it does not hold."),
+    ("mutant_compact_below_pin", "A compaction deletes revisions that a reader still needs."),
+    ("mutant_drop_event_of_slow_watcher", "An event is dropped if the stream's queue is full."),
+    ("mutant_no_resync_after_snapshot", "Watchers are not resynchronised after a snapshot."),
+    ("mutant_expire_on_follower", "Followers expire leases by their own state."),
+    ("mutant_renew_in_memory_only", "Keep-alives are answered, but never replicated."),
+    ("mutant_lease_leaves_a_key", "An expired lease leaves its first key."),
+    ("mutant_wall_clock", "Leases use the wall clock."),
+    ("mutant_recall_nothing", "A starting member ignores the logs that the others report."),
+    (
+        "mutant_trust_an_old_disk",
+        "A first member leads again from a copy that lists no other member.",
+    ),
+    ("mutant_keep_old_members", "The membership in a snapshot is not passed to the log."),
+    ("mutant_forget_floor", "A member votes for candidates that lack committed entries."),
+    (
+        "mutant_mix_incarnations",
+        "Members of two incarnations of a cluster accept each other's entries.",
+    ),
+    ("mutant_raise_alone", "The feature level rises although some members do not support it."),
+    ("mutant_lose_newest", "A log opens without its newest segment."),
+    ("mutant_vote_when_added", "A new member counts towards the quorum before it runs."),
+    ("mutant_leave_joint", "A membership change that a failed leader started is not completed."),
+    ("mutant_trust_the_empty", "A member that lost its data votes as a new one."),
+    ("mutant_tell_no_removed", "A removed member is not notified."),
+    ("mutant_give_ids_again", "A new member gets the id of a removed one."),
+    ("mutant_redis_late_clock", "The clock of Redis's keys is set after the first commands."),
+    ("mutant_redis_watch_nothing", "EXEC ignores the watched keys."),
+    (
+        "mutant_starve_followers",
+        "Commands of the leader's own clients always precede those of followers.",
+    ),
+    ("mutant_count_who_has_nothing", "Members without data count when a cluster starts with data."),
+    (
+        "mutant_redis_own_clock",
+        "The leader takes its own wall clock for the time of day of Redis's keys.",
+    ),
+    (
+        "mutant_zookeeper_late_events",
+        "A reply to a ZooKeeper client shows a change before the event of its watch.",
+    ),
+    (
+        "mutant_zookeeper_end_after_outage",
+        "ZooKeeper sessions that could not be renewed without a majority end once it is back.",
+    ),
+    (
+        "mutant_dynamodb_write_twice",
+        "A member repeats a DynamoDB update of unknown outcome like a new one.",
+    ),
+    ("mutant_renew_after_apply", "Keep-alives wait until their renewal is applied."),
+    ("mutant_count_outages", "A leader's clock runs on while it cannot commit."),
+    ("mutant_healthy_by_contact", "A member is healthy as long as it hears the leader."),
+];
+
+/// How a mutant was caught.
+struct Caught {
+    /// The number of seeds until the violation.
+    seeds: u64,
+    by: String,
+}
+
+#[test]
+fn mutants_are_all_caught() {
+    if !Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/state/src/mutants.rs").exists() {
+        return skip("there are no mutants in this tree; tests/mutants.sh plants them into a copy");
+    }
+    let only = std::env::var("QUORATE_MUTANT").ok();
+    let is_known = |only: &String| MUTANTS.iter().any(|(name, _)| only == name);
+    assert!(only.as_ref().is_none_or(is_known), "there is no such mutant: {only:?}");
+    let first = number("QUORATE_SEED", 1);
+    let mut table =
+        "| mutant | what is broken | caught by | seeds |\n|---|---|---|---|\n".to_owned();
+    let mut missed = Vec::new();
+    for (name, what) in MUTANTS {
+        if only.as_ref().is_some_and(|only| only != name) {
+            continue;
+        }
+        fail::cfg(*name, "return").unwrap();
+        let caught = catch(first);
+        fail::remove(*name);
+        fail::remove("mutant_apply_twice_now");
+        match caught {
+            Some(Caught { seeds, by }) => {
+                eprintln!("{name}: seed {seeds}: {by}");
+                writeln!(table, "| `{name}` | {what} | {by} | {seeds} |").unwrap();
+            }
+            None => {
+                eprintln!("{name}: not caught");
+                missed.push(*name);
+            }
+        }
+    }
+    assert!(missed.is_empty(), "not caught within {SEEDS_MAX} seeds: {missed:?}");
+    if only.is_none() && number("QUORATE_MUTANTS_TABLE", 0) == 1 {
+        write_table(&table);
+    }
+}
+
+/// Runs some seeds, then the scenarios and the model test, then more seeds, until one reports a violation.
+fn catch(first: u64) -> Option<Caught> {
+    let seeds = |seeds: Range<u64>| catch_by_seeds(first, seeds);
+    seeds(0..SEEDS_FIRST)
+        .or_else(catch_by_scenarios)
+        .or_else(catch_by_model)
+        .or_else(|| seeds(SEEDS_FIRST..SEEDS_MAX))
+}
+
+fn catch_by_model() -> Option<Caught> {
+    let test = panic::catch_unwind(model::states_agree_with_the_model_and_each_other);
+    let by = "`tests/run.sh model::`".to_owned();
+    test.is_err().then_some(Caught { seeds: 1, by })
+}
+
+fn catch_by_scenarios() -> Option<Caught> {
+    let runs = (1..=SCENARIO_SEEDS_MAX)
+        .flat_map(|seed| SCENARIOS.map(|(name, scenario)| (seed, name, scenario)));
+    runs.into_iter().find_map(|(seeds, name, scenario)| {
+        let violations = panic::catch_unwind(|| scenario(seeds));
+        let first = match &violations {
+            Ok(violations) => rule(violations.first()?),
+            Err(_) => "a panic".to_owned(),
+        };
+        Some(Caught { seeds, by: format!("scenario `{name}`: {first}") })
+    })
+}
+
+/// Runs seeds in parallel and returns the first one with a violation.
+fn catch_by_seeds(first: u64, range: Range<u64>) -> Option<Caught> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let next = AtomicU64::new(range.start);
+    let best = Mutex::new(None::<Caught>);
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                loop {
+                    let seeds = next.fetch_add(1, Ordering::Relaxed);
+                    let is_over = best.lock().as_ref().is_some_and(|best| best.seeds < seeds);
+                    if is_over || seeds >= range.end {
+                        return;
+                    }
+                    let report = run_seed(first + seeds);
+                    let Some(violation) = report.violations.first() else { continue };
+                    let mut best = best.lock();
+                    if best.as_ref().is_none_or(|best| seeds + 1 < best.seeds) {
+                        *best = Some(Caught { seeds: seeds + 1, by: rule(violation) });
+                    }
+                }
+            });
+        }
+    });
+    best.into_inner()
+}
+
+/// The invariant that a violation refers to.
+fn rule(violation: &str) -> String {
+    let text = violation.strip_prefix("VIOLATION of ").unwrap_or(violation);
+    let parts: Vec<&str> = match text.strip_prefix("client history: ") {
+        Some(text) => text.splitn(3, ": ").take(2).collect(),
+        None => text.splitn(2, ": ").take(1).collect(),
+    };
+    parts.join(": ")
+}
+
+fn write_table(table: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/testing.md");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let (before, rest) = text.split_once(MARKS[0]).expect("the table has its place");
+    let (_, after) = rest.split_once(MARKS[1]).expect("the place of the table ends");
+    let text = format!("{before}{}\n{table}{}{after}", MARKS[0], MARKS[1]);
+    std::fs::write(&path, text).unwrap();
+}

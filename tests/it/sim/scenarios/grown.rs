@@ -1,0 +1,266 @@
+//! Scenarios of a cluster that grew from one member, whose disk is then restored from a copy that lists no other
+//! member.
+
+use std::time::Duration;
+
+use quorate::pb::quorate::peer::AddMember;
+use quorate::pb::quorate::peer::change_request::Change;
+use tokio::time::sleep;
+
+use crate::sim::machines::host::{Crash, DiskCopy, OLD_DISK, REMOVED, member_id};
+use crate::sim::machines::net::peer_urls;
+use crate::sim::plan::Plan;
+use crate::sim::run::check_convergence;
+use crate::sim::scenarios::{SimCluster, run_scenario_in};
+
+/// The number of keys at the end.
+const KEYS: u64 = 60;
+
+const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
+
+impl SimCluster {
+    /// Adds the machine `at` through the member `contact`, replacing the member `replaces` unless that is 0.
+    async fn add_member(&self, contact: usize, at: usize, (is_learner, replaces): (bool, u64)) {
+        let add = AddMember { peer_urls: peer_urls(at), is_learner, replaces };
+        let added = self.hosts[contact].change_members(Change::Add(add)).await;
+        added.expect("it is up").expect("all members are there");
+        self.hosts[at].replace_machine();
+        self.hosts[at].start().await;
+    }
+
+    async fn wait_for_voters(&self, count: usize) {
+        self.wait_for("all vote", || self.settled_voters() == Some(count)).await;
+    }
+
+    /// Grows the cluster from its only member to `count` members. Returns an older copy of the first member's disk,
+    /// with five keys. The member was restarted after that copy, so all later entries have a higher term.
+    async fn grow(&self, count: usize) -> DiskCopy {
+        self.leader(0..1).await;
+        self.put(0, 5, 100).await;
+        let copy = self.hosts[0].copy();
+        self.hosts[0].crash(Crash::Kill).await;
+        self.hosts[0].start().await;
+        self.put(0, 10, 100).await;
+        for at in 1..count {
+            self.add_member(0, at, (false, 0)).await;
+            self.wait_for_voters(at + 1).await;
+            self.put(at, 10 + at as u64, 100).await;
+        }
+        copy
+    }
+
+    /// Grows the cluster to three members, the second of which is a learner at first. Returns a copy of the first disk
+    /// from that time.
+    async fn grow_by_a_learner(&self) -> DiskCopy {
+        self.leader(0..1).await;
+        self.put(0, 5, 100).await;
+        self.add_member(0, 1, (true, 0)).await;
+        let learner = self.hosts[1].id().expect("it has joined");
+        sleep(Duration::from_secs(1)).await;
+        let copy = self.hosts[0].copy();
+        self.hosts[0].crash(Crash::Kill).await;
+        self.hosts[0].start().await;
+        self.put(0, 10, 100).await;
+        let promoted = self.hosts[0].change_members(Change::Promote(learner)).await;
+        promoted.expect("it is up").expect("it has everything");
+        self.add_member(0, 2, (false, 0)).await;
+        self.wait_for_voters(3).await;
+        self.put(1, KEYS, 100).await;
+        copy
+    }
+
+    /// Starts the first member from `copy`. It must exit, and no member may lose a key meanwhile.
+    async fn restore_first(&self, copy: &DiskCopy) {
+        self.hosts[0].allow_error(OLD_DISK);
+        self.replace_disk(0, async |at| self.hosts[at].restore(copy)).await;
+        for _ in 0..60 {
+            for at in 0..self.hosts.len() {
+                let keys = self.keys(at, false).await;
+                if keys.is_some_and(|keys| keys != KEYS.cast_signed()) {
+                    return self.violated(RULE, format!("m{at} reads {keys:?} keys of {KEYS}"));
+                }
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        self.wait_for("it ends", || !self.hosts[0].is_up()).await;
+        // It does not lead after another restart either.
+        self.hosts[0].start().await;
+        if !self.hosts[0].is_lost() {
+            self.violated(RULE, "it starts again".to_owned());
+        }
+    }
+
+    /// Replaces the first member, as its error message recommends.
+    async fn replace_first(&self) {
+        self.hosts[0].allow_error(&[REMOVED]);
+        let others = 1..self.hosts.len();
+        let leader = self.leader(others.clone()).await;
+        self.add_member(leader, 0, (false, member_id(0))).await;
+        self.wait_for_voters(others.len() + 1).await;
+        check_convergence(&self.world, &self.hosts).await;
+        let keys = self.keys(0, false).await;
+        if keys != Some(KEYS.cast_signed()) {
+            let text = format!("{keys:?} keys of {KEYS} on its successor");
+            self.violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+        }
+    }
+}
+
+fn plan(seed: u64, spares: usize) -> Plan {
+    Plan { members: 1, spares, ..Plan::without_faults(seed) }
+}
+
+/// Regression: the copy lists no other member, so the restored member led again and answered from the old state.
+pub(crate) fn a_first_member_is_restored_beside_two(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 2), async |cluster| {
+        let copy = cluster.grow(3).await;
+        if seed.is_multiple_of(2) {
+            // Moves leadership to another member.
+            cluster.hosts[0].stop().await;
+            cluster.hosts[0].start().await;
+        }
+        let leader = cluster.leader(0..3).await;
+        cluster.put(leader, KEYS, 100).await;
+        cluster.restore_first(&copy).await;
+        cluster.replace_first().await;
+    })
+}
+
+/// The other member has every entry, but no majority without the first one, so it is restarted with
+/// `--force-new-cluster`.
+pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 1), async |cluster| {
+        let copy = cluster.grow(2).await;
+        cluster.put(1, KEYS, 100).await;
+        cluster.restore_first(&copy).await;
+        cluster.hosts[1].crash(Crash::Kill).await;
+        cluster.hosts[1].force_new_cluster(true);
+        cluster.hosts[1].start().await;
+        cluster.hosts[1].force_new_cluster(false);
+        cluster.put(1, KEYS, 100).await;
+        cluster.add_member(1, 0, (false, 0)).await;
+        cluster.wait_for_voters(2).await;
+        check_convergence(&cluster.world, &cluster.hosts).await;
+    })
+}
+
+/// The copy lists a learner that has since become a voter. If that member is unreachable when the copy starts, the
+/// first member leads until the other one contradicts it.
+pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 2), async |cluster| {
+        let copy = cluster.grow_by_a_learner().await;
+        if seed.is_multiple_of(2) {
+            return cluster.restore_first(&copy).await;
+        }
+        cluster.hosts[0].allow_error(OLD_DISK);
+        (1..3).for_each(|at| cluster.block(0, at, true));
+        // Entries that the restored member commits alone belong to a separate history.
+        cluster.world.checks.start_new_incarnation();
+        cluster.replace_disk(0, async |at| cluster.hosts[at].restore(&copy)).await;
+        cluster.leader(0..1).await;
+        // The third member, which the copy does not list, stays unreachable.
+        cluster.block(0, 1, false);
+        cluster.wait_for("it ends", || !cluster.hosts[0].is_up()).await;
+        cluster.world.checks.start_new_incarnation();
+        cluster.world.net.heal();
+        cluster.put(2, KEYS, 100).await;
+        cluster.hosts[0].start().await;
+        cluster.replace_first().await;
+    })
+}
+
+/// Regression: the other voter had just become the leader and could not commit anything alone. So it did not report what
+/// is committed, and the restored member led with its old state.
+pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 1), async |cluster| {
+        cluster.leader(0..1).await;
+        cluster.put(0, 5, 100).await;
+        cluster.add_member(0, 1, (true, 0)).await;
+        let learner = cluster.hosts[1].id().expect("it has joined");
+        sleep(Duration::from_secs(1)).await;
+        let copy = cluster.hosts[0].copy();
+        let promoted = cluster.hosts[0].change_members(Change::Promote(learner)).await;
+        promoted.expect("it is up").expect("it has everything");
+        cluster.put(1, KEYS, 100).await;
+        // Transfers leadership.
+        cluster.hosts[0].stop().await;
+        cluster.replace_disk(0, async |at| cluster.hosts[at].restore(&copy)).await;
+        cluster.put(0, 1, 100).await;
+        check_convergence(&cluster.world, &cluster.hosts).await;
+        for at in 0..2 {
+            let keys = cluster.keys(at, false).await;
+            if keys != Some(KEYS.cast_signed()) {
+                cluster.violated(RULE, format!("m{at} reads {keys:?} keys of {KEYS}"));
+            }
+        }
+    })
+}
+
+/// Regression: after an outage of all machines, the restored member led alone until the others were back. Its former
+/// learner then voted only for candidates with the entries that the restored member had committed alone. No other
+/// member had these entries, so there was no leader.
+pub(crate) fn a_learner_returns_after_its_restored_leader(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 2), async |cluster| {
+        let copy = cluster.grow_by_a_learner().await;
+        cluster.hosts[0].allow_error(OLD_DISK);
+        for at in 1..3 {
+            cluster.hosts[at].crash(Crash::Kill).await;
+        }
+        cluster.world.checks.start_new_incarnation();
+        cluster.replace_disk(0, async |at| cluster.hosts[at].restore(&copy)).await;
+        cluster.leader(0..1).await;
+        cluster.put(0, KEYS * (seed % 2 * 2), 100).await;
+        cluster.world.checks.start_new_incarnation();
+        cluster.hosts[1].start().await;
+        cluster.wait_for("it ends", || !cluster.hosts[0].is_up()).await;
+        cluster.world.checks.start_new_incarnation();
+        cluster.hosts[2].start().await;
+        cluster.put(2, KEYS, 100).await;
+        cluster.hosts[0].start().await;
+        cluster.replace_first().await;
+    })
+}
+
+/// A member is down while both others are replaced, and learns of the new members by snapshot. Then its disk is
+/// restored, and its rejoin check has to query the new members.
+pub(crate) fn a_snapshot_brings_other_members(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { spares: 2, ..Plan::without_faults(seed) }, async |cluster| {
+        let away = cluster.leader(0..3).await;
+        let old = [(away + 1) % 3, (away + 2) % 3];
+        cluster.put(away, 5, 100).await;
+        cluster.hosts[away].crash(Crash::Kill).await;
+        for (at, replaced) in [(3, old[0]), (4, old[1])] {
+            cluster.hosts[replaced].allow_error(&[REMOVED]);
+            let contact = cluster.leader([old[0], old[1], 3].into_iter()).await;
+            cluster.add_member(contact, at, (false, member_id(replaced))).await;
+            cluster.wait_for("it is gone", || !cluster.hosts[replaced].is_up()).await;
+            cluster.hosts[replaced].retire();
+        }
+        cluster.put(3, KEYS, 100).await;
+        // The log is purged periodically.
+        sleep(Duration::from_secs(60)).await;
+        cluster.hosts[away].start().await;
+        check_convergence(&cluster.world, &cluster.hosts).await;
+        assert!(cluster.world.log.text().contains("applied snapshot"), "there was no snapshot");
+        let copy = cluster.hosts[away].copy();
+        let leader = cluster.leader([3, 4].into_iter()).await;
+        let lagging = 7 - leader;
+        [away, leader].into_iter().for_each(|at| cluster.block(lagging, at, true));
+        cluster.put(leader, KEYS + 1, 100).await;
+        cluster.replace_disk(away, async |at| cluster.hosts[at].restore(&copy)).await;
+        cluster.hosts[leader].crash(Crash::Kill).await;
+        cluster.world.net.heal();
+        for _ in 0..10 {
+            for at in [away, lagging] {
+                if let Some(keys) = cluster.keys(at, false).await.filter(|keys| *keys != 61) {
+                    let text = format!("{keys} keys of 61");
+                    return cluster
+                        .violated("acknowledged writes stay (src/raft/recovery/rejoin.rs)", text);
+                }
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        cluster.hosts[leader].start().await;
+        check_convergence(&cluster.world, &cluster.hosts).await;
+    })
+}

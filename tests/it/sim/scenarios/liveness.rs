@@ -1,0 +1,284 @@
+//! Two liveness invariants, under hung and full disks, expensive entries and outages:
+//!
+//! - A lease that is renewed on time survives, and one that is not expires within its TTL plus the stall.
+//! - A connected client learns of a change within a bound, or is disconnected.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use quorate::clock;
+use quorate::member::{ConnectionStatus, Member, Registration};
+use quorate::pb::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
+use quorate::pb::quorate::command::{RedisCommand, RedisCommands};
+use quorate_redis::reply::Reply as RedisReply;
+use quorate_zookeeper::{Command, Grant, PASSWORD_BYTES};
+use tokio::time::sleep;
+
+use crate::sim::machines::host::{Crash, Host, NO_ROOM};
+use crate::sim::plan::Plan;
+use crate::sim::run::connection;
+use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
+use crate::support::history::{Op, Outcome, Reply};
+use crate::support::workload::ClusterClient;
+
+const SURVIVES: &str = "a lease that is renewed on time survives (docs/limits.md)";
+const EXPIRES: &str = "a lease expires within its TTL plus the stall (docs/limits.md)";
+const LEARNS: &str = "a connected client learns of a change within a bound (src/raft/health.rs)";
+
+const LEASE: i64 = 5;
+const TTL: Duration = Duration::from_secs(5);
+
+/// How long a trouble lasts: much longer than the TTL.
+const TROUBLE_TIME: Duration = Duration::from_secs(20);
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What happens to some of the members.
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    LogHangs,
+    StateHangs,
+    DiskIsFull,
+    Paused,
+    CutOff,
+}
+
+impl SimCluster {
+    fn set_trouble(&self, trouble: Trouble, at: usize, is_on: bool) {
+        let host = &self.hosts[at];
+        match trouble {
+            Trouble::LogHangs => host.stall(if is_on { TROUBLE_TIME } else { Duration::ZERO }),
+            Trouble::StateHangs => host.hang_state(is_on),
+            Trouble::DiskIsFull => {
+                let used: usize = host.disk().files().values().map(Vec::len).sum();
+                host.disk().limit_bytes(is_on.then_some(used as u64));
+            }
+            Trouble::Paused => host.pause(is_on),
+            Trouble::CutOff => {
+                let others = (0..self.hosts.len()).filter(|other| *other != at);
+                others.for_each(|other| self.block(at, other, is_on));
+            }
+        }
+    }
+
+    async fn call(&self, at: usize, op: Op) -> Outcome {
+        connection(&self.world, &self.hosts, at).call(op).await
+    }
+
+    async fn grant(&self, at: usize) {
+        let grant = LeaseGrantRequest { id: LEASE, ttl: TTL.as_secs().cast_signed() };
+        let granted = self.call(at, Op::Grant(grant)).await;
+        assert!(matches!(granted, Outcome::Ok(_)), "{granted:?}");
+    }
+
+    /// Sends a keep-alive, and returns the promised time; `None` without a response.
+    async fn keep_alive(&self, at: usize) -> Option<Duration> {
+        match self.call(at, Op::KeepAlive(LeaseKeepAliveRequest { id: LEASE })).await {
+            Outcome::Ok(Reply::KeepAlive(reply)) => Some(SECOND * reply.ttl as u32),
+            _ => None,
+        }
+    }
+
+    /// Renews the lease as clientv3 does, for `time`. Such a client gives up when the promised time has passed.
+    async fn renew_for(&self, at: usize, time: Duration) {
+        let end = clock::now() + time;
+        while clock::now() < end {
+            match self.keep_alive(at).await {
+                Some(promised) if !promised.is_zero() => sleep(promised / 3).await,
+                answer => return self.violated(SURVIVES, format!("the answer was {answer:?}")),
+            }
+        }
+    }
+
+    fn has_lease(&self, at: usize) -> bool {
+        self.hosts[at].with(|member, _| member.state().lease(LEASE).is_some()) != Some(false)
+    }
+
+    async fn check_expiry(&self, at: usize, limit: Duration) {
+        sleep(limit).await;
+        if self.has_lease(at) {
+            self.violated(EXPIRES, format!("it exists {limit:?} after its last renewal"));
+        }
+    }
+}
+
+async fn redis(host: &Host, words: &[&'static str]) -> Option<RedisReply> {
+    let arguments = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+    let commands = vec![RedisCommand { database: 0, arguments }];
+    let commands = RedisCommands { commands, ..RedisCommands::default() };
+    host.call(|member, client| async move { member.redis_write(&client, commands).await })
+        .await??
+        .pop()
+}
+
+/// Regression: keep-alives waited for expensive entries, and the lease expired meanwhile.
+pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
+    // A script takes up to this long.
+    let script_time = TTL;
+    let plan =
+        Plan { blocking_max: script_time, snapshot_count: 10_000, ..Plan::without_faults(seed) };
+    run_scenario_in(plan, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        // Raising the feature level blocks, too.
+        sleep(2 * script_time).await;
+        cluster.grant(leader).await;
+        let is_over = Cell::new(false);
+        let scripts = join_all(cluster.hosts.iter().map(async |host| {
+            while !is_over.get() {
+                redis(host, &["eval", "return 1", "0"]).await;
+            }
+        }));
+        let holder = async {
+            cluster.renew_for((leader + seed as usize) % 3, 3 * TROUBLE_TIME).await;
+            cluster.check_expiry(leader, TTL + 3 * script_time).await;
+            is_over.set(true);
+        };
+        join(scripts, holder).await;
+    })
+}
+
+/// Regression: all leases expired at once when a majority came back, before their clients could renew them.
+pub(crate) fn outages_do_not_count_against_leases(seed: u64) -> Vec<String> {
+    let troubles = [Trouble::LogHangs, Trouble::StateHangs, Trouble::Paused, Trouble::CutOff];
+    let scenario = |trouble| {
+        run_scenario(seed, async |cluster| {
+            let leader = cluster.leader(0..3).await;
+            cluster.settle().await;
+            cluster.grant(leader).await;
+            let key_ttl = TROUBLE_TIME * 2;
+            redis(&cluster.hosts[leader], &["set", "k", "v", "px", "40000"]).await;
+            let set_at = clock::now();
+            (0..3).for_each(|at| cluster.set_trouble(trouble, at, true));
+            // The client tries until it backs off.
+            let attempts = async {
+                for _ in 0..3 {
+                    join(cluster.keep_alive(leader), sleep(TTL / 3)).await;
+                }
+            };
+            join(attempts, sleep(TROUBLE_TIME)).await;
+            (0..3).for_each(|at| cluster.set_trouble(trouble, at, false));
+            sleep(SECOND).await;
+            while cluster.keep_alive(leader).await.is_none() {
+                sleep(SECOND / 10).await;
+            }
+            cluster.renew_for(leader, TTL).await;
+            cluster.check_expiry(leader, TTL + 2 * SECOND).await;
+
+            let expected = (set_at + key_ttl).saturating_duration_since(clock::now()).as_millis();
+            match redis(&cluster.hosts[leader], &["pttl", "k"]).await {
+                Some(RedisReply::Integer(left)) if expected.abs_diff(left.max(0) as u128) < 200 => {
+                }
+                left => {
+                    let what = format!("{left:?} instead of {expected} ms");
+                    cluster.violated("TTLs of Redis keys do not stretch (docs/redis.md)", what);
+                }
+            }
+        })
+    };
+    with_each(&troubles, scenario)
+}
+
+/// Runs `scenario` with each of `troubles`, and adds the trouble to its violations.
+fn with_each(troubles: &[Trouble], scenario: impl Fn(Trouble) -> Vec<String>) -> Vec<String> {
+    let run =
+        |&trouble| scenario(trouble).into_iter().map(move |text| format!("{text} ({trouble:?})"));
+    troubles.iter().flat_map(run).collect()
+}
+
+/// Regression: the member that was elected after an outage counted the time without a leader.
+pub(crate) fn new_leader_does_not_count_an_outage(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        let (restarted, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.settle().await;
+        // Only the survivor gets the grant, so only it can be elected.
+        cluster.hosts[restarted].crash(Crash::Kill).await;
+        cluster.grant(survivor).await;
+        cluster.hosts[leader].crash(Crash::Kill).await;
+        sleep(TROUBLE_TIME).await;
+        cluster.hosts[restarted].start().await;
+        cluster.leader(std::iter::once(survivor)).await;
+        sleep(2 * SECOND).await;
+        cluster.renew_for(survivor, TTL).await;
+        cluster.check_expiry(survivor, TTL + SECOND).await;
+    })
+}
+
+/// Regression: the only member answered no keep-alives while its disk hung.
+pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { members: 1, ..Plan::without_faults(seed) }, async |cluster| {
+        cluster.leader(0..1).await;
+        cluster.settle().await;
+        cluster.grant(0).await;
+        cluster.renew_for(0, TTL).await;
+        cluster.hosts[0].stall(2 * TROUBLE_TIME);
+        cluster.renew_for(0, TROUBLE_TIME).await;
+        let asked_at = clock::now();
+        let promised = cluster.keep_alive(0).await.unwrap_or_default();
+        // The promise holds even if none of the renewals reach the disk.
+        cluster.hosts[0].crash(Crash::PowerLoss).await;
+        cluster.hosts[0].stall(Duration::ZERO);
+        cluster.hosts[0].start().await;
+        sleep((asked_at + promised).saturating_duration_since(clock::now())).await;
+        if promised.is_zero() || !cluster.has_lease(0) {
+            cluster.violated(SURVIVES, format!("it ended within the promised {promised:?}"));
+        }
+        cluster.check_expiry(0, TTL + 2 * SECOND).await;
+    })
+}
+
+/// Regression: a member that heard the leader but applied nothing kept its clients, and a leader in that state kept its
+/// leadership.
+pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<String> {
+    let troubles = [Trouble::LogHangs, Trouble::StateHangs, Trouble::DiskIsFull, Trouble::CutOff];
+    let scenario = |trouble| {
+        run_scenario(seed, async |cluster| {
+            let leader = cluster.leader(0..3).await;
+            cluster.settle().await;
+            let victim = (leader + seed as usize % 2) % 3;
+            let healthy = (leader + 2) % 3;
+            let session = cluster.hosts[victim].call(open_session).await.expect("it is healthy");
+            cluster.hosts[victim].allow_error(NO_ROOM);
+            cluster.set_trouble(trouble, victim, true);
+            // Enough to fill the free space in the log's files.
+            let changed = cluster.put(healthy, 100, 1024).await.pop_last();
+            sleep(6 * SECOND).await;
+            let seen = cluster.hosts[victim].with(|member, _| {
+                let is_connected = session.events().status() == ConnectionStatus::Open
+                    || !member.node().health().is_out_of_service;
+                is_connected.then(|| member.revision())
+            });
+            if let Some(Some(seen)) = seen.filter(|seen| *seen < changed) {
+                let what = format!("m{victim} is at {seen}, not at {changed:?}");
+                cluster.violated(LEARNS, what);
+            }
+            cluster.set_trouble(trouble, victim, false);
+            sleep(TROUBLE_TIME).await;
+            if cluster.hosts[victim].with(|member, _| member.node().is_serving()) == Some(false) {
+                cluster.violated("a member recovers (src/raft/health.rs)", format!("m{victim}"));
+            }
+        })
+    };
+    with_each(&troubles, scenario)
+}
+
+async fn open_session(
+    member: Arc<Member>,
+    client: quorate::member::Client,
+) -> Result<quorate::member::ZooKeeperConnection, quorate::member::Error> {
+    let timeout_ms = 6000;
+    let command = Command::CreateSession { password: [1; PASSWORD_BYTES], timeout_ms };
+    let register = |grant: &Grant| Registration {
+        session: grant.session,
+        epoch: grant.epoch,
+        timeout_ms,
+        ids: Vec::new(),
+        sees_all: false,
+        statistics: Arc::default(),
+    };
+    let opened = member.open_zookeeper_session(&client, command, 0, register).await;
+    Ok(opened.expect("the cluster is healthy").1)
+}

@@ -1,0 +1,127 @@
+//! Scenarios of membership changes.
+
+use std::time::Duration;
+
+use quorate::pb::quorate::peer::AddMember;
+use quorate::pb::quorate::peer::change_request::Change;
+use quorate::raft::codec::decode_stored_membership;
+use tokio::time::sleep;
+
+use crate::sim::machines::host::{Crash, REMOVED, member_id};
+use crate::sim::machines::net::peer_urls;
+use crate::sim::plan::Plan;
+use crate::sim::scenarios::{SimCluster, run_scenario, run_scenario_in};
+
+impl SimCluster {
+    /// The number of voters, if the leader has completed all membership changes.
+    pub(crate) fn settled_voters(&self) -> Option<usize> {
+        let leader = self.hosts.iter().find(|host| host.leads())?;
+        let applied = leader.with(|member, _| {
+            let stored = member.node().replica().state.read().membership();
+            decode_stored_membership(stored).expect("the member wrote it")
+        })?;
+        (applied.get_joint_config().len() == 1).then(|| applied.voter_ids().count())
+    }
+}
+
+/// A member that was added but never started does not count towards the quorum.
+pub(crate) fn a_member_that_never_starts_gets_no_vote(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        cluster.put(leader, 1, 10).await;
+        cluster.settle().await;
+        let add = AddMember { peer_urls: peer_urls(3), is_learner: false, replaces: 0 };
+        let added = cluster.hosts[leader].change_members(Change::Add(add)).await;
+        added.expect("it is up").expect("all members are there");
+        sleep(Duration::from_secs(10)).await;
+        let voters = cluster.settled_voters();
+        if voters != Some(3) {
+            let text = format!("{voters:?} vote");
+            cluster.violated(
+                "a member that never started does not vote (src/raft/membership/changes.rs)",
+                text,
+            );
+        }
+    })
+}
+
+/// A leader fails when the others have received its membership change, but before it is committed. The next leader
+/// completes the change.
+pub(crate) fn an_interrupted_change_is_completed(seed: u64) -> Vec<String> {
+    run_scenario(seed, async |cluster| {
+        let first = cluster.leader(0..3).await;
+        cluster.put(first, 1, 10).await;
+        cluster.settle().await;
+        let others = [(first + 1) % 3, (first + 2) % 3];
+        for other in others {
+            cluster.world.net.change(other, first, |link| link.is_blocked = true);
+        }
+        cluster.hosts[others[1]].allow_error(&[REMOVED]);
+        let change = cluster.hosts[first].change_members(Change::Remove(member_id(others[1])));
+        let end = async {
+            sleep(Duration::from_millis(200)).await;
+            cluster.hosts[first].crash(Crash::Kill).await;
+            cluster.world.net.heal();
+            cluster.hosts[first].start().await;
+        };
+        tokio::join!(biased; change, end);
+        sleep(Duration::from_secs(20)).await;
+        let voters = cluster.settled_voters();
+        if voters != Some(2) {
+            let text = format!("{voters:?} vote");
+            cluster
+                .violated("a new leader completes a change (src/raft/membership/changes.rs)", text);
+        }
+    })
+}
+
+/// Regression: a learner was partitioned while it was removed. No leader contacted it afterwards, and learners request
+/// no votes, so it waited forever.
+pub(crate) fn a_removed_learner_is_notified(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
+        let leader = cluster.leader(0..3).await;
+        cluster.put(leader, 1, 10).await;
+        let add = AddMember { peer_urls: peer_urls(3), is_learner: true, replaces: 0 };
+        let added = cluster.hosts[leader].change_members(Change::Add(add)).await;
+        let added = added.expect("it is up").expect("a learner may always come");
+        let learner = &cluster.hosts[3];
+        learner.allow_error(&[REMOVED]);
+        learner.replace_machine();
+        learner.start().await;
+        sleep(Duration::from_secs(5)).await;
+        (0..3).for_each(|at| cluster.block(at, 3, true));
+        let removed = cluster.hosts[leader].change_members(Change::Remove(added)).await;
+        removed.expect("it is up").expect("a learner may always go");
+        cluster.world.net.heal();
+        sleep(Duration::from_secs(30)).await;
+        if learner.is_up() {
+            let text = "it runs on".to_owned();
+            cluster
+                .violated("a removed member is notified (src/raft/peers/removed_members.rs)", text);
+        }
+    })
+}
+
+/// Regression: the only member was replaced. It tried to transfer leadership before leaving, but there was no voter to
+/// transfer it to.
+pub(crate) fn the_only_member_is_replaced(seed: u64) -> Vec<String> {
+    run_scenario_in(Plan { members: 1, spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
+        let old = cluster.leader(0..1).await;
+        cluster.put(old, 10, 10).await;
+        let replaces = member_id(old);
+        let add = AddMember { peer_urls: peer_urls(1), is_learner: false, replaces };
+        let added = cluster.hosts[old].change_members(Change::Add(add)).await;
+        added.expect("it is up").expect("a single member may always be replaced");
+        cluster.hosts[old].allow_error(&[REMOVED]);
+        cluster.hosts[1].replace_machine();
+        cluster.hosts[1].start().await;
+        sleep(Duration::from_secs(30)).await;
+        let voters = cluster.settled_voters();
+        let leads = cluster.hosts[1].leads();
+        if voters != Some(1) || !leads || cluster.hosts[old].is_up() {
+            let text = format!("{voters:?} vote, the new one leads: {leads}");
+            cluster
+                .violated("a single member can be replaced (src/raft/membership/changes.rs)", text);
+        }
+    })
+}

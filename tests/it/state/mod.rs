@@ -1,0 +1,5 @@
+//! The state machine alone, without a process.
+
+mod bench;
+pub(crate) mod model;
+mod scripts;

@@ -1,0 +1,4 @@
+//! The ZooKeeper API.
+
+mod traps;
+mod znodes;
