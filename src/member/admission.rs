@@ -9,19 +9,25 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::Either;
 use tokio::sync::oneshot;
 
-use super::{Client, Error, Member};
+use super::{Client, Error, Member, models};
 use crate::clock;
+use crate::memory::MemoryReservation;
 use crate::pb::quorate::command::command::Body;
-use crate::raft::DiskReservation;
-use crate::state::{
-    Applied, RequestError, contained_bytes, fixed_stored_bytes_max, properties, requests_in,
-};
+use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES, Store};
+use crate::state::{Api, Applied, RequestError, Space, properties, requests_in};
 
 /// A command that was admitted and queued.
 pub(super) struct Admitted {
     pub(super) outcome: oneshot::Receiver<Result<Applied, Error>>,
     /// Must be held until the command is applied.
-    _disk: Option<DiskReservation>,
+    _reservation: Option<Reservation>,
+}
+
+/// The space for a command that adds data.
+struct Reservation {
+    _disk: DiskReservation,
+    /// `None` for a small command. Boxed, to keep the future of every write small.
+    _memory: Option<Box<MemoryReservation>>,
 }
 
 impl Member {
@@ -33,38 +39,36 @@ impl Member {
         client: &'m Client,
         command: Body,
     ) -> impl Future<Output = Result<Admitted, Error>> + use<'m> {
-        let may_exceed_quota = self.quota.is_exceeded.load(Relaxed) && counts_for_quota(&command);
-        if !may_exceed_quota && let Some(bytes) = self.try_stored_bytes_max(&command) {
-            return Either::Left(ready(self.admit_with_size(client, command, bytes)));
+        let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
+            && models::counts_for_quota(Api::of_body(&command))
+            && properties(&command).adds_data;
+        if !may_exceed_quota && let Some(space) = self.try_space(&command) {
+            return Either::Left(ready(self.admit_with_space(client, command, space)));
         }
         Either::Right(Box::pin(async move {
             if may_exceed_quota {
                 self.check_quota().await?;
             }
-            let bytes = self.read_state().await.stored_bytes_max(&command);
-            self.admit_with_size(client, command, bytes)
+            let space = Space::of(&command, Some(&*self.read_state().await));
+            self.admit_with_space(client, command, space.expect("the state is known"))
         }))
     }
 
-    /// The bytes that `command` may add to the store; `None` if that depends on the state, which is locked.
-    fn try_stored_bytes_max(&self, command: &Body) -> Option<u64> {
-        let of_state = || Some(self.node.replica().state.try_read()?.stored_bytes_max(command));
-        // A ZooKeeper session has several writes in flight. One that waited would be overtaken by the next.
-        let estimate = || matches!(command, Body::Zookeeper(_)).then(|| contained_bytes(command));
-        fixed_stored_bytes_max(command).or_else(of_state).or_else(estimate)
+    /// The space that `command` needs; `None` if that depends on the state, which is locked.
+    fn try_space(&self, command: &Body) -> Option<Space> {
+        let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
+        let estimate =
+            || models::admits_in_order(Api::of_body(command)).then(|| Space::contained(command));
+        Space::of(command, None::<&Store>).or_else(of_state).or_else(estimate)
     }
 
-    fn admit_with_size(
+    fn admit_with_space(
         &self,
         client: &Client,
-        command: Body,
-        stored_bytes: u64,
+        mut command: Body,
+        space: Space,
     ) -> Result<Admitted, Error> {
-        let reserve = || {
-            let bytes = stored_bytes.max(command.encoded_len() as u64);
-            self.node.replica().reserve_disk(bytes).ok_or(RequestError::NoSpace)
-        };
-        let disk = (stored_bytes > 0).then(reserve).transpose()?;
+        let reservation = self.reserve(&mut command, space)?;
         if properties(&command).level > self.node.peers().version().cluster_version().level {
             return Err(Error::NotCapable);
         }
@@ -75,11 +79,36 @@ impl Member {
             return Err(Error::TooManyRequests);
         }
         let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
-        Ok(Admitted { outcome, _disk: disk })
+        Ok(Admitted { outcome, _reservation: reservation })
     }
-}
 
-/// Whether `--quota-backend-bytes` applies to `command`. The data of the other APIs has limits of its own.
-fn counts_for_quota(command: &Body) -> bool {
-    !matches!(command, Body::Zookeeper(_)) && properties(command).adds_data
+    /// Reserves `space`, and limits an open-ended command to the room that is left.
+    fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
+        if space.stored_bytes == 0 {
+            return Ok(None);
+        }
+        let reservation = self.reserve_fixed(space);
+        if space.is_open_ended {
+            let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
+            let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
+            // A short script needs no space if it may add nothing. So locks can be released on a full member.
+            let is_short = space.stored_bytes <= SMALL_COMMAND_BYTES;
+            match reservation {
+                Ok(_) => _ = self.limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
+                Err(_) if is_short && self.limit_growth(command, 0) => return Ok(None),
+                Err(_) => {}
+            }
+        }
+        reservation.map(Some)
+    }
+
+    fn reserve_fixed(&self, space: Space) -> Result<Reservation, Error> {
+        let disk = self.node.replica().reserve_disk(space.stored_bytes);
+        let disk = disk.ok_or(RequestError::NoSpace)?;
+        if self.memory.admits_small(space.memory_bytes) {
+            return Ok(Reservation { _disk: disk, _memory: None });
+        }
+        let memory = self.memory.reserve(space.memory_bytes, space.stored_bytes);
+        Ok(Reservation { _disk: disk, _memory: Some(Box::new(memory.ok_or(Error::NoMemory)?)) })
+    }
 }

@@ -13,20 +13,26 @@ use super::defragmentation::PendingDefragmentation;
 use super::dynamodb::LocalDynamoDbState;
 use super::history::StateHistory;
 use super::lessor::{self, Lessor};
+use super::model_clocks::ModelClocks;
 use super::propose::{Proposer, ProposerOptions};
 use super::quota::Quota;
 use super::rate_limiter::RateLimiter;
 use super::read_rounds::ReadRounds;
-use super::redis::{LocalRedisState, PubSub};
+use super::redis::{LocalRedisState, PubSub, RedisClock};
+use super::wall_clock::WallClock;
 use super::worker::WorkerMessage;
 use super::zookeeper::LocalZooKeeperState;
 use super::{Client, Member, MemberOptions, OperationCounts, Worker};
 use crate::identity::Identity;
+use crate::memory::ProcessMemory;
 use crate::pb::quorate::command::Proposal;
 use crate::raft::{GroupId, Node, Observer};
 use crate::state::{Applied, Event, Response};
 use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
+
+/// The outcomes of an entry may take this much memory even if the member is short of it.
+const OUTCOME_BYTES_MIN: usize = 16 << 20;
 
 /// Builds a member in two steps. Raft is started between them, because it needs the member's observer, and the member
 /// needs raft.
@@ -39,6 +45,8 @@ pub struct MemberBuilder {
     lessor: Arc<Lessor>,
     compactor_woken: mpsc::UnboundedReceiver<()>,
     feed: Arc<Feed>,
+    memory: Arc<ProcessMemory>,
+    wall_clock: Arc<WallClock>,
     redis: LocalRedisState,
     zookeeper: Arc<LocalZooKeeperState>,
     workers: Vec<Arc<Worker>>,
@@ -64,9 +72,10 @@ impl MemberBuilder {
             request_bytes_max: options.request_bytes_max,
             request_timeout: options.request_timeout,
         };
-        let redis = LocalRedisState::default();
-        let redis_clock = Arc::clone(&redis.clock);
-        let proposer = Arc::new(Proposer::new(proposer_options, workers.clone(), redis_clock));
+        let wall_clock = Arc::new(WallClock::default());
+        let redis = LocalRedisState::new(Arc::new(RedisClock::new(Arc::clone(&wall_clock))));
+        let clocks = ModelClocks::new(Arc::clone(&redis.clock));
+        let proposer = Arc::new(Proposer::new(proposer_options, workers.clone(), clocks));
         let lessor = Lessor::new(
             identity.member_id.0,
             options.request_timeout,
@@ -78,6 +87,7 @@ impl MemberBuilder {
         let (compactor, compactor_woken) =
             Compactor::new(Arc::clone(&counts), workers.clone(), options.compaction_pace);
         MemberBuilder {
+            memory: ProcessMemory::new(options.process_bytes_max),
             identity,
             options,
             counts,
@@ -86,6 +96,7 @@ impl MemberBuilder {
             lessor,
             compactor_woken,
             feed,
+            wall_clock,
             redis,
             zookeeper: Arc::new(LocalZooKeeperState::new(workers.len())),
             workers,
@@ -102,6 +113,7 @@ impl MemberBuilder {
             compactor: Arc::clone(&self.compactor),
             lessor: Arc::clone(&self.lessor),
             feed: Arc::clone(&self.feed),
+            memory: Arc::clone(&self.memory),
             pubsub: Arc::clone(&self.redis.pubsub),
             zookeeper: Arc::clone(&self.zookeeper),
             workers: self.workers.clone(),
@@ -143,6 +155,8 @@ impl MemberBuilder {
             compactor: self.compactor,
             lessor: self.lessor,
             read_rounds,
+            memory: self.memory,
+            wall_clock: self.wall_clock,
             redis: self.redis,
             zookeeper: self.zookeeper,
             dynamodb: LocalDynamoDbState::default(),
@@ -189,6 +203,7 @@ struct MemberObserver {
     compactor: Arc<Compactor>,
     lessor: Arc<Lessor>,
     feed: Arc<Feed>,
+    memory: Arc<ProcessMemory>,
     pubsub: Arc<PubSub>,
     zookeeper: Arc<LocalZooKeeperState>,
     workers: Vec<Arc<Worker>>,
@@ -207,6 +222,11 @@ impl MemberObserver {
 impl Observer for MemberObserver {
     fn awaits(&self, group: GroupId) -> bool {
         self.proposer.awaits(group)
+    }
+
+    fn outcome_bytes_max(&self) -> usize {
+        // An outcome is copied into its response, and each of the two buffers may have grown to twice its content.
+        usize::try_from(self.memory.room_bytes() / 4).unwrap_or(usize::MAX).max(OUTCOME_BYTES_MIN)
     }
 
     fn workers_yielded(&self) -> BoxFuture<'static, ()> {

@@ -9,16 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_dynamodb::Command as TablesCommand;
-use quorate_zookeeper::Command as TreeCommand;
 
-use super::{Client, Error, Member};
+use super::{Client, Error, Member, models};
 use crate::clock;
 use crate::level::V0_3;
 use crate::limits;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer::{HashReply, ModelSum};
 use crate::state::{ModelKind, RequestError};
@@ -45,13 +42,13 @@ fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u
 }
 
 /// Like [`differing_members`], for a data model. Compares the newest checksum that all members with checksums have in
-/// common. `sums_of` returns the checksums of a member.
+/// common.
 fn differing_in_model(
     replies: &[(u64, HashReply)],
     members: usize,
-    sums_of: fn(&HashReply) -> &[ModelSum],
+    kind: ModelKind,
 ) -> BTreeSet<u64> {
-    let all = replies.iter().map(|(id, it)| (*id, sums_of(it)));
+    let all = replies.iter().map(|(id, it)| (*id, models::sums_in(it, kind)));
     let all: Vec<(u64, &[ModelSum])> = all.filter(|(_, sums)| !sums.is_empty()).collect();
     let sum_at = |sums: &[ModelSum], time_unix_ms| {
         sums.iter().find(|sum| sum.time_unix_ms == time_unix_ms).map(|sum| sum.sum)
@@ -69,9 +66,8 @@ fn differing_in_model(
 
 /// The members whose etcd keys or other data differ from the rest.
 fn all_differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
-    let models: [fn(&HashReply) -> &[ModelSum]; 3] =
-        [|it| &it.redis, |it| &it.zookeeper, |it| &it.dynamodb];
-    let in_models = models.into_iter().flat_map(|sums| differing_in_model(replies, members, sums));
+    let in_models =
+        ModelKind::ALL.into_iter().flat_map(|kind| differing_in_model(replies, members, kind));
     differing_members(replies, members).into_iter().chain(in_models).collect()
 }
 
@@ -139,18 +135,15 @@ impl Member {
 
     /// Writes to each data model in use, because the checksum for a time is saved with the first log entry after it.
     async fn complete_model_sums(&self, client: &Client) {
-        let (is_raised, uses) = {
+        let mut used = ModelKind::ALL.to_vec();
+        {
             let state = self.node.replica().state.read_async().await;
-            let kinds = [ModelKind::Redis, ModelKind::ZooKeeper, ModelKind::DynamoDb];
-            (state.level() >= V0_3, kinds.map(|kind| state.uses_model(kind)))
-        };
-        // These commands are no-ops, and share a log entry.
-        let redis = Body::Redis(RedisCommands::default());
-        let zookeeper = Body::Zookeeper(TreeCommand::RenewSessions(Vec::new()).encode().into());
-        let dynamodb = Body::Dynamodb(TablesCommand::work().encode().into());
-        let commands = [redis, zookeeper, dynamodb].into_iter().zip(uses);
-        let used = commands.filter(|(_, is_used)| is_raised && *is_used);
-        drop(join_all(used.map(|(command, _)| self.propose(client, command))).await);
+            used.retain(|kind| state.level() >= V0_3 && state.uses_model(*kind));
+        }
+        // The commands share a log entry.
+        drop(
+            join_all(used.into_iter().map(|kind| self.propose(client, models::no_op(kind)))).await,
+        );
     }
 
     /// The checksums of all members that respond, starting with this one, and the number of members.

@@ -60,6 +60,9 @@ pub enum Error {
     /// A limit of this member was reached. The request can be retried later.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
+    /// The write does not fit into this member's memory, and was not executed.
+    #[error("the member is short of memory; delete some data, or give the members more memory")]
+    NoMemory,
     /// The response of a read is too large for this member.
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),

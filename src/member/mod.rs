@@ -25,6 +25,7 @@
 //! | `login` | authenticating clients, and access to users and roles |
 //! | `maintenance` | automatic compaction, defragmentation |
 //! | `members` | cluster membership |
+//! | `models`, `model_clocks` | what differs between the data models; the clocks that a leader sets in them |
 //! | `peers` | requests from other members |
 //! | `propose` | writes: queue, log entries, outcomes |
 //! | `quota`, `quota_alarm` | `--quota-backend-bytes` and its alarm |
@@ -32,6 +33,7 @@
 //! | `rate_limits`, `rate_limiter` | limits for the writes of users |
 //! | `read_rounds` | linearizable reads |
 //! | `redis/` | commands, pub/sub and eviction for Redis clients |
+//! | `wall_clock` | the time of day on which most members agree |
 //! | `watch`, `history` | watch streams, and past events for their watchers |
 //! | `zookeeper/` | commands, sessions and watches of ZooKeeper clients |
 //! | `worker` | returning results to worker threads |
@@ -47,6 +49,7 @@ use crate::clock;
 pub use crate::config::{CompactionPace, CorruptionChecks};
 use crate::identity::Identity;
 use crate::limits;
+use crate::memory::ProcessMemory;
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::pb::quorate::command::{PublishMember, command::Body};
 use crate::raft::{Node, Store};
@@ -75,6 +78,8 @@ pub(crate) mod lessor;
 mod login;
 mod maintenance;
 mod members;
+mod model_clocks;
+mod models;
 mod peers;
 mod propose;
 mod quota;
@@ -85,6 +90,7 @@ mod rate_limits;
 mod read_rounds;
 mod redis;
 mod usage;
+mod wall_clock;
 mod watch;
 pub(crate) mod worker;
 mod zookeeper;
@@ -125,6 +131,7 @@ use quota::Quota;
 use rate_limiter::RateLimiter;
 use read_rounds::ReadRounds;
 use redis::LocalRedisState;
+use wall_clock::WallClock;
 use zookeeper::LocalZooKeeperState;
 
 /// The grace period after an expensive entry, in which the entries queued behind it can still report their outcomes.
@@ -158,6 +165,8 @@ pub struct MemberOptions {
     pub lease_ttl_seconds_min: i64,
     /// `--quota-backend-bytes`: writes are refused above this size; 0 means no limit.
     pub quota_bytes: i64,
+    /// The memory that the process may use; `None` if writes are not limited by it.
+    pub process_bytes_max: Option<u64>,
     /// `--quorate-dynamodb-memory-bytes`: above this size of the tables, requests that add data are refused.
     pub dynamodb_bytes_max: u64,
     /// `--quorate-dynamodb-stream-bytes`: above this size of all streams, old changes are removed.
@@ -192,6 +201,8 @@ pub struct Member {
     compactor: Arc<Compactor>,
     lessor: Arc<Lessor>,
     read_rounds: Arc<ReadRounds>,
+    memory: Arc<ProcessMemory>,
+    wall_clock: Arc<WallClock>,
     redis: LocalRedisState,
     zookeeper: Arc<LocalZooKeeperState>,
     dynamodb: LocalDynamoDbState,
@@ -407,10 +418,8 @@ impl Member {
                 elected_at = Some(now);
             }
             self.update_rate_limits();
-            self.maintain_redis(&client);
-            self.watch_redis_master();
-            self.maintain_zookeeper(&client);
-            self.maintain_dynamodb(&client);
+            self.memory.measure();
+            self.maintain_models(&client);
             let has_leader = self.node.leader().is_some();
             self.proposer.fail_timed_out(now, awaits_outcomes, |timed_out| {
                 self.timeout_error(&timed_out, has_leader, elected_at)

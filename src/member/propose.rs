@@ -37,15 +37,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Error;
 use super::batching::Role;
-use super::redis::RedisClock;
+use super::model_clocks::ModelClocks;
+use super::models;
 use super::worker::{Reply, ReplySlot, Worker, WorkerMessage};
-use super::zookeeper::ZooKeeperTerm;
 use crate::clock;
 use crate::limits;
-use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, Group, Proposal};
 use crate::raft::{GroupId, Leadership, Node, Store, WriteError};
-use crate::state::{Applied, RequestError};
+use crate::state::{Api, Applied, RequestError};
 use crate::tasks;
 
 use entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
@@ -75,8 +74,7 @@ pub(crate) struct Proposer {
     in_flight: Arc<Semaphore>,
     pending: Mutex<BTreeMap<u64, PendingGroup>>,
     workers: Vec<Arc<Worker>>,
-    redis_clock: Arc<RedisClock>,
-    zookeeper_term: ZooKeeperTerm,
+    clocks: ModelClocks,
     revocations: Arc<Revocations>,
 }
 
@@ -129,7 +127,7 @@ impl Proposer {
     pub(crate) fn new(
         options: ProposerOptions,
         workers: Vec<Arc<Worker>>,
-        redis_clock: Arc<RedisClock>,
+        clocks: ModelClocks,
     ) -> Self {
         Proposer {
             member_id: options.member_id,
@@ -141,16 +139,15 @@ impl Proposer {
             separate_queued: Notify::new(),
             in_flight: Arc::new(Semaphore::new(limits::PROPOSALS_IN_FLIGHT_MAX)),
             pending: Mutex::default(),
-            redis_clock,
-            zookeeper_term: ZooKeeperTerm::default(),
+            clocks,
             revocations: Arc::default(),
             workers,
         }
     }
 
-    /// Called when the leader has lost its majority. The next command restarts the timeouts of ZooKeeper's sessions.
+    /// See [`ModelClocks::majority_lost`].
     pub(crate) fn majority_lost(&self) {
-        self.zookeeper_term.majority_lost();
+        self.clocks.majority_lost();
     }
 
     /// The leases that this member is revoking as the leader.
@@ -172,13 +169,7 @@ impl Proposer {
         command: Command,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
         let bytes = command.encoded_len();
-        let bytes_max = match command.body {
-            Some(Body::Redis(_)) => limits::REDIS_REQUEST_BYTES_MAX,
-            // The API has a limit of its own for each request.
-            Some(Body::Zookeeper(_)) => limits::REQUEST_BYTES_MAX,
-            Some(Body::Dynamodb(_)) => limits::DYNAMODB_REQUEST_BYTES_MAX,
-            _ => self.request_bytes_max,
-        };
+        let bytes_max = models::request_bytes_max(Api::of(&command), self.request_bytes_max);
         if bytes + limits::COMMAND_OVERHEAD_BYTES > bytes_max {
             return Err(RequestError::RequestTooLarge.into());
         }

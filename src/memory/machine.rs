@@ -7,11 +7,13 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::metrics::Process;
 
-/// The lowest of the machine's memory, the limits of the process's cgroup and its ancestors, and `RLIMIT_AS`.
-pub(super) fn memory_bytes() -> usize {
+/// The lowest of the machine's memory, the limits of the process's cgroup and its ancestors, `RLIMIT_AS`, and
+/// `RLIMIT_RSS`. Linux does not enforce the last one, so it only tells the member how much to use.
+pub fn memory_bytes() -> usize {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = Some(Process::read().machine_bytes).filter(|bytes| *bytes > 0);
-    let limits = [machine, cgroup_limit(read), getrlimit(Resource::As).current];
+    let rlimit = |resource| getrlimit(resource).current;
+    let limits = [machine, cgroup_limit(read), rlimit(Resource::As), rlimit(Resource::Rss)];
     let lowest = limits.into_iter().flatten().min();
     lowest.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }

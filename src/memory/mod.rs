@@ -15,12 +15,14 @@
 //!
 //! - `account`: the limit, admission of connections, and checks for clients that do not read. `ledger`: its decisions.
 //! - `consumer`: a connection. `charge`: a part of its memory. `machine`: the memory that the process may use.
+//! - `process`: the memory that the process has left for writes.
 
 mod account;
 mod charge;
 mod consumer;
 mod ledger;
 mod machine;
+mod process;
 #[cfg(test)]
 mod tests;
 
@@ -28,3 +30,5 @@ pub use account::Account;
 pub use charge::{Charge, OutOfMemory, SMALL_BYTES_MAX};
 pub use consumer::Consumer;
 pub use ledger::ClientKind;
+pub use machine::memory_bytes;
+pub use process::{MemoryReservation, ProcessMemory};

@@ -107,7 +107,7 @@ pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,
     TcpConnector, Transport, TransportError,
 };
-pub use quorate_space::DiskReservation;
+pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
 pub use recovery::crashing_entry::EntryStatus;
 pub use recovery::rejoin::rejoin_check;
 pub use recovery::replay_marker::ReplayMarker;
@@ -139,6 +139,8 @@ pub trait Observer: Send + Sync + 'static {
     /// Whether requests on this member await the outcomes of a group. If not, the outcomes omit the data that only a
     /// client would read.
     fn awaits(&self, group: GroupId) -> bool;
+    /// The memory that the outcomes of the next entry may take.
+    fn outcome_bytes_max(&self) -> usize;
     /// Completes once every worker thread has finished the task that it is running now.
     fn workers_yielded(&self) -> BoxFuture<'static, ()>;
     /// A group was applied. `outcomes` has one element per command.

@@ -225,6 +225,11 @@ impl Replica {
         self.log.accepts(bytes <= SMALL_COMMAND_BYTES).then(|| self.disk.reserve(bytes))?
     }
 
+    /// The most that further commands can store without using the reserve. Makes no system call.
+    pub fn disk_room_bytes(&self) -> u64 {
+        self.disk.room_bytes()
+    }
+
     /// Whether the storage waits for disk space. Applying pauses, too, once its backlog is full.
     pub fn is_storage_paused(&self) -> bool {
         self.disk.state.is_paused()

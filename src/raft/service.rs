@@ -341,7 +341,7 @@ impl Peer for PeerService {
         };
         let (base, begins_empty) = match (standing, self.running.get()) {
             (Standing::Blank, _) => self.bootstrap_status.answer(from, caller_base),
-            (Standing::New, Some(running)) => (running.node.initial_base(), false),
+            (Standing::New, Some(running)) => (running.node.initial_base().await, false),
             _ => (None, false),
         };
         let standing = standing.into();

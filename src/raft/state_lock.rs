@@ -18,8 +18,9 @@
 //! **Invariant:** only the raft thread makes the state busy, and only while the current task awaits. So a task on that
 //! thread that has found the state idle may read it until its next `await`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -29,6 +30,7 @@ use super::Store;
 use super::membership::member_list::list_members;
 use crate::pb::etcdserverpb::{AlarmMember, Member};
 use crate::storage::Backend;
+use crate::tasks::Scope;
 
 /// How long the raft thread blocks on a contended lock, which is usually released within microseconds. On timeout, it
 /// lets other tasks run for equally long before it tries again.
@@ -41,6 +43,8 @@ pub struct StateLock {
     backend: Mutex<Arc<Box<dyn Backend>>>,
     revision: AtomicI64,
     is_busy: AtomicBool,
+    /// The thread that makes the state busy.
+    raft_thread: OnceLock<ThreadId>,
     /// Number of writers on the raft thread that have waited for [`LOCK_TIMEOUT`].
     starved_writers: AtomicUsize,
     /// Notified when the state is no longer busy, and when a starved writer has the lock.
@@ -140,6 +144,7 @@ impl StateLock {
             revision: AtomicI64::new(state.revision()),
             state: RwLock::new(state),
             is_busy: AtomicBool::new(false),
+            raft_thread: OnceLock::new(),
             starved_writers: AtomicUsize::new(0),
             idle: Notify::new(),
             summary: Mutex::default(),
@@ -148,12 +153,22 @@ impl StateLock {
 
     /// Locks for reading, on a thread that may block.
     pub fn read(&self) -> RwLockReadGuard<'_, Store> {
+        debug_assert!(!self.would_block_raft(), "the raft thread must use `read_async`");
         self.state.read()
     }
 
     /// Locks for writing, on a thread that may block.
     pub fn write(&self) -> RwLockWriteGuard<'_, Store> {
+        debug_assert!(!self.would_block_raft(), "the raft thread must use `write_async`");
         self.state.write()
+    }
+
+    /// Whether this is the raft thread, and would wait for an expensive entry.
+    fn would_block_raft(&self) -> bool {
+        // The simulation runs all threads of a member on one.
+        self.is_busy()
+            && Scope::current().is_none()
+            && self.raft_thread.get() == Some(&thread::current().id())
     }
 
     /// Locks for reading, in a task on the raft thread.
@@ -281,6 +296,7 @@ impl StateLock {
     /// thread.
     pub(super) fn begin_long_apply(&self, state: &Store) -> LongApply<'_> {
         *self.summary.lock() = Some(Arc::new(StateSummary::of(state)));
+        self.raft_thread.get_or_init(|| thread::current().id());
         self.is_busy.store(true, Ordering::Release);
         LongApply(self)
     }

@@ -183,6 +183,7 @@ fn apply_commands(
     before: &dyn Fn(usize),
 ) -> io::Result<()> {
     let began = clock::now();
+    state.limit_results(replica.observer.outcome_bytes_max());
     let commands = commands_of(replica, proposal);
     let before = |position| {
         before(position);

@@ -29,7 +29,7 @@ use crate::config::{self, ClusterState, Config};
 use crate::data_dir::DataDir;
 use crate::identity::{Identity, MemberId};
 use crate::member::{AutoCompaction, Member, MemberOptions, WorkerThread, ZooKeeperOptions};
-use crate::memory::Account;
+use crate::memory::{self, Account};
 use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
 use crate::net::connection::{self, Services};
@@ -352,6 +352,7 @@ fn member_options(config: &Config) -> Result<MemberOptions, AuthSetupError> {
         txn_ops_max: config.max_txn_ops,
         lease_ttl_seconds_min: min_lease_ttl_seconds(config),
         quota_bytes: config.quota_backend_bytes.map_or(0, u64::cast_signed),
+        process_bytes_max: Some(memory::memory_bytes() as u64),
         dynamodb_bytes_max: config.dynamodb.memory_bytes_max,
         dynamodb_stream_bytes_max: config.dynamodb.stream_bytes_max,
         zookeeper: ZooKeeperOptions {

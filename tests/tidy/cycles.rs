@@ -9,7 +9,6 @@ const KNOWN: &[&[&str]] = &[
     &["recovery", "writer"],
     &["record", "segment"],
     &["sled", "sled/handles", "sled/pack", "sled/writer"],
-    &["lease", "renewals"],
     &["watch/hub", "watch/stream"],
     &["net/connection", "net/listen"],
     &["api/http", "api/http/probes"],

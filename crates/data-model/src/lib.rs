@@ -34,7 +34,7 @@ pub struct Journal {
 /// Data with commands of its own, as a function of the log.
 pub trait DataModel: Default {
     /// What happened to the data, for clients that wait or watch.
-    type Notice;
+    type Notice: std::fmt::Debug;
     /// Rebuilds the model from its records.
     type Loader: Loader<Model = Self>;
 

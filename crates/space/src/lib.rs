@@ -85,6 +85,11 @@ impl DiskAccount {
         Some(DiskReservation { _state: state, _log: Some(self.log.admit(logged, is_small)?) })
     }
 
+    /// The size of the pairs that fit above the reserve: the inverse of [`stored_bytes`]. Makes no system call.
+    pub fn room_bytes(&self) -> u64 {
+        self.state.available_bytes().saturating_sub(self.state.reserve_bytes()) / 3 * 2
+    }
+
     /// Whether a part of a reserve is in use, so that commands are refused. Makes no system call.
     pub fn is_low(&self) -> bool {
         self.state.is_low() || self.log.is_low()

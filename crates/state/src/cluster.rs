@@ -54,7 +54,7 @@ impl<B: Backend> State<B> {
         if after != self.cluster_version() {
             self.cluster.level = after.level.0;
             self.cluster.incarnation = after.incarnation;
-            self.redis.set_level(after.level);
+            self.models.set_level(after.level);
             if after.level >= V0_3 {
                 self.leases.adopt_keys();
             }

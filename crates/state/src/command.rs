@@ -34,11 +34,29 @@ pub enum Api {
 impl Api {
     /// The API of `command`.
     pub fn of(command: &Command) -> Api {
-        match command.body {
-            Some(Body::Redis(_)) => Api::Redis,
-            Some(Body::Zookeeper(_)) => Api::ZooKeeper,
-            Some(Body::Dynamodb(_)) => Api::DynamoDb,
-            _ => Api::Etcd,
+        command.body.as_ref().map_or(Api::Etcd, Api::of_body)
+    }
+
+    /// The API of the command with this body.
+    pub fn of_body(body: &Body) -> Api {
+        match body {
+            Body::Redis(_) => Api::Redis,
+            Body::Zookeeper(_) => Api::ZooKeeper,
+            Body::Dynamodb(_) => Api::DynamoDb,
+            Body::Put(_)
+            | Body::DeleteRange(_)
+            | Body::Txn(_)
+            | Body::Compact(_)
+            | Body::LeaseGrant(_)
+            | Body::LeaseRenew(_)
+            | Body::LeaseRevoke(_)
+            | Body::LeaseExpire(_)
+            | Body::PublishMember(_)
+            | Body::RaiseLevel(_)
+            | Body::HoldLevel(_)
+            | Body::RateLimit(_)
+            | Body::Alarm(_)
+            | Body::Auth(_) => Api::Etcd,
         }
     }
 

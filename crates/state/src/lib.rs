@@ -55,7 +55,7 @@ pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
 pub use compact::pins::Pin;
-pub use cost::stored_bytes::{contained_bytes, fixed_stored_bytes_max};
+pub use cost::space::Space;
 pub use error::RequestError;
 pub use kv::creation::CreatedKey;
 pub use kv::encoded_kvs::FetchedPair;
@@ -68,8 +68,8 @@ pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::{check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
 pub use models::dynamodb::read_changes;
+pub use models::kind::ModelKind;
 pub use models::store::ModelExport;
-pub use models::sums::ModelKind;
 pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
     Response, TxnOpResult, TxnResult,
@@ -84,8 +84,7 @@ use compact::pins::Pins;
 use kv::range::View;
 use kv::write::{Changes, PendingWrites, WriteTxn};
 use lease::Leases;
-use models::redis::Redis;
-use models::store::ModelStore;
+use models::all::Models;
 use mvcc::index::Index;
 use quorate_proto::etcdserverpb::CompactionRequest;
 use quorate_proto::quorate::command::auth_change::Change;
@@ -116,10 +115,9 @@ pub struct State<B> {
     leases: Leases,
     compaction: Compaction,
     pins: Pins,
-    redis: Redis,
-    dynamodb: ModelStore<quorate_dynamodb::Tables>,
-    zookeeper: ModelStore<quorate_zookeeper::Tree>,
-    zookeeper_notices: Vec<quorate_zookeeper::Notice>,
+    models: Models,
+    /// See [`State::limit_results`].
+    result_bytes_max: usize,
 }
 
 impl<B: Backend> State<B> {
@@ -166,6 +164,12 @@ impl<B: Backend> State<B> {
     /// The number of live keys.
     pub fn key_count(&self) -> i64 {
         self.index.count(KeyRange::Span { start: b"", end: None })
+    }
+
+    /// Limits the pairs in the results of each further entry. Those beyond the limit are omitted, which changes nothing
+    /// in the state.
+    pub fn limit_results(&mut self, bytes_max: usize) {
+        self.result_bytes_max = bytes_max;
     }
 
     /// Applies the commands of the log entry at `at` in order, and commits them in one batch.
@@ -257,10 +261,7 @@ impl<B: Backend> State<B> {
     fn commit(&mut self, mut pending: PendingWrites) -> Result<(), StorageError> {
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
-        self.redis.finish(&mut pending.metadata);
-        self.dynamodb.finish(&mut pending.metadata);
-        let notices = self.zookeeper.finish(&mut pending.metadata);
-        self.zookeeper_notices.extend(notices.into_iter().flatten());
+        self.models.finish(&mut pending.metadata);
         self.backend.commit(pending.into_batch())?;
         // Evict only after the commit: until then, the new pairs exist only in memory.
         self.index.evict();

@@ -24,8 +24,7 @@ use crate::compact::pins::Pins;
 use crate::kv::event::EventKind;
 use crate::kv::partial;
 use crate::level::Level;
-use crate::models::redis::Redis;
-use crate::models::store::ModelStore;
+use crate::models::all::Models;
 use quorate_proto::quorate::command::{Cluster, PublishMember};
 use quorate_storage::{Backend, Batch, StorageError};
 
@@ -50,8 +49,7 @@ impl<B: Backend> State<B> {
         let cluster = read_cluster(&*backend)?;
         // Data imported from etcd may contain keys whose lease no longer exists. They never expire.
         leases.attach_keys(cluster.inherited)?;
-        let mut redis = Redis::read(&*backend)?;
-        redis.set_level(Level(cluster.level));
+        let models = Models::read(&*backend, Level(cluster.level))?;
         Ok(State {
             index,
             revision,
@@ -64,10 +62,8 @@ impl<B: Backend> State<B> {
             leases,
             compaction,
             pins: Pins::default(),
-            redis,
-            dynamodb: ModelStore::read(&*backend)?,
-            zookeeper: ModelStore::read(&*backend)?,
-            zookeeper_notices: Vec::new(),
+            models,
+            result_bytes_max: usize::MAX,
             backend,
         })
     }

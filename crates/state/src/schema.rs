@@ -26,6 +26,7 @@ use std::io;
 use bytes::Bytes;
 use quorate_data_model::Slot;
 
+use super::models::kind::ModelKind;
 use super::revision::{Position, Revision};
 use quorate_storage::StorageError;
 
@@ -40,9 +41,6 @@ pub(super) const PARTIAL: &[u8] = b"mpartial";
 pub(super) const MEMBERSHIP: &[u8] = b"mmembership";
 pub(super) const COMPACT: &[u8] = b"mcompact";
 pub(super) const CLUSTER: &[u8] = b"mcluster";
-pub(super) const REDIS: &[u8] = b"mredis";
-pub(super) const DYNAMODB: &[u8] = b"mdynamodb";
-pub(super) const ZOOKEEPER: &[u8] = b"mzookeeper";
 const AUTH_PREFIX: &[u8] = b"mauth/";
 const AUTH_END: &[u8] = b"mauth0";
 const LEASE_PREFIX: &[u8] = b"mlease/";
@@ -59,14 +57,6 @@ pub(super) const RECORD_PREFIX: u8 = b'r';
 pub(super) const RECORDS_END: &[u8] = b"s";
 /// The first bytes of the record keys of all data models besides etcd's keys.
 const MODEL_PREFIXES: &[u8] = &quorate_storage::APPEND_ONLY_PREFIXES;
-/// The first byte of the keys of DynamoDB's records.
-pub(super) const DYNAMODB_PREFIX: u8 = MODEL_PREFIXES[0];
-/// The first byte of the keys of Redis's records.
-pub(super) const REDIS_PREFIX: u8 = MODEL_PREFIXES[1];
-/// The first byte of the keys of ZooKeeper's records.
-pub(super) const ZOOKEEPER_PREFIX: u8 = MODEL_PREFIXES[2];
-/// For each data model, the key of its metadata.
-const MODEL_METADATA: &[&[u8]] = &[DYNAMODB, REDIS, ZOOKEEPER];
 /// The length of a record's key.
 pub(super) const RECORD_KEY_BYTES: usize = 13;
 
@@ -76,6 +66,24 @@ pub(super) fn record_key(revision: Revision) -> [u8; RECORD_KEY_BYTES] {
     key[1..9].copy_from_slice(&revision.main.to_be_bytes());
     key[9..].copy_from_slice(&revision.sub.to_be_bytes());
     key
+}
+
+/// The first byte of the keys of a data model's records. It is smaller than that of the metadata.
+pub(super) const fn model_prefix(kind: ModelKind) -> u8 {
+    match kind {
+        ModelKind::DynamoDb => MODEL_PREFIXES[0],
+        ModelKind::Redis => MODEL_PREFIXES[1],
+        ModelKind::ZooKeeper => MODEL_PREFIXES[2],
+    }
+}
+
+/// The storage key of a data model's metadata: all of its data that is not in records.
+pub(super) const fn model_metadata_key(kind: ModelKind) -> &'static [u8] {
+    match kind {
+        ModelKind::DynamoDb => b"mdynamodb",
+        ModelKind::Redis => b"mredis",
+        ModelKind::ZooKeeper => b"mzookeeper",
+    }
 }
 
 /// The storage key of the record at `slot`, for the data model with `prefix`.
@@ -241,7 +249,8 @@ impl Progress {
 /// Whether `key` belongs to a data model other than etcd's keys.
 pub(super) fn is_of_model(key: &[u8]) -> bool {
     let has_prefix = key.first().is_some_and(|first| MODEL_PREFIXES.contains(first));
-    MODEL_METADATA.contains(&key) || has_prefix && RecordKey::of(key).is_some()
+    ModelKind::ALL.map(model_metadata_key).contains(&key)
+        || has_prefix && RecordKey::of(key).is_some()
 }
 
 /// Whether `key` exists in this layout.

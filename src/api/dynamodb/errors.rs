@@ -23,6 +23,7 @@ pub(super) fn from_member(error: &MemberError) -> Error {
         MemberError::NoLeader
         | MemberError::TimeoutNoLeader
         | MemberError::TooManyRequests
+        | MemberError::NoMemory
         | MemberError::OutOfMemory(_)
         | MemberError::NotCapable => (ErrorKind::Throttling, "the request was not executed"),
         MemberError::Request(RequestError::NoSpace) => {

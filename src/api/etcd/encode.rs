@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
-use super::grpc::{FrameBuilder, PREFIX_BYTES, Status, check_response_size};
+use super::grpc::{Code, FrameBuilder, PREFIX_BYTES, Status, check_response_size};
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::pb::mvccpb::KeyValue;
 use crate::state::{OpResult, RangeResult, Response, TxnResult};
@@ -82,6 +82,10 @@ pub(crate) fn txn(
 fn finish(frame: FrameBuilder, omitted_bytes: usize, bytes_max: usize) -> Result<Bytes, Status> {
     let frame = frame.finish();
     check_response_size(frame.len() - PREFIX_BYTES + omitted_bytes, bytes_max)?;
+    if omitted_bytes > 0 {
+        let text = "the request was executed, but its response does not fit into the memory of this member";
+        return Err(Status::new(Code::ResourceExhausted, text));
+    }
     Ok(frame)
 }
 

@@ -119,7 +119,7 @@ pub(super) fn to_redis_error(error: &Error) -> Refusal {
         Error::Request(RequestError::NoSpace) => {
             Refusal::new("OOM the disk of the cluster is full; delete something")
         }
-        Error::OutOfMemory(refusal) => Refusal(format!("OOM {refusal}").into()),
+        Error::NoMemory | Error::OutOfMemory(_) => Refusal(format!("OOM {error}").into()),
         Error::Request(refusal) => Refusal(format!("ERR {refusal}").into()),
         _ => Refusal(format!("ERR {error}; it is unknown whether the command was executed").into()),
     }

@@ -314,7 +314,8 @@ impl Session {
             let outcome = self.api.member.zookeeper_write(&self.client, &command);
             drop(command);
             let outcome = self.until(connection, outcome).await?;
-            let is_refused = matches!(outcome, Err(Error::Request(RequestError::NoSpace)));
+            let is_refused =
+                matches!(outcome, Err(Error::Request(RequestError::NoSpace) | Error::NoMemory));
             self.lacks_space = is_refused || (self.lacks_space && adding == 0);
             // If a mixed command is refused, nothing was executed. The next attempt sends the writes that add no data
             // separately, because those can succeed.
@@ -333,7 +334,7 @@ impl Session {
             Err(error) => {
                 // After these errors, the writes were certainly not executed.
                 let code = match error {
-                    Error::Request(RequestError::NoSpace) => Code::QuotaExceeded,
+                    Error::Request(RequestError::NoSpace) | Error::NoMemory => Code::QuotaExceeded,
                     Error::TooManyRequests => Code::Throttled,
                     error => return Err(error.into()),
                 };

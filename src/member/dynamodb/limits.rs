@@ -47,7 +47,7 @@ impl Member {
     /// The envelope for a command that is proposed now; `None` below feature level 3.
     pub(super) fn dynamodb_envelope(&self) -> Option<Envelope> {
         self.uses_envelopes().then(|| Envelope {
-            unix_ms: self.redis.clock.unix_ms(),
+            unix_ms: self.wall_clock.unix_ms(),
             stream_bytes_max: self.dynamodb_stream_bytes_max(),
             is_full: self.is_dynamodb_full(),
         })

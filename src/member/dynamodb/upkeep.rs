@@ -36,7 +36,7 @@ impl Member {
     /// On the leader, starts the removal of expired items and continues unfinished work. Called several times per
     /// second.
     pub(in crate::member) fn maintain_dynamodb(self: &Arc<Self>, client: &Client) {
-        let unix_seconds = self.redis.clock.unix_ms() / 1000;
+        let unix_seconds = self.wall_clock.unix_ms() / 1000;
         let (is_due, has_expiry, must_trim, totals) = {
             // Skipped while the state is locked; the next call is soon.
             let Some(state) = self.node.replica().state.try_read() else { return };
@@ -68,7 +68,7 @@ impl Member {
     /// Writes one log entry per step until there is nothing left to do, or [`STEPS_MAX`] is reached.
     async fn run_dynamodb_upkeep(&self, client: &Client) {
         // The time of the majority, so that items do not expire early if this member's clock is wrong.
-        let unix_seconds = self.redis.clock.majority_unix_ms(&self.node).await / 1000;
+        let unix_seconds = self.wall_clock.majority_unix_ms(&self.node).await / 1000;
         for _ in 0..STEPS_MAX {
             let command = {
                 let state = self.node.replica().state.read_async().await;

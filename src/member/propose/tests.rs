@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::watch::{Feed, Hub};
 
@@ -15,7 +16,7 @@ fn proposer() -> Proposer {
         request_bytes_max: limits::REQUEST_BYTES_MAX,
         request_timeout: Duration::from_secs(7),
     };
-    Proposer::new(options, vec![worker], Arc::default())
+    Proposer::new(options, vec![worker], ModelClocks::default())
 }
 
 fn put(bytes: usize) -> Command {

@@ -5,7 +5,6 @@ use std::time::Instant;
 use prost::Message;
 
 use super::super::Error;
-use super::super::redis::RedisClock;
 use super::entry::QueuedCommand;
 use super::share::Share;
 use super::{Attempt, Proposer};
@@ -76,26 +75,18 @@ impl Proposer {
             // openraft would refuse it, too, but a timeout before its response would leave the outcome unknown.
             return Err(WriteError::NotAppended);
         }
-        if timestamp_ms.is_some() && self.redis_clock.prepare(node, &mut attempt.proposal).await {
+        if timestamp_ms.is_some() && self.clocks.prepare(node, &mut attempt.proposal).await {
             timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         }
         let Some(time_unix_ms) = timestamp_ms else {
             return self.forward(node, leader, attempt).await;
         };
         attempt.proposal.time_unix_ms = time_unix_ms;
-        let clock_update = self.redis_clock.set_clocks_in(node, &mut attempt.proposal);
-        let started = self.zookeeper_term.start_in(node, &mut attempt.proposal);
+        let updates = self.clocks.before_write(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
         let written = node.write(leader, &attempt.proposal).await;
         drop(revoking);
-        if let Some(start) = started {
-            self.zookeeper_term.finish(&start, written.is_ok(), &mut attempt.proposal);
-        }
-        match clock_update {
-            Some(update) if written.is_ok() => self.redis_clock.mark_set(update),
-            Some(_) => RedisClock::unset_clocks_in(&mut attempt.proposal),
-            None => {}
-        }
+        self.clocks.after_write(updates, written.is_ok(), &mut attempt.proposal);
         written
     }
 

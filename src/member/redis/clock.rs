@@ -10,21 +10,18 @@
 //! those commands would expire too early. Below feature level 2 there is only one clock, which each new leader advances
 //! to its own wall clock.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
-use futures_util::future::join_all;
-
+use super::super::wall_clock::{WallClock, applied_unix_ms, unix_ms_in};
 use crate::clock;
 use crate::level::{V0_3, V0_4};
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Proposal, RedisCommands};
-use crate::raft::{Node, Store};
+use crate::raft::Node;
 
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 100;
-/// How long other members may take to report their time.
-const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 /// The leader polls the clocks of the other members once per this many checks, which is every few seconds.
 const CHECKS_PER_POLL: u32 = 20;
 
@@ -33,8 +30,7 @@ const CHECKS_PER_POLL: u32 = 20;
 pub(crate) struct RedisClock {
     /// The term in which this member has set the clocks.
     term: AtomicU64,
-    /// Offset of the majority's wall clock from this member's.
-    others_ahead_ms: AtomicI64,
+    wall: Arc<WallClock>,
     /// Whether the time of day must be set again in this term.
     needs_correction: AtomicBool,
     is_polling: AtomicBool,
@@ -66,23 +62,12 @@ fn first_commands(proposal: &mut Proposal) -> Option<&mut RedisCommands> {
     })
 }
 
-/// The median of the offsets.
-fn median(mut ahead_ms: Vec<i64>) -> i64 {
-    ahead_ms.sort_unstable();
-    ahead_ms.get(ahead_ms.len() / 2).copied().unwrap_or(0)
-}
-
-/// The time of day of the Redis keys, according to the entries that `node` has applied.
-async fn applied_unix_ms(node: &Node) -> u64 {
-    // On the raft thread: it must not block while a long entry is being applied.
-    unix_ms_in(&*node.replica().state.read_async().await, node)
-}
-
-fn unix_ms_in(state: &Store, node: &Node) -> u64 {
-    state.redis(0, node.clock_ms(), 0).unix_ms()
-}
-
 impl RedisClock {
+    /// Clocks whose time of day follows `wall`.
+    pub(crate) fn new(wall: Arc<WallClock>) -> RedisClock {
+        RedisClock { wall, ..RedisClock::default() }
+    }
+
     /// This member has set the clocks.
     pub(crate) fn mark_set(&self, update: ClockUpdate) {
         self.term.store(update.term, Relaxed);
@@ -105,17 +90,6 @@ impl RedisClock {
         if missing_ms > 0 && node.is_leader() { missing_ms } else { 0 }
     }
 
-    /// The time according to the majority of wall clocks when they were last polled.
-    pub(crate) fn unix_ms(&self) -> u64 {
-        clock::unix_ms().saturating_add_signed(self.others_ahead_ms.load(Relaxed))
-    }
-
-    /// Polls the clocks of the other members, and returns the time of the majority.
-    pub(crate) async fn majority_unix_ms(&self, node: &Node) -> u64 {
-        self.poll_peers(node).await;
-        self.unix_ms()
-    }
-
     /// Polls the clocks of the other members before the first Redis commands of a term. Returns whether it did.
     pub(crate) async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
         let is_first = self.term.load(Relaxed) != node.leadership().term;
@@ -123,7 +97,7 @@ impl RedisClock {
             && node.peers().version().cluster_version().level >= V0_3
             && first_commands(proposal).is_some();
         if is_needed {
-            self.poll_peers(node).await;
+            self.wall.poll_peers(node).await;
         }
         is_needed
     }
@@ -146,7 +120,7 @@ impl RedisClock {
             redis.ahead_ms = clock::unix_ms().saturating_sub(timestamp_ms);
             return Some(update);
         }
-        redis.unix_ms = self.unix_ms();
+        redis.unix_ms = self.wall.unix_ms();
         let is_first = self.term.load(Relaxed) != term;
         let suspended_ms = suspended_ms().saturating_sub(self.suspended_ms.load(Relaxed));
         redis.outage_ms_max = if is_first { u64::MAX } else { suspended_ms };
@@ -168,26 +142,6 @@ impl RedisClock {
         }
     }
 
-    /// Determines the time of the majority. If the number of clocks is even, the keys' current time of day is added as
-    /// a tie-breaker.
-    async fn poll_peers(&self, node: &Node) {
-        let others = node.peers().responsive(node.members());
-        let ahead_ms = others.into_iter().map(|id| async move {
-            let began = clock::now();
-            let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
-            let latency = (clock::now() - began) / 2;
-            let latency_ms = i64::try_from(latency.as_millis()).unwrap_or(0);
-            Some(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed() + latency_ms)
-        });
-        let mut ahead_ms: Vec<i64> = join_all(ahead_ms).await.into_iter().flatten().collect();
-        ahead_ms.push(0);
-        if ahead_ms.len().is_multiple_of(2) {
-            let applied_ms = applied_unix_ms(node).await;
-            ahead_ms.push(applied_ms.wrapping_sub(clock::unix_ms()).cast_signed());
-        }
-        self.others_ahead_ms.store(median(ahead_ms), Relaxed);
-    }
-
     /// Whether the leader must poll the clocks of the other members, to detect corrections of wall clocks. If so, the
     /// caller must call [`RedisClock::correct`].
     pub(super) fn is_due(&self, node: &Node) -> bool {
@@ -204,7 +158,7 @@ impl RedisClock {
     /// Polls the clocks of the other members. If the time of day must be set again, the next Redis command or the next
     /// check does so.
     pub(super) async fn correct(&self, node: &Node) {
-        self.poll_peers(node).await;
+        self.wall.poll_peers(node).await;
         let applied_ms = applied_unix_ms(node).await;
         self.needs_correction.store(self.differs_from(applied_ms), Relaxed);
         self.is_polling.store(false, Relaxed);
@@ -212,19 +166,6 @@ impl RedisClock {
 
     /// Whether the time of day must be set again. `applied_ms` is the keys' current time of day.
     fn differs_from(&self, applied_ms: u64) -> bool {
-        applied_ms.abs_diff(self.unix_ms()) > TOLERANCE_MS
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_wrong_clock_of_three_is_ignored() {
-        const DAY: i64 = 86_400_000;
-        assert_eq!(median(vec![0]), 0);
-        assert_eq!(median(vec![DAY, 3, 0]), 3);
-        assert_eq!(median(vec![-DAY, 0, -DAY - 2]), -DAY);
+        applied_ms.abs_diff(self.wall.unix_ms()) > TOLERANCE_MS
     }
 }

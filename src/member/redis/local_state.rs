@@ -39,6 +39,12 @@ pub(crate) struct LocalRedisState {
     pub(super) last_time_us: AtomicU64,
 }
 
+impl LocalRedisState {
+    pub(crate) fn new(clock: Arc<RedisClock>) -> LocalRedisState {
+        LocalRedisState { clock, ..LocalRedisState::default() }
+    }
+}
+
 /// The master that Sentinel clients know.
 #[derive(Default)]
 pub(super) struct KnownMaster {

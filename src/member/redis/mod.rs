@@ -35,7 +35,7 @@ use bytes::Bytes;
 use quorate_redis::reply::{Replies, Reply};
 use quorate_redis::{ScriptStats, View};
 
-pub(super) use clock::RedisClock;
+pub(super) use clock::{ClockUpdate, RedisClock};
 pub use endpoints::SWITCH_CHANNEL;
 pub(super) use local_state::LocalRedisState;
 pub use local_state::{RedisMember, RedisStats};
@@ -247,7 +247,7 @@ impl Member {
         if self.has_redis_time(&state) {
             state.redis(0, self.node.clock_ms(), 0).unix_ms()
         } else {
-            self.redis.clock.unix_ms()
+            self.wall_clock.unix_ms()
         }
     }
 
@@ -263,7 +263,7 @@ impl Member {
     /// because clients use it to generate ids.
     pub async fn redis_unique_us(&self) -> u64 {
         if !self.has_redis_time(&self.state()) {
-            self.redis.clock.majority_unix_ms(&self.node).await;
+            self.wall_clock.majority_unix_ms(&self.node).await;
             self.wait_apply_idle().await;
         }
         // The microseconds of the wall clock make it unlikely that two members return the same time.

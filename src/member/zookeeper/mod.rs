@@ -31,7 +31,7 @@ pub use event_queue::{ConnectionStatus, EventQueue};
 pub(super) use local_state::LocalZooKeeperState;
 pub use options::ZooKeeperOptions;
 pub use sessions::{Rejection, ZooKeeperConnection};
-pub(super) use term::ZooKeeperTerm;
+pub(super) use term::{TermStart, ZooKeeperTerm};
 
 use super::{Client, Error, Member, Worker};
 use crate::level::V0_4;

@@ -335,8 +335,8 @@ impl Node {
     }
 
     /// The base snapshot with which the cluster started; `None` if it started without data.
-    pub(in crate::raft) fn initial_base(&self) -> Option<BaseSnapshot> {
-        let state = self.replica().state.read();
+    pub(in crate::raft) async fn initial_base(&self) -> Option<BaseSnapshot> {
+        let state = self.replica().state.read_async().await;
         state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
     }
 

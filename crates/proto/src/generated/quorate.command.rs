@@ -125,6 +125,10 @@ pub struct RedisCommands {
     /// unix_ms was last set. It counts towards the expiry of keys however short it is.
     #[prost(uint32, tag = "12")]
     pub omitted_ms: u32,
+    /// From level 3 on: scripts and SORT are undone if they make the keys grow beyond this size, for which the proposer
+    /// has room on its disk and in its memory.
+    #[prost(uint64, optional, tag = "13")]
+    pub keys_bytes_max: ::core::option::Option<u64>,
 }
 /// A command with its arguments. The first argument is its name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

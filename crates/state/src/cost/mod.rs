@@ -1,9 +1,10 @@
-//! Estimates how expensive a log entry is to apply. `command::cost` selects the estimate for each command.
+//! The cost of a command: its time in `apply` here and in `kv`, its disk space and its memory in `space`.
 //!
-//! The estimate selects the commands that share an entry, and the thread that applies it. It never influences the result.
+//! `command::cost` selects the estimate of the time for each command. The estimate selects the commands that share an
+//! entry, and the thread that applies it. It never influences the result.
 
 pub(crate) mod kv;
-pub(crate) mod stored_bytes;
+pub(crate) mod space;
 
 use super::command;
 use super::{Backend, State};
@@ -16,7 +17,10 @@ const SHORT: [&[u8]; 12] = [
     b"llen", b"expire",
 ];
 
-/// The number of bytes of DynamoDB items that are written, or searched for a path, in the time that one key takes.
+/// The number of arguments of a Redis command that are processed in the time that one key takes.
+const ARGUMENTS_PER_KEY: u64 = 2;
+
+/// The number of bytes of Redis values or DynamoDB items that are written or searched in the time that one key takes.
 const ITEM_BYTES_PER_KEY: u64 = 1024;
 
 /// The size of a short ZooKeeper request, which takes as long as one key.
@@ -69,11 +73,11 @@ impl<B: Backend> State<B> {
 
     pub(crate) fn zookeeper_cost(&self, encoded: &[u8]) -> u64 {
         if quorate_zookeeper::Command::is_write(encoded) {
-            let searched = self.zookeeper.model.acl_len_max() as u64 / ACL_ENTRIES_PER_KEY;
+            let searched = self.models.zookeeper.model.acl_len_max() as u64 / ACL_ENTRIES_PER_KEY;
             return encoded.len() as u64 / ZOOKEEPER_BYTES_PER_KEY * (1 + searched);
         }
         let decoded = quorate_zookeeper::Command::decode(encoded);
-        decoded.map_or(0, |it| self.zookeeper.model.ended_nodes(&it) as u64)
+        decoded.map_or(0, |it| self.models.zookeeper.model.ended_nodes(&it) as u64)
     }
 
     pub(crate) fn dynamodb_cost(&self, encoded: &[u8]) -> u64 {
@@ -82,18 +86,21 @@ impl<B: Backend> State<B> {
             // Do not decode the command: that alone would delay heartbeats.
             return written / ITEM_BYTES_PER_KEY;
         }
-        let searched = self.dynamodb.model.searched_bytes(encoded);
+        let searched = self.models.dynamodb.model.searched_bytes(encoded);
         searched.saturating_add(written) / ITEM_BYTES_PER_KEY
     }
 
     fn redis_cost(&self, it: &RedisCommand) -> u64 {
         let Some(name) = it.arguments.first() else { return 0 };
-        if SHORT.iter().any(|short| name.eq_ignore_ascii_case(short)) {
-            return 1;
+        let bytes: usize = it.arguments.iter().map(|argument| argument.len()).sum();
+        let for_arguments =
+            1 + it.arguments.len() as u64 / ARGUMENTS_PER_KEY + bytes as u64 / ITEM_BYTES_PER_KEY;
+        if for_arguments > KEYS_MAX || SHORT.iter().any(|short| name.eq_ignore_ascii_case(short)) {
+            return for_arguments;
         }
         let number = (it.database as usize).min(quorate_redis::DATABASES - 1);
         let nanos = self.redis(number, 0, 0).nanos_max(&it.arguments);
-        if nanos == u64::MAX { nanos } else { 1 + nanos / NANOS_PER_KEY }
+        if nanos == u64::MAX { nanos } else { for_arguments + nanos / NANOS_PER_KEY }
     }
 }
 
@@ -163,6 +170,9 @@ mod tests {
             let words = [short.to_vec().into(), "s".into(), "a".into(), "b".into()];
             assert_eq!(quorate_redis::cost::Cost::fixed(&words), Some(Default::default()));
         }
+
+        // Regression: these counted as one key, however many arguments they had.
+        assert!(state.is_expensive([(&redis(&[&["SADD"][..], &["m"; 30_000]].concat()), true)]));
 
         for script in ["EVAL", "evalsha", "EvalSha_ro"] {
             assert!(state.is_expensive([(&redis(&[script, "return 1", "0"]), true)]), "{script}");

@@ -42,6 +42,8 @@ pub(crate) struct PendingWrites {
     pub(crate) metadata: Batch,
     /// No client awaits the result of the current command, so it needs no key-value pairs.
     pub(crate) omits_pairs: bool,
+    /// The size of the pairs in the results so far.
+    result_bytes: usize,
 }
 
 impl PendingWrites {
@@ -93,12 +95,9 @@ pub(crate) struct WriteTxn<'a, B> {
 
 impl<'a, B: Backend> WriteTxn<'a, B> {
     pub(crate) fn new(state: &'a mut State<B>, pending: &'a mut PendingWrites) -> Self {
-        WriteTxn {
-            state,
-            pending,
-            changes: Changes::default(),
-            response_budget: RESPONSE_BYTES_MAX,
-        }
+        let left_in_entry = state.result_bytes_max.saturating_sub(pending.result_bytes);
+        let response_budget = left_in_entry.min(RESPONSE_BYTES_MAX);
+        WriteTxn { state, pending, changes: Changes::default(), response_budget }
     }
 
     /// The revision at which reads inside the transaction are executed.
@@ -230,6 +229,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         match self.response_budget.checked_sub(bytes) {
             Some(left) => {
                 self.response_budget = left;
+                self.pending.result_bytes += bytes;
                 Ok(())
             }
             None => {
@@ -281,6 +281,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
             plan.step(self.view());
         }
         let (result, _) = plan.finish_with(|revision| self.record(revision))?;
+        self.pending.result_bytes += result.kvs.len();
         self.response_budget =
             if result.omitted_bytes > 0 { 0 } else { self.response_budget - result.kvs.len() };
         Ok(result)

@@ -8,6 +8,7 @@
 //!
 //! **Invariant:** an attached key is live, and its pair names its lease.
 
+mod record;
 mod renewals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,65 +19,17 @@ use super::State;
 use super::error::RequestError;
 use super::level::V0_3;
 use super::response::LeaseInfo;
-use super::schema::StoredPair;
 use super::schema::{self, damaged};
 use crate::kv::write::PendingWrites;
-use crate::lease::renewals::Renewals;
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_storage::{Backend, StorageError};
 
+pub use record::Lease;
+pub(crate) use record::{expiry_ms, stored};
+use renewals::Renewals;
+
 /// The maximum TTL of a lease in seconds, as in etcd.
 pub(crate) const LEASE_TTL_SECONDS_MAX: i64 = 9_000_000_000;
-
-/// A lease.
-#[derive(Debug)]
-pub struct Lease {
-    ttl_seconds: i64,
-    expires_at_ms: u64,
-    /// The number of the lease's last grant or renewal, counted over all leases. Orders leases that expire in the same
-    /// millisecond.
-    update: u64,
-    keys: BTreeSet<Arc<[u8]>>,
-}
-
-impl Lease {
-    /// The granted TTL in seconds.
-    pub fn ttl_seconds(&self) -> i64 {
-        self.ttl_seconds
-    }
-
-    /// The time at which the lease expires unless it is renewed, in milliseconds on the state's clock.
-    pub fn expires_at_ms(&self) -> u64 {
-        self.expires_at_ms
-    }
-
-    /// The attached keys, in order.
-    pub fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.keys.iter().map(|key| &**key)
-    }
-
-    /// The attached keys, in order, to be used without the state.
-    pub fn shared_keys(&self) -> Vec<Arc<[u8]>> {
-        self.keys.iter().cloned().collect()
-    }
-
-    /// Whether a key from `start` (inclusive) to `end` (exclusive) is attached. Without `end`, the range is open.
-    pub(super) fn has_key_in(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        let first = self.keys.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next();
-        first.is_some_and(|key| end.is_none_or(|end| **key < *end))
-    }
-
-    /// The TTL and the expiry time. `id` is the lease's own id.
-    pub(super) fn info(&self, id: i64) -> LeaseInfo {
-        LeaseInfo { id, ttl_seconds: self.ttl_seconds, expires_at_ms: self.expires_at_ms }
-    }
-
-    /// Extends the lease to a full TTL from `now_ms` on. Never shortens it.
-    fn renew(&mut self, now_ms: u64, update: u64) {
-        self.expires_at_ms = self.expires_at_ms.max(expiry_ms(now_ms, self.ttl_seconds));
-        self.update = update;
-    }
-}
 
 /// The expiry times of all leases, copied so that they can be sorted without the state's lock: sorting many takes long.
 #[derive(Debug)]
@@ -203,7 +156,10 @@ impl Leases {
         if is_malformed {
             return Err(damaged("a lease is malformed"));
         }
-        leases.read_renewals(backend)?;
+        leases.renewals = Renewals::read(backend, |id, time_unix_ms| {
+            // Some leases no longer exist.
+            leases.renew(id, time_unix_ms);
+        })?;
         Ok(leases)
     }
 
@@ -230,11 +186,6 @@ impl Leases {
         }
         Ok(())
     }
-}
-
-/// The storage key and value of a lease.
-pub(super) fn stored(lease: &LeaseInfo) -> StoredPair {
-    (schema::lease_key(lease.id), schema::encode_lease(lease.ttl_seconds, lease.expires_at_ms))
 }
 
 impl<B: Backend> State<B> {
@@ -296,14 +247,9 @@ impl<B: Backend> State<B> {
         let index = self.applied.expect("an entry is being applied").index;
         let leases = &mut self.leases;
         leases.renewals.add(index, self.time_unix_ms, &renewed, pending);
-        leases.fold_renewals(renewed.len(), pending);
+        leases.renewals.fold_step(&leases.leases, renewed.len(), pending);
         renewed
     }
-}
-
-/// The expiry time of a lease that is granted or renewed at `now_ms`.
-pub(super) fn expiry_ms(now_ms: u64, ttl_seconds: i64) -> u64 {
-    now_ms.saturating_add(ttl_seconds.unsigned_abs().saturating_mul(1000))
 }
 
 #[cfg(test)]

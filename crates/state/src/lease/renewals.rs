@@ -17,11 +17,11 @@
 //! **Invariant:** the expiry time of a lease is the latest one from its own record and all renewals of its id. Renewals
 //! of an earlier lease with the same id do no harm: the clock never runs backwards, so they are older than the grant.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
 
 use crate::kv::write::PendingWrites;
-use crate::lease::{Leases, expiry_ms, stored};
+use crate::lease::record::{Lease, expiry_ms, stored};
 use crate::response::LeaseInfo;
 use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
@@ -148,31 +148,40 @@ impl Renewals {
         }
         true
     }
-}
 
-impl Leases {
     /// Continues the current fold, or starts one if it is due. `added` is the number of renewals that were just stored.
-    pub(crate) fn fold_renewals(&mut self, added: usize, pending: &mut PendingWrites) {
-        let due = || self.renewals.due(self.leases.len());
-        let Some(mut fold) = self.renewals.fold.or_else(due) else { return };
+    pub(crate) fn fold_step(
+        &mut self,
+        leases: &BTreeMap<i64, Lease>,
+        added: usize,
+        pending: &mut PendingWrites,
+    ) {
+        let due = || self.due(leases.len());
+        let Some(mut fold) = self.fold.or_else(due) else { return };
         let writes_max = STEP_WRITES + 2 * added;
         if !fold.is_written {
             fail::fail_point!("fold_before_leases");
-            self.write_renewed(&mut fold, writes_max, pending);
+            self.write_renewed(leases, &mut fold, writes_max, pending);
             fail::fail_point!("fold_after_leases");
-            self.renewals.fold = Some(fold);
-        } else if self.renewals.remove(fold.through, writes_max, pending) {
+            self.fold = Some(fold);
+        } else if self.remove(fold.through, writes_max, pending) {
             fail::fail_point!("fold_after_removal");
-            self.renewals.fold = None;
+            self.fold = None;
         }
     }
 
     /// Writes some of the leases whose latest renewal is in the folded entries.
-    fn write_renewed(&self, fold: &mut Fold, writes_max: usize, pending: &mut PendingWrites) {
-        let first_ms = self.renewals.entries.front().map_or(0, |first| first.time_unix_ms);
+    fn write_renewed(
+        &self,
+        leases: &BTreeMap<i64, Lease>,
+        fold: &mut Fold,
+        writes_max: usize,
+        pending: &mut PendingWrites,
+    ) {
+        let first_ms = self.entries.front().map_or(0, |first| first.time_unix_ms);
         let last_ms = fold.through.time_unix_ms;
         let from = fold.after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut leases = self.leases.range((from, Bound::Unbounded));
+        let mut leases = leases.range((from, Bound::Unbounded));
         let mut writes = 0;
         for _ in 0..writes_max * STEP_LEASES_PER_WRITE {
             let Some((&id, lease)) = leases.next() else {
@@ -193,8 +202,12 @@ impl Leases {
         }
     }
 
-    /// Applies the stored renewals to the leases, which have been loaded already.
-    pub(crate) fn read_renewals<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
+    /// Loads the stored renewals, and calls `renew` with the lease id and the time of each.
+    pub(crate) fn read<B: Backend>(
+        backend: &B,
+        mut renew: impl FnMut(i64, u64),
+    ) -> Result<Renewals, StorageError> {
+        let mut renewals = Renewals::default();
         let (start, end) = schema::renewals_keys();
         let mut is_malformed = false;
         backend.scan(start, end, &mut |key, value| {
@@ -204,14 +217,13 @@ impl Leases {
                 is_malformed = true;
                 return ControlFlow::Break(());
             };
-            self.renewals.count(index, time_unix_ms, value.len());
+            renewals.count(index, time_unix_ms, value.len());
             for id in ids {
-                // Some leases no longer exist.
-                self.renew(id, time_unix_ms);
+                renew(id, time_unix_ms);
             }
             ControlFlow::Continue(())
         })?;
-        if is_malformed { Err(damaged("a record of renewals is malformed")) } else { Ok(()) }
+        if is_malformed { Err(damaged("a record of renewals is malformed")) } else { Ok(renewals) }
     }
 }
 

@@ -10,15 +10,15 @@ use quorate_storage::{Backend, StorageError};
 
 use crate::auth::{Auth, Caller, Credential, requester};
 use crate::command::unknown_command;
+use crate::models::kind::ModelKind;
 use crate::models::store::{self, StoredModel};
-use crate::{KeyRange, Response, State, schema};
+use crate::{KeyRange, Response, State};
 
 /// The first key after those of all tables.
 const ALL_END: &[u8] = b"dynamodb0";
 
 impl StoredModel for Tables {
-    const METADATA: &'static [u8] = schema::DYNAMODB;
-    const PREFIX: u8 = schema::DYNAMODB_PREFIX;
+    const KIND: ModelKind = ModelKind::DynamoDb;
 }
 
 /// Reads the records of `page` from the storage of the state that selected them, which does not have to be locked. A
@@ -36,13 +36,13 @@ pub fn read_changes<B: Backend>(
 impl<B: Backend> State<B> {
     /// DynamoDB's tables.
     pub fn dynamodb(&self) -> &Tables {
-        &self.dynamodb.model
+        &self.models.dynamodb.model
     }
 
     /// An upper bound of the bytes that an encoded command stores if it is applied to the state as it is now; 0 if it
     /// only frees space. See [`Tables::stored_bytes_max`].
     pub(crate) fn dynamodb_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
-        store::with_chunk_keys(self.dynamodb.model.stored_bytes_max(encoded))
+        store::with_chunk_keys(self.models.dynamodb.model.stored_bytes_max(encoded))
     }
 
     /// Checks whether `caller` has the permissions for `accesses`.
@@ -65,7 +65,7 @@ impl<B: Backend> State<B> {
         else {
             return Ok(());
         };
-        let key = str::from_utf8(&id).ok().and_then(|id| self.dynamodb.model.access_key(id));
+        let key = str::from_utf8(&id).ok().and_then(|id| self.models.dynamodb.model.access_key(id));
         if key.is_some_and(|key| key.user == name) {
             Ok(())
         } else {
@@ -75,9 +75,9 @@ impl<B: Backend> State<B> {
 
     /// Removes the access keys of a user who has just been deleted.
     pub(crate) fn remove_access_keys_of(&mut self, user: &str) {
-        if self.dynamodb.model.access_keys().any(|(_, key)| key.user == user) {
-            self.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
-            self.dynamodb.model.remove_access_keys_of(user);
+        if self.models.dynamodb.model.access_keys().any(|(_, key)| key.user == user) {
+            self.models.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
+            self.models.dynamodb.model.remove_access_keys_of(user);
         }
     }
 
@@ -88,7 +88,7 @@ impl<B: Backend> State<B> {
     ) -> Result<Response, StorageError> {
         let decoded = Command::decode(encoded).ok_or_else(unknown_command)?;
         if self.auth.is_enabled() && !command.is_own {
-            let accesses = self.dynamodb.model.accesses(&decoded);
+            let accesses = self.models.dynamodb.model.accesses(&decoded);
             let user = requester(command);
             let checked = self.check_access_key(user).and_then(|()| {
                 if decoded.changes_access_keys() {
@@ -106,8 +106,8 @@ impl<B: Backend> State<B> {
             let error = Error::new(ErrorKind::ResourceNotFound, message);
             return Ok(Response::DynamoDb(Err(Box::new(error))));
         }
-        self.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
-        Ok(Response::DynamoDb(self.dynamodb.model.apply(&decoded).map_err(Box::new)))
+        self.models.dynamodb.begin(self.time_unix_ms, self.cluster.incarnation);
+        Ok(Response::DynamoDb(self.models.dynamodb.model.apply(&decoded).map_err(Box::new)))
     }
 }
 

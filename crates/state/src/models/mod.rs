@@ -1,10 +1,14 @@
 //! The data models of the Redis, ZooKeeper and DynamoDB APIs. They have no revisions and no history.
 //!
+//! - `kind`: their list.
+//! - `all`: what the state does with each of them.
 //! - `store`: the records of one model.
 //! - `sums`: the checksums by which members are compared.
 //! - `redis`, `zookeeper`, `dynamodb`: the commands and reads of each model.
 
+pub(crate) mod all;
 pub(crate) mod dynamodb;
+pub(crate) mod kind;
 pub(crate) mod redis;
 pub(crate) mod store;
 pub(crate) mod sums;

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use quorate_data_model::{DataModel, Loader, Slot, Stored};
 use quorate_storage::{Backend, Batch, StorageError};
 
-use crate::State;
 use crate::compact::pins::{Pin, Pins};
 use crate::level::Level;
+use crate::models::kind::ModelKind;
 use crate::models::sums::ModelSums;
 use crate::records;
 use crate::schema::StoredPair;
@@ -29,15 +29,17 @@ const REMOVED_AT_ONCE: usize = 1000;
 
 /// A data model and its place in the storage.
 pub(crate) trait StoredModel: DataModel {
-    /// The storage key of the metadata: all data of the model that is not in records.
-    const METADATA: &'static [u8];
-    /// The first byte of the records' keys. Smaller than the first byte of [`StoredModel::METADATA`].
-    const PREFIX: u8;
+    /// Which model it is.
+    const KIND: ModelKind;
+    /// See [`schema::model_metadata_key`].
+    const METADATA: &'static [u8] = schema::model_metadata_key(Self::KIND);
+    /// See [`schema::model_prefix`].
+    const PREFIX: u8 = schema::model_prefix(Self::KIND);
 }
 
 /// A data model with the records that have yet to be removed.
-#[derive(Debug, Default)]
-pub(crate) struct ModelStore<M> {
+#[derive(Debug)]
+pub(crate) struct ModelStore<M: DataModel> {
     pub(crate) model: M,
     /// Whether the current log entry has used the model.
     is_begun: bool,
@@ -47,6 +49,8 @@ pub(crate) struct ModelStore<M> {
     ordered: VecDeque<Stored>,
     /// Outdated records, to be removed in any order.
     orphaned: Vec<Stored>,
+    /// The notices of finished entries, in order.
+    notices: Vec<M::Notice>,
 }
 
 /// The part of one data model in a snapshot or a backup.
@@ -90,7 +94,7 @@ impl<M: StoredModel> ModelStore<M> {
         let ordered = VecDeque::new();
         let orphaned = Vec::new();
         let sums = ModelSums::default();
-        ModelStore { model, is_begun: false, sums, pins, ordered, orphaned }
+        ModelStore { model, is_begun: false, sums, pins, ordered, orphaned, notices: Vec::new() }
     }
 
     /// Prepares the model for a log entry. Further calls for the same entry have no effect.
@@ -101,13 +105,12 @@ impl<M: StoredModel> ModelStore<M> {
         }
     }
 
-    /// Adds the entry's changes to `batch`. Returns the notices, or `None` if the entry did not use the model.
-    pub(crate) fn finish(&mut self, batch: &mut Batch) -> Option<Vec<M::Notice>> {
-        let mut notices = None;
+    /// Adds the entry's changes to `batch`.
+    pub(crate) fn finish(&mut self, batch: &mut Batch) {
         let mut replaced = 0;
         if std::mem::take(&mut self.is_begun) {
-            let (journal, news) = self.model.finish();
-            notices = Some(news);
+            let (journal, notices) = self.model.finish();
+            self.notices.extend(notices);
             for (slot, record) in journal.added {
                 let at = Bytes::copy_from_slice(&schema::model_key(M::PREFIX, slot));
                 records::put(batch, at, Bytes::from(record));
@@ -124,7 +127,11 @@ impl<M: StoredModel> ModelStore<M> {
         if !self.ordered.is_empty() || !self.orphaned.is_empty() {
             self.remove_some(REMOVED_AT_ONCE + replaced, batch);
         }
-        notices
+    }
+
+    /// The notices of the entries since the last call, in order.
+    pub(crate) fn take_notices(&mut self) -> Vec<M::Notice> {
+        std::mem::take(&mut self.notices)
     }
 
     /// Removes some outdated records outside of a log entry. Returns whether more can be removed now.
@@ -281,23 +288,5 @@ impl ModelExport {
     pub fn rewind(&mut self) {
         self.next = (0, self.parts[0].records.0.clone());
         self.is_finished = false;
-    }
-}
-
-impl<B: Backend> State<B> {
-    /// All data models besides etcd's keys, for a backup; `None` if there are none.
-    pub fn export_models(&self) -> Option<ModelExport> {
-        ModelExport::new(self.model_parts(), self.level(), self.time_unix_ms())
-    }
-
-    /// The parts of all data models in a snapshot or a backup, ordered by storage key.
-    pub(crate) fn model_parts(&self) -> Vec<ModelPart> {
-        let parts = [self.dynamodb.part(), self.redis.store.part(), self.zookeeper.part()];
-        parts.into_iter().flatten().collect()
-    }
-
-    /// For each data model, a checksum of its metadata, which includes the slot of the next record.
-    pub fn model_checksums(&self) -> [u32; 3] {
-        [self.dynamodb.checksum(), self.redis.store.checksum(), self.zookeeper.checksum()]
     }
 }

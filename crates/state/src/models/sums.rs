@@ -6,20 +6,6 @@
 
 use std::collections::VecDeque;
 
-use quorate_data_model::DataModel as _;
-use quorate_storage::Backend;
-
-use crate::State;
-
-/// The data models besides etcd's keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are named after their clients")]
-pub enum ModelKind {
-    Redis,
-    ZooKeeper,
-    DynamoDb,
-}
-
 /// The interval at which the checksum is saved, on the cluster's clock.
 const INTERVAL_MS: u64 = 10_000;
 /// The number of saved checksums.
@@ -47,27 +33,10 @@ impl ModelSums {
             }
         }
     }
-}
 
-impl<B: Backend> State<B> {
-    /// Whether anything was ever stored in the data model.
-    pub fn uses_model(&self, kind: ModelKind) -> bool {
-        match kind {
-            ModelKind::Redis => !self.redis.store.model.is_unused(),
-            ModelKind::ZooKeeper => !self.zookeeper.model.is_unused(),
-            ModelKind::DynamoDb => !self.dynamodb.model.is_unused(),
-        }
-    }
-
-    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. The
-    /// checksums of two members for the same time are equal, unless their data differs.
-    pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
-        let sums = match kind {
-            ModelKind::Redis => &self.redis.store.sums,
-            ModelKind::ZooKeeper => &self.zookeeper.sums,
-            ModelKind::DynamoDb => &self.dynamodb.sums,
-        };
-        sums.saved.iter().copied()
+    /// The times with their checksums, oldest first.
+    pub(crate) fn saved(&self) -> impl Iterator<Item = (u64, u32)> {
+        self.saved.iter().copied()
     }
 }
 

@@ -7,35 +7,35 @@ use quorate_storage::{Backend, StorageError};
 use quorate_zookeeper::{Command, Notice, Tree};
 
 use crate::command::unknown_command;
+use crate::models::kind::ModelKind;
 use crate::models::store::{self, StoredModel};
-use crate::{Response, State, schema};
+use crate::{Response, State};
 
 impl StoredModel for Tree {
-    const METADATA: &'static [u8] = schema::ZOOKEEPER;
-    const PREFIX: u8 = schema::ZOOKEEPER_PREFIX;
+    const KIND: ModelKind = ModelKind::ZooKeeper;
 }
 
 impl<B: Backend> State<B> {
     /// ZooKeeper's tree with its sessions.
     pub fn zookeeper(&self) -> &Tree {
-        &self.zookeeper.model
+        &self.models.zookeeper.model
     }
 
     /// An upper bound of the bytes that an encoded command stores if it is applied to the state as it is now; 0 if it
     /// only frees space. See [`Tree::stored_bytes_max`].
     pub(crate) fn zookeeper_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
-        let stored = |command| self.zookeeper.model.stored_bytes_max(&command);
+        let stored = |command| self.models.zookeeper.model.stored_bytes_max(&command);
         store::with_chunk_keys(Command::decode(encoded).map_or(0, stored))
     }
 
     /// The events of ZooKeeper's nodes and sessions since the last call, in order.
     pub fn take_zookeeper_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.zookeeper_notices)
+        self.models.zookeeper.take_notices()
     }
 
     pub(crate) fn apply_zookeeper(&mut self, encoded: &[u8]) -> Result<Response, StorageError> {
         let command = Command::decode(encoded).ok_or_else(unknown_command)?;
-        self.zookeeper.begin(self.time_unix_ms, self.cluster.incarnation);
-        Ok(Response::ZooKeeper(self.zookeeper.model.apply(&command)))
+        self.models.zookeeper.begin(self.time_unix_ms, self.cluster.incarnation);
+        Ok(Response::ZooKeeper(self.models.zookeeper.model.apply(&command)))
     }
 }

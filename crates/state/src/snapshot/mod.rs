@@ -37,7 +37,7 @@ impl SnapshotReader {
     /// Creates a snapshot of the current state.
     pub fn new<B: Backend>(state: &State<B>) -> Self {
         let progress = state.progress();
-        let models = state.model_parts();
+        let models = state.models.parts();
         let mut key_ranges = vec![(
             schema::record_key(Revision::default()).to_vec(),
             schema::record_key(Revision::first(state.revision() + 1)).to_vec(),

@@ -776,6 +776,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
         txn_ops_max: limits::TXN_OPS_MAX_DEFAULT,
         lease_ttl_seconds_min: 1,
         quota_bytes: 0,
+        process_bytes_max: None,
         dynamodb_bytes_max: u64::MAX,
         dynamodb_stream_bytes_max: u64::MAX,
         zookeeper: Default::default(),

@@ -38,7 +38,7 @@ impl<B: Backend> State<B> {
     /// A view of a database. `clock_ms` is the caller's estimate of the cluster's clock, and `random` is a random
     /// number for commands like RANDOMKEY.
     pub fn redis(&self, database: usize, clock_ms: u64, random: u64) -> View<'_> {
-        self.redis.store.model.view(database, self.time_unix_ms, clock_ms, random)
+        self.models.redis.model.view(database, self.time_unix_ms, clock_ms, random)
     }
 
     /// Checks whether `caller` may execute a Redis command in `database`.
@@ -57,63 +57,64 @@ impl<B: Backend> State<B> {
 
     /// The approximate memory usage of Redis's keys, and its maximum.
     pub fn redis_bytes(&self) -> (u64, u64) {
-        (self.redis.store.model.bytes() as u64, self.redis.store.model.bytes_max())
+        (self.models.redis.model.bytes() as u64, self.models.redis.model.bytes_max())
     }
 
     /// The number of expired keys since the state was opened.
     pub fn expired_redis_keys(&self) -> u64 {
-        self.redis.store.model.expired()
+        self.models.redis.model.expired()
     }
 
     /// The number of evicted keys since the state was opened.
     pub fn evicted_redis_keys(&self) -> u64 {
-        self.redis.store.model.evicted()
+        self.models.redis.model.evicted()
     }
 
     /// The eviction policy; `None` if commands that need more memory are refused.
     pub fn redis_policy(&self) -> Option<Policy> {
-        self.redis.store.model.policy()
+        self.models.redis.model.policy()
     }
 
     /// About `count` keys that `policy` may evict, selected with `random`.
     pub fn redis_candidates(&self, policy: Policy, random: u64, count: usize) -> Vec<Candidate> {
-        self.redis.store.model.candidates(policy, random, count)
+        self.models.redis.model.candidates(policy, random, count)
     }
 
     /// The number of keys in a database, and the number of those with an expiry time.
     pub fn redis_keys(&self, number: usize) -> (usize, usize) {
-        self.redis.store.model.keys(number)
+        self.models.redis.model.keys(number)
     }
 
     /// A setting that all members share; `None` if it was never changed.
     pub fn redis_setting(&self, name: &str) -> Option<&str> {
-        self.redis.store.model.setting(name)
+        self.models.redis.model.setting(name)
     }
 
     /// Executes Redis commands. Returns a reply for each that is not deferred, or `None` if a watched key has changed.
     pub(crate) fn apply_redis(&mut self, command: &Command, redis: &RedisCommands) -> Response {
         let now_ms = self.time_unix_ms;
-        self.redis.store.begin(now_ms, self.cluster.incarnation);
+        self.models.redis.begin(now_ms, self.cluster.incarnation);
         for gone in &redis.evicted {
-            let mut work = self.redis.store.model.work(database(gone.database));
+            let mut work = self.models.redis.model.work(database(gone.database));
             work.evict_unchanged(&gone.key, gone.version);
         }
-        self.redis.store.model.set_ahead(redis.ahead_ms);
+        self.models.redis.model.set_room(redis.keys_bytes_max);
+        self.models.redis.model.set_ahead(redis.ahead_ms);
         if redis.unix_ms != 0 {
-            self.redis.store.model.count_omitted_time(redis.unix_ms, redis.omitted_ms.into());
-            self.redis.store.model.set_time_of_day(redis.unix_ms, redis.outage_ms_max);
+            self.models.redis.model.count_omitted_time(redis.unix_ms, redis.omitted_ms.into());
+            self.models.redis.model.set_time_of_day(redis.unix_ms, redis.outage_ms_max);
         }
         if redis.commands.is_empty() {
-            self.redis.store.model.expire();
+            self.models.redis.model.expire();
         }
         let is_changed = redis.watched.iter().any(|seen| {
-            let view = self.redis.store.model.view(database(seen.database), now_ms, now_ms, 0);
+            let view = self.models.redis.model.view(database(seen.database), now_ms, now_ms, 0);
             view.version(&seen.key) != seen.version
         });
         if is_changed {
             return Response::Redis(None);
         }
-        let is_atomic = redis.is_transaction && self.redis.store.model.rules() >= Rules::Level2;
+        let is_atomic = redis.is_transaction && self.models.redis.model.rules() >= Rules::Level2;
         let replies = if is_atomic {
             self.apply_redis_transaction(command, redis)
         } else {
@@ -146,7 +147,7 @@ impl<B: Backend> State<B> {
             } else {
                 replies.add(call)
             }
-            if self.redis.store.model.is_transaction_refused() {
+            if self.models.redis.model.is_transaction_refused() {
                 break;
             }
         }
@@ -156,7 +157,7 @@ impl<B: Backend> State<B> {
     /// Whether commands that have to be executed together are left to a later entry.
     fn defers_redis(&self, commands: &[RedisCommand]) -> bool {
         let commands = commands.iter().map(|it| (database(it.database), &it.arguments[..]));
-        self.redis.store.model.defers(commands)
+        self.models.redis.model.defers(commands)
     }
 
     /// Executes the commands of a transaction, defers all of them, or refuses all of them if one lacks a permission or
@@ -167,7 +168,7 @@ impl<B: Backend> State<B> {
         }
         let replies = self.begin_redis_transaction(command, redis).and_then(|()| {
             let replies = self.apply_redis_commands(command, redis, true);
-            self.redis.store.model.end_transaction().map(|()| replies)
+            self.models.redis.model.end_transaction().map(|()| replies)
         });
         replies.unwrap_or_else(|error| vec![aborted(&error); redis.commands.len()])
     }
@@ -179,7 +180,7 @@ impl<B: Backend> State<B> {
         redis: &RedisCommands,
     ) -> Result<(), Error> {
         if self.auth.is_enabled() && !command.is_own {
-            let rules = self.redis.store.model.rules();
+            let rules = self.models.redis.model.rules();
             for it in &redis.commands {
                 let number = database(it.database);
                 let arguments = &it.arguments;
@@ -188,41 +189,41 @@ impl<B: Backend> State<B> {
             }
         }
         let commands = redis.commands.iter().map(|it| &it.arguments[..]);
-        self.redis.store.model.begin_transaction(commands)
+        self.models.redis.model.begin_transaction(commands)
     }
 
     fn call_redis(&mut self, command: &Command, it: &RedisCommand) -> Reply {
         let number = database(it.database);
         if !self.auth.is_enabled() || command.is_own {
-            return self.redis.store.model.work(number).call(&it.arguments);
+            return self.models.redis.model.work(number).call(&it.arguments);
         }
         let auth = &self.auth;
-        let rules = self.redis.store.model.rules();
+        let rules = self.models.redis.model.rules();
         // A script determines its keys while it runs, so each of its commands is checked.
         let guard = |number: usize, arguments: &[Bytes]| {
             let permitted = auth.permits_redis_of(rules, command, number, arguments);
             permitted.map_err(|error| refusal(error, arguments))
         };
         match guard(number, &it.arguments) {
-            Ok(()) => self.redis.store.model.guarded_work(number, &guard).call(&it.arguments),
+            Ok(()) => self.models.redis.model.guarded_work(number, &guard).call(&it.arguments),
             Err(error) => Reply::Error(error),
         }
     }
 
     /// The events of Redis's keys since the last call, in order.
     pub fn take_redis_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.redis.notices)
+        self.models.redis.take_notices()
     }
 
     /// Removed values that still take memory. They are freed without the state's lock; see
     /// [`State::drop_redis_records`].
     pub fn take_redis_garbage(&mut self) -> Vec<Garbage> {
-        self.redis.store.model.take_garbage()
+        self.models.redis.model.take_garbage()
     }
 
     /// Removes the records from [`Garbage::records`] over time.
     pub fn drop_redis_records(&mut self, records: Vec<Stored>) {
-        self.redis.store.outdate(records);
+        self.models.redis.outdate(records);
     }
 
     /// Removes some outdated records. Returns whether more can be removed now.
@@ -230,17 +231,17 @@ impl<B: Backend> State<B> {
     /// # Errors
     /// If the storage fails.
     pub fn redis_step(&mut self) -> Result<bool, StorageError> {
-        self.redis.store.clean_up(&*self.backend)
+        self.models.redis.clean_up(&*self.backend)
     }
 
     /// Whether removed values take memory or disk space that can be freed now.
     pub fn has_redis_garbage(&self) -> bool {
-        self.redis.store.model.has_garbage() || self.redis.store.has_outdated()
+        self.models.redis.model.has_garbage() || self.models.redis.has_outdated()
     }
 
     /// Whether expired keys have yet to be removed at `clock_ms` on the cluster's clock.
     pub fn has_expired_redis_keys(&self, clock_ms: u64) -> bool {
-        self.redis.store.model.has_expired(clock_ms)
+        self.models.redis.model.has_expired(clock_ms)
     }
 }
 
@@ -314,7 +315,7 @@ mod tests {
         let mut states = [&with, &without].map(|it| State::open(Arc::clone(it), OPTIONS).unwrap());
         for state in &mut states {
             apply_all(state, &[level(2).into(), redis_command("rpush waiting job other")]);
-            state.redis.store.model.set_script_steps(100_000);
+            state.models.redis.model.set_script_steps(100_000);
         }
         let entry = |script: &str| -> Vec<Command> {
             vec![
@@ -337,7 +338,7 @@ mod tests {
             }
             assert_eq!(undone, expected);
             assert_eq!(
-                state.redis.store.model.encoded_metadata(),
+                state.models.redis.model.encoded_metadata(),
                 plain.redis.store.model.encoded_metadata()
             );
         }
@@ -413,7 +414,7 @@ mod tests {
             let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
             let raise = RaiseLevel { level, incarnation: 7, ..Default::default() };
             apply_all(&mut state, &[Body::RaiseLevel(raise).into()]);
-            state.redis.store.model.set_script_steps(5_000_000);
+            state.models.redis.model.set_script_steps(5_000_000);
             let replies = apply_all(&mut state, &entry);
             assert_eq!(replies.iter().map(Vec::len).collect::<Vec<_>>(), expected);
             assert_eq!(read(&state, "get a"), Reply::text(if level == 2 { "3" } else { "2" }));

@@ -1,0 +1,168 @@
+//! The disk space and the memory that are reserved for a command before it is proposed. They never influence a result.
+
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{PutRequest, TxnRequest};
+use quorate_proto::quorate::command::command::Body;
+use quorate_redis::stored::{is_open_ended, reserved_bytes};
+use quorate_storage::Backend;
+
+use crate::{State, properties};
+
+/// A command is in memory this many times at most: as a request, in its entry, in the log's buffer, and in a message to
+/// another member.
+const COMMAND_COPIES: u64 = 4;
+
+/// Upper bounds of the disk space and the memory that a command takes.
+///
+/// Both are 0 for commands that must work on a full member: those that free space, and those that keep leases, sessions
+/// and the cluster alive.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Space {
+    /// The growth of the store, or the size of the command if that is larger.
+    pub stored_bytes: u64,
+    /// The growth of the memory while the command is replicated and applied.
+    pub memory_bytes: u64,
+    /// Whether the command has scripts or patterns, which can store more than their bounds say. Its proposer has to give
+    /// it a limit, which `apply` enforces.
+    pub is_open_ended: bool,
+}
+
+impl Space {
+    /// What a command stores is in memory this many times at most: in its data model, and in the storage's batch.
+    pub const DATA_COPIES: u64 = 2;
+
+    /// The space for `command`, given the current data. `None` if it depends on the data and there is no `state`.
+    pub fn of<B: Backend>(command: &Body, state: Option<&State<B>>) -> Option<Space> {
+        let contained = || command.encoded_len() as u64;
+        let mut has_open_end = false;
+        let stored_bytes = match command {
+            Body::Put(put) => contained() + kept_bytes(put, state)?,
+            Body::Txn(txn) if properties(command).adds_data => {
+                contained() + txn_kept_bytes(txn, state)?
+            }
+            Body::LeaseGrant(_) => contained(),
+            Body::Redis(redis) => {
+                let view = state.map(|state| state.redis(0, 0, 0));
+                let mut sum = 0_u64;
+                for call in &redis.commands {
+                    let bytes =
+                        reserved_bytes(view.as_ref(), call.database as usize, &call.arguments)?;
+                    sum = sum.saturating_add(bytes);
+                    has_open_end |= bytes > 0 && is_open_ended(&call.arguments);
+                }
+                sum
+            }
+            Body::Zookeeper(encoded) if quorate_zookeeper::Command::is_write(encoded) => {
+                state?.zookeeper_stored_bytes_max(encoded)
+            }
+            Body::Dynamodb(encoded) if !quorate_dynamodb::Command::is_upkeep(encoded) => {
+                state?.dynamodb_stored_bytes_max(encoded)
+            }
+            Body::Txn(_)
+            | Body::Zookeeper(_)
+            | Body::Dynamodb(_)
+            | Body::DeleteRange(_)
+            | Body::Compact(_)
+            | Body::LeaseRenew(_)
+            | Body::LeaseRevoke(_)
+            | Body::LeaseExpire(_)
+            | Body::PublishMember(_)
+            | Body::RaiseLevel(_)
+            | Body::HoldLevel(_)
+            | Body::RateLimit(_)
+            | Body::Alarm(_)
+            | Body::Auth(_) => 0,
+        };
+        Some(Space { is_open_ended: has_open_end, ..Space::for_storing(command, stored_bytes) })
+    }
+
+    /// The space for `command` if it stores only what it contains. An estimate for callers that cannot wait for the state.
+    pub fn contained(command: &Body) -> Space {
+        Space::for_storing(command, u64::from(properties(command).adds_data))
+    }
+
+    fn for_storing(command: &Body, stored_bytes: u64) -> Space {
+        if stored_bytes == 0 {
+            return Space::default();
+        }
+        let command_bytes = command.encoded_len() as u64;
+        let stored_bytes = stored_bytes.max(command_bytes);
+        let data_bytes = stored_bytes.saturating_mul(Space::DATA_COPIES);
+        let memory_bytes = data_bytes.saturating_add(COMMAND_COPIES * command_bytes);
+        Space { stored_bytes, memory_bytes, is_open_ended: false }
+    }
+}
+
+/// The size of the value that a Put stores again without containing it.
+fn kept_bytes<B: Backend>(put: &PutRequest, state: Option<&State<B>>) -> Option<u64> {
+    if !put.ignore_value {
+        return Some(0);
+    }
+    Some(state?.index.get(&put.key).map_or(0, |entry| entry.latest().len.into()))
+}
+
+/// The sum of [`kept_bytes`] for the Puts in both branches of a Txn.
+fn txn_kept_bytes<B: Backend>(txn: &TxnRequest, state: Option<&State<B>>) -> Option<u64> {
+    let operations = txn.success.iter().chain(&txn.failure);
+    let kept = operations.map(|operation| match &operation.request {
+        Some(Request::RequestPut(put)) => kept_bytes(put, state),
+        Some(Request::RequestTxn(nested)) => txn_kept_bytes(nested, state),
+        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => Some(0),
+    });
+    kept.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use quorate_proto::etcdserverpb::DeleteRangeRequest;
+    use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
+    use quorate_storage::memory::Memory;
+
+    use super::*;
+    use crate::{Options, Position};
+
+    fn redis(line: &'static str) -> Body {
+        let arguments = line.split(' ').map(Bytes::from).collect();
+        let commands = vec![RedisCommand { database: 0, arguments }];
+        Body::Redis(RedisCommands { commands, ..RedisCommands::default() })
+    }
+
+    fn fixed(command: &Body) -> Option<Space> {
+        Space::of::<Memory>(command, None)
+    }
+
+    #[test]
+    fn only_commands_that_add_data_need_space() {
+        let deletion = Body::DeleteRange(DeleteRangeRequest::default());
+        assert_eq!(fixed(&deletion), Some(Space::default()));
+        for line in ["DEL lock", "PEXPIRE lock 1000", "FLUSHALL"] {
+            assert_eq!(fixed(&redis(line)), Some(Space::default()), "{line}");
+        }
+        for line in ["SET lock me NX PX 1000", "EVAL return 0"] {
+            let space = fixed(&redis(line)).unwrap();
+            assert!((1..1000).contains(&space.stored_bytes), "{line}: {space:?}");
+            assert_eq!(space.is_open_ended, line.starts_with("EVAL"));
+        }
+        assert_eq!(fixed(&redis("COPY large copy")), None);
+    }
+
+    /// Regression: only the few bytes of the request were reserved.
+    #[test]
+    fn put_that_keeps_its_value_needs_space_for_it() {
+        let options = Options { value_cache_bytes: 0 };
+        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+        let first = Body::Put(PutRequest { value: vec![0; 1000].into(), ..put.clone() });
+        let space = fixed(&first).unwrap();
+        assert!(space.stored_bytes > 1000 && space.memory_bytes > space.stored_bytes);
+        let at = Position { index: 1, term: 1, leader: 1 };
+        state.apply(at, 1, [&Command::from(first)]).unwrap();
+
+        let again = Body::Put(PutRequest { ignore_value: true, ..put });
+        assert_eq!(fixed(&again), None);
+        assert!(Space::of(&again, Some(&state)).unwrap().stored_bytes > 1000);
+    }
+}

@@ -1,0 +1,86 @@
+//! What the state does with every data model. Each function here destructures [`Models`] or matches on [`ModelKind`],
+//! so that the compiler asks for a new model.
+
+use quorate_data_model::DataModel as _;
+use quorate_storage::{Backend, Batch, StorageError};
+
+use super::kind::ModelKind;
+use super::redis;
+use super::store::{ModelExport, ModelPart, ModelStore};
+use crate::State;
+use crate::level::Level;
+
+/// The stores of all data models.
+#[derive(Debug)]
+pub(crate) struct Models {
+    pub(crate) dynamodb: ModelStore<quorate_dynamodb::Tables>,
+    pub(crate) redis: ModelStore<quorate_redis::Keyspace>,
+    pub(crate) zookeeper: ModelStore<quorate_zookeeper::Tree>,
+}
+
+impl Models {
+    /// Loads the models of a state at feature level `level`.
+    pub(crate) fn read<B: Backend>(backend: &B, level: Level) -> Result<Models, StorageError> {
+        let mut models = Models {
+            dynamodb: ModelStore::read(backend)?,
+            redis: ModelStore::read(backend)?,
+            zookeeper: ModelStore::read(backend)?,
+        };
+        models.set_level(level);
+        Ok(models)
+    }
+
+    /// Executes further commands by the rules of `level`.
+    pub(crate) fn set_level(&mut self, level: Level) {
+        // The commands of the other models carry their rules.
+        let Models { dynamodb: _, redis, zookeeper: _ } = self;
+        redis.model.set_rules(redis::rules(level));
+    }
+
+    /// Adds the changes of the current entry to `batch`.
+    pub(crate) fn finish(&mut self, batch: &mut Batch) {
+        let Models { dynamodb, redis, zookeeper } = self;
+        redis.finish(batch);
+        dynamodb.finish(batch);
+        zookeeper.finish(batch);
+    }
+
+    /// The parts of the models in a snapshot or a backup, ordered by storage key.
+    pub(crate) fn parts(&self) -> Vec<ModelPart> {
+        let Models { dynamodb, redis, zookeeper } = self;
+        [dynamodb.part(), redis.part(), zookeeper.part()].into_iter().flatten().collect()
+    }
+}
+
+impl<B: Backend> State<B> {
+    /// All data models, for a backup; `None` if none was ever used.
+    pub fn export_models(&self) -> Option<ModelExport> {
+        ModelExport::new(self.models.parts(), self.level(), self.time_unix_ms())
+    }
+
+    /// For each data model, a checksum of its metadata, which includes the slot of the next record.
+    pub fn model_checksums(&self) -> [u32; ModelKind::ALL.len()] {
+        let Models { dynamodb, redis, zookeeper } = &self.models;
+        [dynamodb.checksum(), redis.checksum(), zookeeper.checksum()]
+    }
+
+    /// Whether anything was ever stored in the data model.
+    pub fn uses_model(&self, kind: ModelKind) -> bool {
+        match kind {
+            ModelKind::DynamoDb => !self.models.dynamodb.model.is_unused(),
+            ModelKind::Redis => !self.models.redis.model.is_unused(),
+            ModelKind::ZooKeeper => !self.models.zookeeper.model.is_unused(),
+        }
+    }
+
+    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. The
+    /// checksums of two members for the same time are equal, unless their data differs.
+    pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
+        let sums = match kind {
+            ModelKind::DynamoDb => &self.models.dynamodb.sums,
+            ModelKind::Redis => &self.models.redis.sums,
+            ModelKind::ZooKeeper => &self.models.zookeeper.sums,
+        };
+        sums.saved()
+    }
+}

@@ -1,0 +1,17 @@
+//! The list of the data models.
+
+/// The data models other than etcd's keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are named after their APIs")]
+pub enum ModelKind {
+    DynamoDb,
+    Redis,
+    ZooKeeper,
+}
+
+impl ModelKind {
+    /// All models, in the order of their keys in the storage. A new model needs a prefix there, and then this does not
+    /// compile without it.
+    pub const ALL: [ModelKind; quorate_storage::APPEND_ONLY_PREFIXES.len()] =
+        [ModelKind::DynamoDb, ModelKind::Redis, ModelKind::ZooKeeper];
+}

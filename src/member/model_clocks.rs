@@ -1,0 +1,61 @@
+//! The clocks that a leader sets in the data models, with the first commands of each model that it writes.
+
+use std::sync::Arc;
+
+use super::redis::{ClockUpdate, RedisClock};
+use super::zookeeper::{TermStart, ZooKeeperTerm};
+use crate::pb::quorate::command::Proposal;
+use crate::raft::Node;
+
+/// What this member, as the leader, has set in the data models.
+#[derive(Debug, Default)]
+pub(crate) struct ModelClocks {
+    redis: Arc<RedisClock>,
+    zookeeper: ZooKeeperTerm,
+}
+
+/// What [`ModelClocks::before_write`] has added to a proposal.
+pub(super) struct ClockUpdates {
+    redis: Option<ClockUpdate>,
+    zookeeper: Option<TermStart>,
+}
+
+impl ModelClocks {
+    pub(super) fn new(redis: Arc<RedisClock>) -> ModelClocks {
+        ModelClocks { redis, zookeeper: ZooKeeperTerm::default() }
+    }
+
+    /// Called when the leader has lost its majority. The next command restarts the timeouts of ZooKeeper sessions.
+    pub(super) fn majority_lost(&self) {
+        self.zookeeper.majority_lost();
+    }
+
+    /// Asks the other members for their time if `proposal` needs it. Returns whether it has waited for them.
+    pub(super) async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
+        self.redis.prepare(node, proposal).await
+    }
+
+    /// Adds the updates that are due to `proposal`, which must have its timestamp.
+    pub(super) fn before_write(&self, node: &Node, proposal: &mut Proposal) -> ClockUpdates {
+        let redis = self.redis.set_clocks_in(node, proposal);
+        ClockUpdates { redis, zookeeper: self.zookeeper.start_in(node, proposal) }
+    }
+
+    /// Records `updates` if they were written. If not, removes them from `proposal`, which may be written again later.
+    pub(super) fn after_write(
+        &self,
+        updates: ClockUpdates,
+        is_written: bool,
+        proposal: &mut Proposal,
+    ) {
+        let ClockUpdates { redis, zookeeper } = updates;
+        if let Some(start) = zookeeper {
+            self.zookeeper.finish(&start, is_written, proposal);
+        }
+        match redis {
+            Some(update) if is_written => self.redis.mark_set(update),
+            Some(_) => RedisClock::unset_clocks_in(proposal),
+            None => {}
+        }
+    }
+}

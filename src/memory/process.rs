@@ -1,0 +1,121 @@
+//! The memory that the process has left, which decides whether writes may add data.
+//!
+//! The limits of the data models are settings, and may be larger than the machine. Members that ran out of memory in an
+//! entry would do so again at every start, so a write is refused unless it fits.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use rustix::param::page_size;
+
+/// Writes leave an eighth of the limit free, but no more than this. It is for scripts, deletions and compactions.
+const RESERVE_BYTES_MAX: u64 = 512 << 20;
+
+/// Writes that need no more than this may use three quarters of the reserve, so that locks can still be taken.
+const SMALL_WRITE_BYTES: u64 = 32 * 1024;
+
+/// The memory of the process: its last measurement, and what the writes since then may take.
+#[derive(Debug)]
+pub struct ProcessMemory {
+    limit: Option<u64>,
+    /// The last measurement, plus what writes have stored since.
+    resident_bytes: AtomicU64,
+    reserved_bytes: AtomicU64,
+}
+
+/// The memory for a write. Must be held until the write is applied.
+#[derive(Debug)]
+pub struct MemoryReservation {
+    memory: Arc<ProcessMemory>,
+    bytes: u64,
+    kept_bytes: u64,
+}
+
+impl ProcessMemory {
+    /// The memory of a process that may use `limit` bytes. Without a limit, nothing is measured or refused.
+    pub fn new(limit: Option<u64>) -> Arc<ProcessMemory> {
+        let (resident_bytes, reserved_bytes) = Default::default();
+        let memory = ProcessMemory { limit, resident_bytes, reserved_bytes };
+        memory.measure();
+        Arc::new(memory)
+    }
+
+    /// Measures the resident memory. Called several times per second.
+    pub fn measure(&self) {
+        if let Some(bytes) = self.limit.and_then(|_| anonymous_bytes()) {
+            self.resident_bytes.store(bytes, Relaxed);
+        }
+    }
+
+    /// The memory that writes may still take.
+    pub fn room_bytes(&self) -> u64 {
+        self.left_bytes().saturating_sub(self.reserve_bytes())
+    }
+
+    /// Whether a write that needs `bytes` is small, and fits without a reservation.
+    pub fn admits_small(&self, bytes: u64) -> bool {
+        bytes <= SMALL_WRITE_BYTES && self.left_bytes() > self.reserve_bytes() / 4
+    }
+
+    /// Reserves `bytes` for a write, of which `kept_bytes` stay in use after it. `None` if they do not fit.
+    pub fn reserve(self: &Arc<Self>, bytes: u64, kept_bytes: u64) -> Option<MemoryReservation> {
+        let usable = self.limit.unwrap_or(u64::MAX) - self.reserve_bytes();
+        let usable = usable.saturating_sub(self.resident_bytes.load(Relaxed));
+        let add = |reserved: u64| reserved.checked_add(bytes).filter(|sum| *sum <= usable);
+        self.reserved_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(MemoryReservation { memory: Arc::clone(self), bytes, kept_bytes })
+    }
+
+    fn left_bytes(&self) -> u64 {
+        let Some(limit) = self.limit else { return u64::MAX };
+        limit.saturating_sub(self.resident_bytes.load(Relaxed) + self.reserved_bytes.load(Relaxed))
+    }
+
+    fn reserve_bytes(&self) -> u64 {
+        self.limit.map_or(0, |limit| (limit / 8).min(RESERVE_BYTES_MAX))
+    }
+}
+
+impl Drop for MemoryReservation {
+    fn drop(&mut self) {
+        self.memory.resident_bytes.fetch_add(self.kept_bytes, Relaxed);
+        self.memory.reserved_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// The resident memory without mapped files, which the kernel can drop.
+fn anonymous_bytes() -> Option<u64> {
+    let text = fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
+    let (resident, shared) = (pages.next()??, pages.next()??);
+    Some(resident.saturating_sub(shared) * page_size() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn writes_share_the_room_and_small_ones_may_use_the_reserve() {
+        let memory = ProcessMemory::new(Some(800 * MIB));
+        memory.resident_bytes.store(400 * MIB, Relaxed);
+        assert_eq!(memory.room_bytes(), 300 * MIB);
+        assert!(memory.reserve(u64::MAX, 0).is_none());
+        let first = memory.reserve(200 * MIB, 50 * MIB).unwrap();
+        assert!(memory.reserve(200 * MIB, 0).is_none());
+        drop(first);
+        assert_eq!(
+            memory.room_bytes(),
+            250 * MIB,
+            "what it has stored counts until it is measured"
+        );
+
+        memory.resident_bytes.store(750 * MIB, Relaxed);
+        assert!(memory.reserve(MIB, 0).is_none() && memory.admits_small(1000));
+        memory.resident_bytes.store(780 * MIB, Relaxed);
+        assert!(!memory.admits_small(1000));
+    }
+}
