@@ -2,11 +2,12 @@
 # The tests that take too long for every change: run them before landing a change to raft, wal, state or storage.
 #
 #   tests/long.sh            all steps, which takes hours
-#   tests/long.sh STEP...    only these: slow sim faults fuzz sanitizers clients mutants releases
+#   tests/long.sh STEP...    only these: slow sim faults isolation fuzz sanitizers clients mutants releases
 #
 #   slow      the slow tests, which `cargo test` leaves out
 #   sim       2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
 #   faults    kills, power loss, replaced machines and failpoints, many rounds of each
+#   isolation  every command of every API at its largest size costs no other client its lock
 #   fuzz      random input for every decoder, 30 seconds each: six minutes on two cores
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
 #   clients   real clients, and applications of Redis libraries
@@ -42,6 +43,8 @@ step_faults() {
     return "$status"
 }
 
+step_isolation() { run --nocapture every_command::; }
+
 # The fuzz tests of private decoders are unit tests of their packages.
 step_fuzz() { QUORATE_FUZZ_SECONDS=${QUORATE_FUZZ_SECONDS:-30} run --tests fuzz; }
 
@@ -62,7 +65,7 @@ if [ "${1:-}" = --inner ]; then
     exit
 fi
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || steps=(slow sim faults fuzz sanitizers clients mutants releases)
+[ ${#steps[@]} -gt 0 ] || steps=(slow sim faults isolation fuzz sanitizers clients mutants releases)
 for step in "${steps[@]}"; do
     declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the head of this script"; exit 2; }
 done

@@ -41,6 +41,18 @@ impl Redis {
         self.read().await
     }
 
+    /// The bulk string with which a command is answered.
+    pub(crate) async fn call_for_bytes(&mut self, command: &str) -> Vec<u8> {
+        self.send(&format!("{command}\r\n")).await;
+        let mut line = String::new();
+        self.0.read_line(&mut line).await.expect("the connection lives");
+        let len: usize = line[1..].trim_end().parse().unwrap_or_else(|_| panic!("{line}"));
+        let mut bytes = vec![0; len + 2];
+        self.0.read_exact(&mut bytes).await.expect("the connection lives");
+        bytes.truncate(len);
+        bytes
+    }
+
     /// Sends commands whose responses are read later.
     pub(crate) async fn send(&mut self, lines: &str) {
         self.0.get_mut().write_all(lines.as_bytes()).await.expect("the connection lives");

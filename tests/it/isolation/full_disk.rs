@@ -12,13 +12,12 @@ use quorate_zookeeper::Code as ZooKeeperCode;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::durability::broken_environment::SmallDisk;
+use super::small_cluster::SmallCluster;
 use crate::support::client::{channel, http_get, kv, maintenance, put, revision};
 use crate::support::dynamodb::{self, DynamoDb};
 use crate::support::files::files_below;
 use crate::support::redis::Redis;
-use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
-use crate::support::skip::skip;
+use crate::support::server::{Server, ended_well, program_under_test};
 use crate::support::zookeeper::{self, ZooKeeper};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,42 +39,9 @@ const VALUE_BYTES: usize = 100_000;
 /// At least this many values fit on a disk. A refusal before that lasts only until the log has been purged.
 const VALUES_MIN: usize = 100;
 
-/// Members that have a small disk each.
-struct SmallCluster {
-    members: Vec<Server>,
-    disks: Vec<SmallDisk>,
-}
-
-impl SmallCluster {
-    /// `None` if this user may not mount.
-    async fn start(count: usize) -> Option<SmallCluster> {
-        let disks: Option<Vec<_>> = (0..count).map(|_| SmallDisk::mount(DISK_MIB)).collect();
-        let Some(disks) = disks else {
-            skip("this user may not mount a small file system");
-            return None;
-        };
-        let all: Vec<Place> = (0..count).map(|number| Place::free(&format!("m{number}"))).collect();
-        let launch = |(disk, place): (&SmallDisk, &Place)| {
-            let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), &FLAGS);
-            Server::launch(Launch { place: place.clone(), all: all.clone(), ..alone })
-        };
-        let mut members: Vec<Server> = disks.iter().zip(&all).map(launch).collect();
-        for member in &mut members {
-            member.until_ready().await;
-        }
-        Some(SmallCluster { members, disks })
-    }
-
-    async fn restart(&mut self) {
-        for member in &mut self.members {
-            assert!(member.ended().is_none(), "{}", member.recent_log());
-            member.kill().await;
-        }
-        self.members.iter_mut().for_each(Server::restart);
-        for member in &mut self.members {
-            member.until_ready().await;
-        }
-    }
+/// Starts `count` members; `None` if this user may not mount.
+async fn start(count: usize) -> Option<SmallCluster> {
+    SmallCluster::start_with(count, DISK_MIB, &FLAGS, &[]).await
 }
 
 /// Waits until `/health` of the member succeeds.
@@ -183,7 +149,7 @@ impl Api {
 
 /// Regression: the members exited while they returned the space, and could not start again.
 async fn deleting_frees_a_full_disk(api: Api, members: usize) {
-    let Some(mut cluster) = SmallCluster::start(members).await else { return };
+    let Some(mut cluster) = start(members).await else { return };
     let mut dynamodb = DynamoDb::to(&cluster.members[0]).await;
     dynamodb.call("CreateTable", &dynamodb::table("items")).await.unwrap();
     let count = api.fill(&cluster.members[0], 0, VALUES_MIN).await;
@@ -213,7 +179,7 @@ async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
 /// Regression: it was acknowledged, and then ended every member.
 #[tokio::test]
 async fn write_larger_than_the_free_space_is_refused() {
-    let Some(cluster) = SmallCluster::start(1).await else { return };
+    let Some(cluster) = start(1).await else { return };
     let mut redis = Redis::to(&cluster.members[0]).await;
     let reply = redis.call_bytes(&[b"set", b"large", &vec![7; DISK_MIB << 20]]).await.unwrap();
     assert!(reply.starts_with("-OOM the disk"), "{reply}");
@@ -223,7 +189,7 @@ async fn write_larger_than_the_free_space_is_refused() {
 /// The size of a script says nothing about what it stores.
 #[tokio::test]
 async fn script_that_exceeds_the_disk_can_be_undone() {
-    let Some(mut cluster) = SmallCluster::start(1).await else { return };
+    let Some(mut cluster) = start(1).await else { return };
     let script =
         format!("for i = 1, {DISK_MIB} do redis.call('set', i, string.rep('x', 2^20)) end");
     let mut redis = Redis::to(&cluster.members[0]).await;
@@ -251,7 +217,7 @@ async fn script_that_exceeds_the_disk_can_be_undone() {
 /// Regression: the member exited at every start.
 #[tokio::test]
 async fn start_on_a_full_disk_waits_for_space() {
-    let Some(mut cluster) = SmallCluster::start(1).await else { return };
+    let Some(mut cluster) = start(1).await else { return };
     let member = &mut cluster.members[0];
     assert!(Api::Redis.write(member, 0).await);
     member.kill().await;

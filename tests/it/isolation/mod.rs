@@ -2,7 +2,9 @@
 
 mod bad_input;
 mod client_memory;
+mod every_command;
 mod fair_shares;
 pub(crate) mod full_disk;
 mod liveness;
 mod long_entries;
+mod small_cluster;

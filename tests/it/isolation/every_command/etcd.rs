@@ -1,0 +1,290 @@
+//! The cases of the etcd API.
+
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use quorate::api::etcd::METHODS;
+use quorate::clock;
+use quorate::limits::{REQUEST_BYTES_MAX_DEFAULT, TXN_OPS_MAX_DEFAULT};
+use quorate::pb::etcdserverpb::lease_client::LeaseClient;
+use quorate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate::pb::etcdserverpb::request_op::Request as Operation;
+use quorate::pb::etcdserverpb::watch_request::RequestUnion;
+use quorate::pb::etcdserverpb::{self as pb, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate::pb::quorate::operate::CallTablesRequest;
+use quorate::pb::{authpb, v3electionpb as election, v3lockpb as lock};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Code, Status};
+
+use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers};
+use crate::support::client::{channel, get, kv, put, revision};
+
+/// RPCs that need the role `root` because they affect other clients by design.
+const EXEMPT: &str =
+    "MemberAdd MemberRemove MemberUpdate MemberPromote Replace MoveLeader Downgrade AuthEnable";
+
+/// RPCs whose requests have no field that adds to their cost.
+const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
+                     ListAccessKeys AuthStatus AuthDisable UserList RoleList List";
+
+/// RPCs whose first field is a name or a key. They get one of the maximum size.
+const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \
+                     UserGrantRole UserRevokeRole UserDelete RoleAdd RoleGet RoleRevokePermission RoleDelete Unlock \
+                     Leader Check";
+
+/// The size of the one large field of a request.
+const FIELD_BYTES: usize = REQUEST_BYTES_MAX_DEFAULT - 1024;
+
+/// The prepared keys: many small ones of a lease, and a few of the maximum size.
+const SMALL_KEYS: usize = 1600 * TXN_OPS_MAX_DEFAULT;
+const LARGE_KEYS: usize = 32;
+const LEASE: i64 = 7;
+
+struct Case {
+    /// The RPC, and optionally what is special about the case.
+    name: &'static str,
+    messages: Vec<Bytes>,
+    /// The number of responses after which a stream that does not end is closed.
+    responses_max: usize,
+}
+
+impl Case {
+    fn new(name: &'static str, message: &impl Message) -> Case {
+        Case { name, messages: vec![message.encode_to_vec().into()], responses_max: usize::MAX }
+    }
+
+    fn path(&self) -> String {
+        let name = self.name.split(' ').next().unwrap();
+        // Only the health service has the name of another RPC.
+        let (service, name) = name.split_once('/').unwrap_or(("", name));
+        let method = METHODS.iter().find(|it| it.name == name && it.service.ends_with(service));
+        format!("/{}/{name}", method.unwrap_or_else(|| panic!("there is no RPC {name}")).service)
+    }
+}
+
+fn large() -> Bytes {
+    vec![b'x'; FIELD_BYTES].into()
+}
+
+fn txn(operations: impl Iterator<Item = Operation>) -> TxnRequest {
+    let success = operations.map(|it| RequestOp { request: Some(it) }).collect();
+    TxnRequest { success, ..TxnRequest::default() }
+}
+
+fn kv_cases(revision: i64) -> Vec<Case> {
+    let all = RangeRequest { range_end: "/load0".into(), ..get("/load/") };
+    let (sort_order, sort_target) = (SortOrder::Descend.into(), SortTarget::Value.into());
+    let ranges = |count| std::iter::repeat_n(Operation::RequestRange(all.clone()), count);
+    let write = Operation::RequestPut(put("/other", "x"));
+    let keep = |number| {
+        Operation::RequestPut(PutRequest {
+            ignore_value: true,
+            ..put(format!("/load/large/{number}"), "")
+        })
+    };
+    let compare = pb::Compare {
+        key: all.key.clone(),
+        range_end: all.range_end.clone(),
+        result: pb::compare::CompareResult::NotEqual.into(),
+        target: pb::compare::CompareTarget::Value.into(),
+        target_union: Some(pb::compare::TargetUnion::Value("none".into())),
+    };
+    let compares = TxnRequest {
+        compare: vec![compare; TXN_OPS_MAX_DEFAULT],
+        ..txn([write.clone()].into_iter())
+    };
+    let RangeRequest { key, range_end, .. } = all.clone();
+    vec![
+        Case::new("Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
+        Case::new("RangeStream", &all),
+        Case::new("Put", &PutRequest { prev_kv: true, ..put("/load/large/0", large()) }),
+        Case::new("Txn that reads", &txn(ranges(TXN_OPS_MAX_DEFAULT))),
+        Case::new(
+            "Txn that reads and writes",
+            &txn(ranges(TXN_OPS_MAX_DEFAULT - 1).chain([write])),
+        ),
+        Case::new("Txn that compares", &compares),
+        Case::new("Txn that keeps values", &txn((0..LARGE_KEYS).map(keep))),
+        Case::new("Compact", &pb::CompactionRequest { revision, physical: true }),
+        Case::new("DeleteRange", &pb::DeleteRangeRequest { key, range_end, prev_kv: true }),
+    ]
+}
+
+/// All cases, for a store that has reached `revision`.
+fn cases(revision: i64) -> Vec<Case> {
+    const STREAMED: usize = 10_000;
+    let watch = pb::WatchCreateRequest {
+        key: "/load/".into(),
+        range_end: "/load0".into(),
+        start_revision: 1,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let watch = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) };
+    let streamed = |case: Case| Case {
+        messages: vec![case.messages[0].clone(); STREAMED],
+        responses_max: STREAMED,
+        ..case
+    };
+    let first_only = |case| Case { responses_max: 1, ..case };
+    let leader = election::LeaderKey { name: "/vote".into(), key: large(), rev: 1, lease: LEASE };
+    let value = large();
+    let perm = Some(authpb::Permission { key: large(), ..Default::default() });
+    let tables = CallTablesRequest { operation: "ListTables".into(), parameters: "{}".into() };
+    let mut cases = vec![
+        streamed(Case::new("Watch", &watch)),
+        streamed(Case::new("LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: LEASE })),
+        Case::new("LeaseGrant", &pb::LeaseGrantRequest { id: 0, ttl: 9_000_000_000 }),
+        Case::new("LeaseTimeToLive", &pb::LeaseTimeToLiveRequest { id: LEASE, keys: true }),
+        Case::new(
+            "Lock",
+            &lock::LockRequest { name: large().slice(..FIELD_BYTES / 8), lease: LEASE },
+        ),
+        Case::new(
+            "Campaign",
+            &election::CampaignRequest { name: "/vote".into(), lease: LEASE, value },
+        ),
+        first_only(Case::new("Observe", &election::LeaderRequest { name: "bystander".into() })),
+        Case::new(
+            "Proclaim",
+            &election::ProclaimRequest { leader: Some(leader.clone()), value: "x".into() },
+        ),
+        Case::new("Resign", &election::ResignRequest { leader: Some(leader) }),
+        Case::new(
+            "RoleGrantPermission",
+            &pb::AuthRoleGrantPermissionRequest { name: "role".into(), perm },
+        ),
+        Case::new("CallTables", &tables),
+        first_only(Case::new("Health/Watch", &())),
+    ];
+    cases.extend(EMPTY.split(' ').map(|name| Case::new(name, &())));
+    cases.extend(
+        NAMED.split(' ').map(|name| Case::new(name, &lock::UnlockRequest { key: large() })),
+    );
+    cases.extend(kv_cases(revision));
+    cases.push(Case::new("LeaseRevoke", &pb::LeaseRevokeRequest { id: LEASE }));
+    cases
+}
+
+/// Sends encoded messages, and discards the responses.
+#[derive(Clone, Copy)]
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Bytes;
+    type Decode = ();
+    type Encoder = Raw;
+    type Decoder = Raw;
+
+    fn encoder(&mut self) -> Raw {
+        Raw
+    }
+
+    fn decoder(&mut self) -> Raw {
+        Raw
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put(message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = ();
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<()>, Status> {
+        message.advance(message.remaining());
+        Ok(Some(()))
+    }
+}
+
+/// Makes `copies` concurrent calls on one connection.
+async fn send(member: &Addresses, case: &Case, copies: usize) -> Outcome {
+    let grpc = tonic::client::Grpc::new(channel(&member.etcd, TIMEOUT))
+        .max_decoding_message_size(usize::MAX);
+    let call = async |mut grpc: tonic::client::Grpc<_>| {
+        grpc.ready().await.expect("the channel is lazy");
+        let request = tonic::Request::new(stream::iter(case.messages.clone()));
+        let responses = grpc.streaming(request, case.path().parse().unwrap(), Raw).await?;
+        let mut responses = responses.into_inner().take(case.responses_max);
+        while responses.next().await.transpose()?.is_some() {}
+        Ok::<(), Status>(())
+    };
+    let Err(status) = join_all(std::iter::repeat_n(grpc, copies).map(call)).await.remove(0) else {
+        return Outcome::Executed;
+    };
+    let text = format!("{:.200}", status.message());
+    match status.code() {
+        _ if text.contains("request is too large") => Outcome::Invalid(text),
+        Code::Unimplemented => Outcome::Invalid(text),
+        Code::ResourceExhausted | Code::Unavailable | Code::Internal => Outcome::Refused(text),
+        _ if text.contains("too many requests") => Outcome::Refused(text),
+        _ => Outcome::Executed,
+    }
+}
+
+/// Creates the prepared keys unless they exist, and returns the current revision.
+async fn prepare(member: &Addresses) -> i64 {
+    let channel = channel(&member.etcd, TIMEOUT);
+    let mut kv = kv(channel.clone());
+    let first = kv.range(get("/load/small/0")).await.unwrap().into_inner();
+    if first.count == 0 {
+        // It may exist already.
+        drop(
+            LeaseClient::new(channel)
+                .lease_grant(pb::LeaseGrantRequest { id: LEASE, ttl: 36_000 })
+                .await,
+        );
+        let small = |number| {
+            Operation::RequestPut(PutRequest {
+                lease: LEASE,
+                ..put(format!("/load/small/{number}"), "x")
+            })
+        };
+        let starts = (0..SMALL_KEYS).step_by(TXN_OPS_MAX_DEFAULT);
+        let small = starts.map(|start| txn((start..start + TXN_OPS_MAX_DEFAULT).map(small)));
+        let large = (0..LARGE_KEYS).map(|number| put(format!("/load/large/{number}"), large()));
+        let deadline = clock::now() + TIMEOUT;
+        for request in small.chain(large.map(|it| txn([Operation::RequestPut(it)].into_iter()))) {
+            while let Err(status) = kv.txn(request.clone()).await {
+                assert!(clock::now() < deadline, "the members do not recover: {status}");
+            }
+        }
+    }
+    revision(&first.header)
+}
+
+pub(super) async fn run(load: &Load<'_>) {
+    let member = &load.addresses[0];
+    let mut kv = kv(channel(&member.etcd, TIMEOUT));
+    for number in 0..cases(0).len() {
+        let name = format!("etcd {}", cases(0)[number].name);
+        if Load::is_selected(&name) {
+            let case = &cases(prepare(member).await)[number];
+            let send = async |member: &Addresses, copies| send(member, case, copies).await;
+            // These read or write the whole store, or many times that.
+            let is_large =
+                ["Txn", "Snapshot", "Defragment"].iter().any(|it| case.name.starts_with(it));
+            let bytes = if is_large { usize::MAX } else { case.messages[0].len() };
+            load.run(&name, bytes, async || _ = prepare(member).await, send).await;
+        }
+    }
+    let all = pb::DeleteRangeRequest { key: "/".into(), range_end: "0".into(), prev_kv: false };
+    let revision = revision(&kv.delete_range(all).await.unwrap().into_inner().header);
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+}
+
+#[test]
+fn every_rpc_has_a_case() {
+    let exempt = EXEMPT.split(' ').map(|name| Case::new(name, &()));
+    let table = METHODS.iter().map(|it| format!("/{}/{}", it.service, it.name));
+    assert_covers(table, cases(0).into_iter().chain(exempt).map(|case| case.path()));
+}

@@ -1,0 +1,197 @@
+//! Every command of the four APIs at its largest legal size costs no other client its lock.
+//!
+//! Three members with limited memory and small disks get each command alone, pipelined, and from several connections.
+//! Meanwhile the `bystander` holds a lease with an election, a ZooKeeper session and a Redis lock, and makes small
+//! writes. It must lose none of them, and no write may wait for longer than one script runs. No member may exit or
+//! exceed its memory.
+//!
+//! The file of each API compares its cases with the table of its commands, so a new command fails `cargo test` until it
+//! has a case. `QUORATE_CASES` selects the cases whose names begin with one of its comma-separated texts.
+
+mod bystander;
+mod dynamodb;
+mod etcd;
+mod redis;
+mod zookeeper;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate::clock;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::small_cluster::SmallCluster;
+use crate::support;
+use crate::support::server::Server;
+use bystander::Bystander;
+
+const DISK_MIB: usize = 1536;
+const MEMORY_BYTES: u64 = 2 << 30;
+
+const FLAGS: [&str; 3] = [
+    "--quorate-redis-urls=redis://127.0.0.1:0",
+    "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
+    "--quorate-dynamodb-urls=http://127.0.0.1:0",
+];
+
+/// Requests above this size are sent in fewer copies: what counts is the time of the members, not that of the transfer.
+const LARGE_BYTES: usize = 4 << 20;
+
+/// The time in which the members must have answered or refused all copies of a request.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The addresses of the APIs of a member.
+#[derive(Clone)]
+struct Addresses {
+    etcd: String,
+    redis: String,
+    zookeeper: String,
+    dynamodb: String,
+}
+
+impl Addresses {
+    async fn of(member: &Server) -> Addresses {
+        Addresses {
+            etcd: member.endpoint().to_owned(),
+            redis: support::redis::address(member).await,
+            zookeeper: support::zookeeper::address(member).await,
+            dynamodb: support::dynamodb::address(member).await,
+        }
+    }
+}
+
+/// What became of the first request on a connection.
+#[derive(Debug)]
+enum Outcome {
+    Executed,
+    /// The member protected itself.
+    Refused(String),
+    /// The case is wrong.
+    Invalid(String),
+}
+
+/// Sends the cases, and reports each.
+struct Load<'a> {
+    members: &'a [Server],
+    addresses: Vec<Addresses>,
+    bystander: &'a Bystander,
+    cases: Cell<usize>,
+    /// The cases that were refused although they were sent alone.
+    refused: Cell<usize>,
+}
+
+impl Load<'_> {
+    fn is_selected(name: &str) -> bool {
+        let selected = std::env::var("QUORATE_CASES").unwrap_or_default();
+        selected.split(',').any(|start| name.starts_with(start))
+    }
+
+    /// Sends a request of `bytes` in each of the three ways. `prepare` creates its data, and `send` sends a number of
+    /// copies on a new connection.
+    async fn run(
+        &self,
+        name: &str,
+        bytes: usize,
+        prepare: impl AsyncFn(),
+        send: impl AsyncFn(&Addresses, usize) -> Outcome,
+    ) {
+        let (copies, connections) = if bytes > LARGE_BYTES { (2, 3) } else { (8, 12) };
+        let began = clock::now();
+        let first = self.cases.replace(self.cases.get() + 1);
+        let mut alone = None;
+        for (connections, copies) in [(1, 1), (1, copies), (connections, 1)] {
+            prepare().await;
+            let members = self.addresses.iter().cycle().skip(first).take(connections);
+            let sent = join_all(members.map(|member| send(member, copies)));
+            let outcomes = tokio::time::timeout(TIMEOUT, sent).await;
+            let outcomes = outcomes.unwrap_or_else(|_| panic!("{name} gets no response"));
+            alone = alone.or(outcomes.into_iter().next());
+        }
+        let waited = self.bystander.end_case(name);
+        let peaks = self.members.iter().map(|member| {
+            let peak = member.memory_bytes("VmHWM");
+            peak.unwrap_or_else(|| panic!("a member exited in {name}: {}", member.recent_log()))
+        });
+        let peak = peaks.max().unwrap();
+        let took = clock::now() - began;
+        let alone = alone.unwrap();
+        eprintln!(
+            "{name:.70}: {took:.1?}, longest wait {waited:.0?}, peak {} MiB, {alone:?}",
+            peak >> 20
+        );
+        assert!(peak < MEMORY_BYTES, "a member exceeded its memory in {name}");
+        match alone {
+            Outcome::Executed => {}
+            Outcome::Refused(reason) => {
+                assert!(!reason.is_empty(), "{name} is refused without a reason");
+                self.refused.set(self.refused.get() + 1);
+            }
+            Outcome::Invalid(error) => panic!("the case {name} is invalid: {error}"),
+        }
+    }
+}
+
+/// Writes `parts` to a new connection, and reads until the member closes it. Returns the first bytes that were read.
+async fn exchange(address: &str, parts: &[&[u8]]) -> Vec<u8> {
+    const KEPT_BYTES: usize = 4096;
+    let mut stream = TcpStream::connect(address).await.expect("the member listens");
+    let (mut reader, mut writer) = stream.split();
+    let write = async {
+        for part in parts {
+            // The member may close the connection to protect itself.
+            drop(writer.write_all(part).await);
+        }
+    };
+    let read = async {
+        let mut first = Vec::new();
+        let mut buffer = vec![0; 1 << 20];
+        while let Ok(len @ 1..) = reader.read(&mut buffer).await {
+            first.extend(&buffer[..len.min(KEPT_BYTES - first.len())]);
+        }
+        first
+    };
+    tokio::join!(write, read).1
+}
+
+/// Panics unless `covered` has exactly the commands in `table`.
+fn assert_covers<T: Ord + std::fmt::Debug>(
+    table: impl IntoIterator<Item = T>,
+    covered: impl IntoIterator<Item = T>,
+) {
+    let (table, covered) = (BTreeSet::from_iter(table), BTreeSet::from_iter(covered));
+    let different: Vec<_> = table.symmetric_difference(&covered).collect();
+    assert!(
+        different.is_empty(),
+        "commands without a case, or cases without a command: {different:?}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "the step isolation of tests/long.sh runs it"]
+async fn no_command_costs_another_client_its_lock() {
+    let limit = format!("ulimit -m {} && exec \"$0\" \"$@\"", MEMORY_BYTES / 1024);
+    let within = ["sh", "-c", &limit].map(OsString::from);
+    let Some(cluster) = SmallCluster::start_with(3, DISK_MIB, &FLAGS, &within).await else {
+        return;
+    };
+    let addresses = join_all(cluster.members.iter().map(Addresses::of)).await;
+    let script_time = redis::time_of_a_script(&addresses[0]).await;
+    eprintln!("an endless script runs for {script_time:.1?}");
+
+    let bystander = Bystander::start(addresses[0].clone()).await;
+    let (cases, refused) = Default::default();
+    let load = Load { members: &cluster.members, addresses, bystander: &bystander, cases, refused };
+    Box::pin(etcd::run(&load)).await;
+    Box::pin(zookeeper::run(&load)).await;
+    Box::pin(dynamodb::run(&load)).await;
+    Box::pin(redis::run(&load)).await;
+    let (cases, refused) = (load.cases.get(), load.refused.get());
+    eprintln!("{cases} cases, of which {refused} were refused when sent alone");
+    // The time of a script varies with the load of the machine.
+    bystander.finish(script_time * 3 / 2);
+    assert!(cases > 0 && refused <= 1 + cases / 5, "refusing most commands proves nothing");
+}

@@ -1,0 +1,199 @@
+//! The cases of the Redis API, which `redis.txt` lists.
+
+use std::cell::RefCell;
+use std::io::Write as _;
+use std::time::Duration;
+
+use quorate::clock;
+use quorate_redis::command::{self, flag};
+
+use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers, exchange};
+use crate::support::redis::Redis;
+
+/// Commands that need the role `root` because they affect other clients by design.
+const EXEMPT: [&str; 1] = ["flushall"];
+
+/// The limits of `docs/redis.md`.
+const STRING_BYTES_MAX: usize = 64 << 20;
+const COMMAND_BYTES_MAX: usize = 80 << 20;
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
+const COMMAND_OVERHEAD_BYTES: usize = 64;
+
+/// The size of prepared keys. Commands that visit two of them are just below the limit of `too expensive`.
+const ELEMENTS: usize = 400_000;
+
+const ENDLESS: &str = "while(1)do(redis.call)('exists','n')end";
+
+/// Parts of the errors with which a member protects itself.
+const REFUSALS: [&str; 5] = ["OOM ", "TRYAGAIN", "too expensive", "too large", "timed out"];
+
+/// Parts of the errors that mean that a case is wrong.
+const MISTAKES: [&str; 7] =
+    ["wrong number", "syntax", "WRONGTYPE", "unknown command", "NOSCRIPT", "compiling", "NOGROUP"];
+
+fn cases() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("redis.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.flat_map(|line| line.split("; ")).filter(|case| !case.is_empty())
+}
+
+/// The names of the commands of a case.
+fn names(case: &str) -> impl Iterator<Item = &str> {
+    case.split(", ").filter_map(|command| command.trim_start_matches('*').split(' ').next())
+}
+
+/// The values of placeholders that the members determine.
+#[derive(Default)]
+struct Values {
+    sha: Vec<u8>,
+    dump: Vec<u8>,
+}
+
+fn put_argument(out: &mut Vec<u8>, argument: &[u8]) {
+    write!(out, "${}\r\n", argument.len()).unwrap();
+    out.extend(argument);
+    out.extend(b"\r\n");
+}
+
+/// Encodes a command of `redis.txt`, with at most `repeats_max` repetitions. A `/` in a word stands for a space.
+fn encode(command: &str, values: &Values, repeats_max: usize) -> Vec<u8> {
+    let (before, repeated, after) = match command.split_once(" (") {
+        Some((before, rest)) => rest.split_once(')').map(|it| (before, it.0, it.1)).unwrap(),
+        None => (command, "", ""),
+    };
+    let mut middle = Vec::new();
+    let (mut repeats, mut count) = (0, 0);
+    // Leaves room for the other arguments.
+    let mut bytes = 4096;
+    while !repeated.is_empty() && bytes < COMMAND_BYTES_MAX && repeats < repeats_max {
+        for word in repeated.replace('#', &repeats.to_string()).split(' ') {
+            put_argument(&mut middle, word.as_bytes());
+            bytes += word.len() + ARGUMENT_OVERHEAD_BYTES;
+            count += 1;
+        }
+        repeats += 1;
+    }
+    let put_words = |out: &mut Vec<u8>, words: &str| {
+        for word in words.split_whitespace() {
+            match word {
+                "BIG" => put_argument(out, &vec![b'x'; STRING_BYTES_MAX]),
+                "ALL" => put_argument(out, ELEMENTS.to_string().as_bytes()),
+                "COUNTED" => put_argument(out, repeats.to_string().as_bytes()),
+                "SHA" => put_argument(out, &values.sha),
+                "DUMP" => put_argument(out, &values.dump),
+                _ => put_argument(out, word.replace('/', " ").as_bytes()),
+            }
+        }
+    };
+    count += before.split_whitespace().count() + after.split_whitespace().count();
+    let mut out = format!("*{count}\r\n").into_bytes();
+    put_words(&mut out, before);
+    out.append(&mut middle);
+    put_words(&mut out, after);
+    out
+}
+
+fn encode_case(case: &str, values: &Values) -> Vec<u8> {
+    let commands = case.split(", ").map(|command| match command.strip_prefix('*') {
+        Some(repeated) => {
+            let words = repeated.split(' ').map(|word| word.len() + ARGUMENT_OVERHEAD_BYTES);
+            let bytes = COMMAND_OVERHEAD_BYTES + words.sum::<usize>();
+            encode(repeated, values, 0).repeat(COMMAND_BYTES_MAX / bytes - 1)
+        }
+        None => encode(command, values, usize::MAX),
+    });
+    commands.collect::<Vec<_>>().concat()
+}
+
+async fn send(member: &Addresses, request: &[u8], copies: usize) -> Outcome {
+    let parts = [vec![request; copies], vec![b"quit\r\n"]].concat();
+    let reply = exchange(&member.redis, &parts).await;
+    let line = reply.split(|byte| *byte == b'\r').next().unwrap().escape_ascii().to_string();
+    let has = |parts: &[&str]| line.starts_with('-') && parts.iter().any(|it| line.contains(it));
+    match () {
+        () if line.is_empty() => Outcome::Refused("the connection was closed".to_owned()),
+        () if has(&MISTAKES) => Outcome::Invalid(line),
+        () if has(&REFUSALS) => Outcome::Refused(line),
+        () => Outcome::Executed,
+    }
+}
+
+/// The commands that create the prepared key `name`.
+fn creation(name: &str) -> Option<Vec<u8>> {
+    let encode = |command| encode(command, &Values::default(), ELEMENTS);
+    Some(match name {
+        "text" => encode("set text BIG"),
+        "short" => encode(&format!("set short {}", "x".repeat(32_000))),
+        "key0" => encode("mset (key# x)"),
+        "list" => encode("rpush list (m#)"),
+        "set" => encode("sadd set (m#)"),
+        "hash" => encode("hset hash (m# x)"),
+        "sorted" => encode("zadd sorted (# m#)"),
+        "stream" => {
+            let entries = (0..ELEMENTS / 4).map(|number| format!("xadd stream {number}-1 a b\r\n"));
+            let groups = "xgroup create stream old 0\r\nxreadgroup group old one streams stream >\r\n\
+                          xgroup create stream fresh 0\r\n";
+            (entries.collect::<String>() + groups).into_bytes()
+        }
+        _ => return None,
+    })
+}
+
+/// Replaces the data with the prepared keys in `keys`.
+async fn prepare(member: &Addresses, keys: &[&str]) {
+    send(member, b"select 1\r\nflushdb\r\nselect 0\r\nflushdb\r\n", 1).await;
+    for request in keys.iter().filter_map(|key| creation(key)) {
+        let deadline = clock::now() + TIMEOUT;
+        // The space of the last case is returned in the background.
+        while let Outcome::Refused(reason) = send(member, &request, 1).await {
+            assert!(clock::now() < deadline, "the members do not recover: {reason}");
+        }
+    }
+}
+
+/// How long the slowest kind of script runs until it is aborted.
+pub(super) async fn time_of_a_script(member: &Addresses) -> Duration {
+    let script = cases().find(|case| case.starts_with("eval ")).unwrap();
+    let began = clock::now();
+    send(member, &encode_case(script, &Values::default()), 1).await;
+    clock::now() - began
+}
+
+/// The checksum of the endless script, which this stores, and a dump of the prepared list.
+async fn values(member: &Addresses) -> Values {
+    let mut redis = Redis::at(&member.redis).await.unwrap();
+    let sha = redis.call_bytes(&[b"script", b"load", ENDLESS.as_bytes()]).await.unwrap();
+    prepare(member, &["list"]).await;
+    Values { sha: sha.into_bytes(), dump: redis.call_for_bytes("dump list").await }
+}
+
+pub(super) async fn run(load: &Load<'_>) {
+    let member = &load.addresses[0];
+    let values = values(member).await;
+    // The prepared keys that exist, unless they were changed.
+    let prepared = RefCell::new(None);
+    for case in cases().filter(|case| Load::is_selected(&format!("redis {case}"))) {
+        let is_write = |name: &str| command::find(name.as_bytes()).unwrap().0.is(flag::WRITE);
+        let words = case.split(", ").flat_map(|command| command.split(' ').skip(1));
+        let names_key = |word: &&str| {
+            "text short key0 list set hash sorted stream".split(' ').any(|it| it == *word)
+        };
+        let mut keys: Vec<&str> = words.filter(names_key).collect();
+        keys.dedup();
+        let prepare = async || {
+            if prepared.take().as_ref() != Some(&keys) {
+                prepare(member, &keys).await;
+            }
+            prepared.replace((!names(case).any(is_write)).then(|| keys.clone()));
+        };
+        let request = encode_case(case, &values);
+        let send = async |member: &Addresses, copies| send(member, &request, copies).await;
+        // Each endless script takes seconds, so it counts as large.
+        let bytes = if case.starts_with("eval") { usize::MAX } else { request.len() };
+        load.run(&format!("redis {case}"), bytes, prepare, send).await;
+    }
+}
+
+#[test]
+fn every_command_has_a_case() {
+    assert_covers(command::all().map(|(spec, _)| spec.name), cases().flat_map(names).chain(EXEMPT));
+}

@@ -1,0 +1,55 @@
+//! A cluster whose members have a small disk each.
+
+use std::ffi::OsString;
+
+use crate::durability::broken_environment::SmallDisk;
+use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::skip::skip;
+
+/// Members that have a small disk each.
+pub(super) struct SmallCluster {
+    pub(super) members: Vec<Server>,
+    pub(super) disks: Vec<SmallDisk>,
+}
+
+impl SmallCluster {
+    /// Starts `count` members with `flags`, under the command prefix `within`. `None` if this user may not mount.
+    pub(super) async fn start_with(
+        count: usize,
+        disk_mib: usize,
+        flags: &[&str],
+        within: &[OsString],
+    ) -> Option<SmallCluster> {
+        let disks: Option<Vec<_>> = (0..count).map(|_| SmallDisk::mount(disk_mib)).collect();
+        let Some(disks) = disks else {
+            skip("this user may not mount a small file system");
+            return None;
+        };
+        let all: Vec<Place> = (0..count).map(|number| Place::free(&format!("m{number}"))).collect();
+        let launch = |(disk, place): (&SmallDisk, &Place)| {
+            let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), flags);
+            Server::launch(Launch {
+                place: place.clone(),
+                all: all.clone(),
+                within: within.to_vec(),
+                ..alone
+            })
+        };
+        let mut members: Vec<Server> = disks.iter().zip(&all).map(launch).collect();
+        for member in &mut members {
+            member.until_ready().await;
+        }
+        Some(SmallCluster { members, disks })
+    }
+
+    pub(super) async fn restart(&mut self) {
+        for member in &mut self.members {
+            assert!(member.ended().is_none(), "{}", member.recent_log());
+            member.kill().await;
+        }
+        self.members.iter_mut().for_each(Server::restart);
+        for member in &mut self.members {
+            member.until_ready().await;
+        }
+    }
+}
