@@ -100,9 +100,11 @@ pub async fn check_others_stopped(
 ) -> Result<(), ForceNewClusterError> {
     skip_to_state(log, state).await?;
     let members = newest_membership(log, state)?;
-    let others = members.nodes().filter(|(id, _)| **id != peers.member_id());
-    let others: Vec<(u64, &[String])> =
-        others.map(|(id, node)| (*id, node.peer_urls.as_slice())).collect();
+    let others: Vec<(u64, &[String])> = members
+        .nodes()
+        .filter(|(id, _)| **id != peers.member_id())
+        .map(|(id, node)| (*id, node.peer_urls.as_slice()))
+        .collect();
     if log.had_force_flag() && !others.is_empty() {
         return Err(ForceNewClusterError::Leftover { others: others.len() });
     }
@@ -110,10 +112,12 @@ pub async fn check_others_stopped(
     let deadline = clock::now() + LEADERLESS_ELECTION_TIMEOUTS * election_timeout;
     loop {
         let last = log.last_log_id();
-        let found = others.iter().map(|(id, urls)| peer_status(peers, connector, last, *id, urls));
-        let found = join_all(found).await.into_iter().zip(&others).max_by_key(|(found, _)| *found);
-        let Some((found, (member, _))) = found else { return Ok(()) };
-        let what = match found {
+        let requests =
+            others.iter().map(|(id, urls)| peer_status(peers, connector, last, *id, urls));
+        let statuses = join_all(requests).await;
+        let most_active = statuses.into_iter().zip(&others).max_by_key(|(status, _)| *status);
+        let Some((status, (member, _))) = most_active else { return Ok(()) };
+        let what = match status {
             PeerStatus::HasLeader => "has a leader",
             PeerStatus::Ahead => "has committed entries that this one lacks",
             PeerStatus::Leaderless if clock::now() < deadline => {
@@ -194,7 +198,7 @@ pub async fn force_new_cluster(
         others,
         last = last.map(|last| last.index),
         "this member now forms a cluster of its own, and the other members are removed. Start it without \
-         --force-new-cluster before you add members, or the next start removes them"
+         --force-new-cluster before you add members, or the next start is refused"
     );
     Ok(())
 }
