@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Backend;
 
-/// Whether `command` only expires Redis's keys. Reads wait for such commands.
+/// Whether `command` only expires Redis keys. Reads wait for such commands.
 fn only_expires(command: &Body) -> bool {
     matches!(command, Body::Redis(it) if it.commands.is_empty() && it.evicted.is_empty())
 }
@@ -38,7 +38,7 @@ impl<B: Backend> State<B> {
         if changes_data && self.is_active(AlarmType::Corrupt) {
             return Err(RequestError::Corrupt);
         }
-        // Znodes have a quota of their own.
+        // Znodes are exempt: they have a quota of their own.
         let is_exempt = self.level() >= V0_4 && matches!(command, Body::Zookeeper(_));
         if properties.adds_data && !is_exempt && self.is_active(AlarmType::Nospace) {
             return Err(RequestError::NoSpace);

@@ -1,7 +1,7 @@
 //! The cluster's own data: its feature level, its incarnation, and what its members published about themselves.
 //!
-//! **Invariant:** the feature level never falls, an incarnation never changes, and a removed member stays removed. All
-//! of this comes from the log, so that every member changes it at the same entry.
+//! **Invariant:** the feature level never decreases, an incarnation never changes, and a removed member stays removed.
+//! All of this comes from the log, so that every member changes it at the same entry.
 
 use prost::Message;
 

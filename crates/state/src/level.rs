@@ -9,8 +9,8 @@
 //! **To add something:** add a row to [`LEVELS`], unless the newest row is not released yet. The feature level of a new
 //! command goes into [`properties`](crate::properties).
 //!
-//! **Invariant:** a cluster's level never falls. A member that meets an entry or a file of a higher level than it
-//! supports stops with [`UnsupportedLevel`]; it never guesses, skips or refuses the entry.
+//! **Invariant:** a cluster's level never decreases. A member that encounters an entry or a file of a higher level than
+//! it supports stops with [`UnsupportedLevel`]; it never guesses, skips or refuses the entry.
 
 use std::fmt;
 

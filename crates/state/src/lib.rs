@@ -15,8 +15,8 @@
 //!
 //! | modules | content |
 //! |---|---|
-//! | `command`, `response`, `event`, `error` | properties of commands; results, events, refusals |
-//! | `cost` | what a command may take before it is proposed |
+//! | `command`, `response`, `error` | properties of commands; results; refusals |
+//! | `cost` | estimates of the time and the disk space that a command needs |
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
 //! | `lease` | leases and their keys |
 //! | `compact` | deletion of history |

@@ -23,7 +23,7 @@ use quorate_storage::{Backend, Batch, StorageError};
 const CHUNK_BYTES: usize = 512;
 /// The approximate size of a leaf that is full of chunks.
 const LEAF_BYTES: usize = 128 * CHUNK_BYTES;
-/// What the storage adds to the size of an entry when it measures its backlog, with the key.
+/// The overhead per entry, including its key, that the storage counts in its backlog.
 const ENTRY_OVERHEAD_BYTES: usize = 80;
 /// Set in the kind of a record that is split into chunks.
 const IS_CHUNKED: u8 = 0x80;
@@ -31,7 +31,7 @@ const IS_CHUNKED: u8 = 0x80;
 const RESERVED_BYTES_MAX: usize = 64 * 1024;
 /// The size of kind and length, before the first chunk.
 const LONG_HEAD_BYTES: usize = 5;
-/// A scan for several records starts again at the next one after this many bytes of other records.
+/// A scan for several records seeks to the next wanted one after skipping this many bytes.
 const SKIPPED_BYTES_MAX: usize = 64 * 1024;
 /// The length of a chunk's key.
 const CHUNK_KEY_BYTES: usize = RECORD_KEY_BYTES + 4;
@@ -90,7 +90,8 @@ pub(super) fn remove(batch: &mut Batch, revision: Revision, len: u32) {
 /// An estimate of the bytes that the storage rewrites to remove the record at `revision`, whose pair has `len` bytes,
 /// after the one at `previous`.
 ///
-/// The records in between stay, and are copied, up to the size of a leaf. Removed bytes are only read, and count half.
+/// The records between the two are kept and must be copied, at most one leaf of them. Removed bytes are only read, so
+/// they count half.
 pub(super) fn removal_work_bytes(
     previous: Option<Revision>,
     revision: Revision,

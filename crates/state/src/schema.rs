@@ -5,18 +5,18 @@
 //! mauth/ <bucket> / <key>                 →  a pair of etcd's buckets of users and roles, see `auth`
 //! mcluster                                →  encoded quorate.command.Cluster; missing at feature level 0
 //! mcompact                                →  requested, finished        (i64 BE each)
-//! mdynamodb                               →  metadata of DynamoDB's tables, see `model_store`
+//! mdynamodb                               →  metadata of DynamoDB tables, see `models/store.rs`
 //! mlease/ <id: 8 bytes BE>                →  granted TTL in seconds, expiry time in ms (8 BE each)
 //! mformat                                 →  the number of this layout  (1 byte)
 //! mmember/ <id: 8 bytes BE>               →  encoded quorate.command.PublishMember
 //! mmembership                             →  raft's membership, opaque to the state
-//! mpartial                                →  nothing; exists while an entry is partly stored, see `partial`
+//! mpartial                                →  nothing; exists while an entry is partly stored, see `kv/partial.rs`
 //! mposition                               →  index, term, leader, clock, revision (u64 BE each)
-//! mredis                                  →  metadata of Redis's keys
-//! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `renewals`
+//! mredis                                  →  metadata of Redis keys
+//! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `lease/renewals.rs`
 //! mzookeeper                              →  metadata of ZooKeeper's tree
 //! k <slot: 8 bytes BE> <sub: 4 bytes BE>  →  <kind: 1 byte> <a Redis key, or a part of a large one>
-//! d <slot> <sub>, l <slot> <sub>          →  a record of DynamoDB's tables or of ZooKeeper's tree
+//! d <slot> <sub>, l <slot> <sub>          →  a record of the DynamoDB tables or the ZooKeeper tree
 //! ```
 //! Records are in revision order, so that history is a scan. All changes of a log entry are committed in one batch
 //! together with `mposition`, except for the records of large deletions.
@@ -57,13 +57,13 @@ const RENEWALS_END: &[u8] = b"mrenew0";
 pub(super) const RECORD_PREFIX: u8 = b'r';
 /// The first key after the records.
 pub(super) const RECORDS_END: &[u8] = b"s";
-/// The first bytes of the record keys of all data models besides etcd's keys.
+/// The key prefixes of the records of all data models other than etcd keys.
 const MODEL_PREFIXES: &[u8] = &quorate_storage::APPEND_ONLY_PREFIXES;
-/// The first byte of the keys of DynamoDB's records.
+/// The key prefix of DynamoDB records.
 pub(super) const DYNAMODB_PREFIX: u8 = MODEL_PREFIXES[0];
-/// The first byte of the keys of Redis's records.
+/// The key prefix of Redis records.
 pub(super) const REDIS_PREFIX: u8 = MODEL_PREFIXES[1];
-/// The first byte of the keys of ZooKeeper's records.
+/// The key prefix of ZooKeeper records.
 pub(super) const ZOOKEEPER_PREFIX: u8 = MODEL_PREFIXES[2];
 /// For each data model, the key of its metadata.
 const MODEL_METADATA: &[&[u8]] = &[DYNAMODB, REDIS, ZOOKEEPER];

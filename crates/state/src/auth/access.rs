@@ -1,7 +1,7 @@
 //! Access control for all APIs: [`State::permits`].
 //!
-//! A request is checked at the moment when it takes effect, under the same lock: by the state when it applies a
-//! command, by the member when it reads. So permissions cannot change between the check and the request.
+//! A request is checked under the same lock under which it takes effect: a write when the state applies it, a read when
+//! the member executes it. So permissions cannot change between the check and the request.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub enum Credential {
     Revision(u64),
     /// By a token that is valid while the password has this [fingerprint](super::Auth::password_fingerprint).
     Password(u64),
-    /// By a signature with this access key, which is valid until the key is deleted. Only for DynamoDB's tables.
+    /// By a signature with this access key, which is valid until the key is deleted. Only for DynamoDB tables.
     AccessKey(AccessKeyId),
 }
 
@@ -179,8 +179,8 @@ impl<B: Backend> State<B> {
 }
 
 impl Auth {
-    /// The account of an authenticated `user`; `None` if a certificate names a user who does not exist. For data models
-    /// whose objects correspond to etcd's keys.
+    /// The account of an authenticated `user`; `None` if a certificate names a user who does not exist. Used by the
+    /// data models that map their objects to etcd keys for permission checks.
     pub(super) fn account_of(
         &self,
         user: Option<(&str, Credential)>,
@@ -301,7 +301,7 @@ impl<B: Backend> Permissions<'_, B> {
         }
     }
 
-    /// Like [`Permissions::write_all_of`], to read the keys of all leases.
+    /// Like [`Permissions::write_all_of`], but checks whether the user may read the keys of all leases.
     fn read_all_leases(&self) -> bool {
         let leases = &self.state.leases;
         match self.account {

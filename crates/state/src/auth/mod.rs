@@ -7,7 +7,7 @@
 //!   alice ── roles ──▶ reader  ── permissions ──▶ READ  [a, b)  ┐  merged: alice may read [a, c)
 //!                      deputy  ── permissions ──▶ READ  [b, c)  ┘
 //! ```
-//! - `access`: decides for all APIs. `redis`: the permissions for Redis commands.
+//! - `access`: permission checks for all APIs. `redis`: the permissions for Redis commands.
 //! - `range_set`: the keys that a user may read or write.
 //! - `change`: the commands that change users and roles.
 //!
@@ -44,10 +44,10 @@ pub const AUTH_BUCKETS: [&str; 3] = [SETTINGS, ROLES, USERS];
 const SETTINGS: &str = "auth";
 const ROLES: &str = "authRoles";
 const USERS: &str = "authUsers";
-/// Keys in the first of these buckets.
+/// Keys in the bucket [`SETTINGS`].
 const ENABLED: &[u8] = b"authEnabled";
 const REVISION: &[u8] = b"authRevision";
-/// This key is Quorate's own.
+/// etcd does not have this key.
 const ENABLED_AT: &[u8] = b"quorateEnabledAt";
 
 /// The revision before the first change, as in etcd.

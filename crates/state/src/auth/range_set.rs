@@ -3,7 +3,7 @@
 use crate::KeyRange;
 use quorate_proto::authpb::Permission;
 
-/// Sorted, disjoint ranges of keys with gaps between them. An end of `None` is after every key.
+/// Sorted, disjoint ranges of keys with gaps between them. An end of `None` means unbounded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct RangeSet(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
@@ -49,7 +49,7 @@ impl RangeSet {
         self.0.iter().any(|(first, last)| &first[..] < end && !ends_before(last))
     }
 
-    /// The ranges that the set does not contain. An end of `None` is after every key.
+    /// The ranges that the set does not contain. An end of `None` means unbounded.
     pub(super) fn gaps(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let starts = self.0.iter().map(|(start, _)| Some(&start[..])).chain([None]);
         let ends = [Some(&b""[..])].into_iter().chain(self.0.iter().map(|(_, end)| end.as_deref()));

@@ -1,6 +1,6 @@
 //! Permissions for Redis commands.
 //!
-//! Key K of database N corresponds to etcd's key `redis/N/K`, and a channel to `redis/channel/NAME`, so that the same
+//! Key K of database N corresponds to the etcd key `redis/N/K`, and a channel to `redis/channel/NAME`, so that the same
 //! roles work for both.
 
 use bytes::Bytes;
@@ -140,7 +140,7 @@ fn pattern_of_keys<'a>(command: &str, arguments: &'a [Bytes]) -> Option<&'a [u8]
 pub(super) struct RequiredAccess {
     /// Requires the role `root`.
     pub(super) is_for_root: bool,
-    /// Requires a permission for any key or channel of Redis.
+    /// Requires a permission for at least one Redis key or channel.
     needs_any_key: bool,
     reads: Vec<Vec<u8>>,
     writes: Vec<Vec<u8>>,
@@ -153,7 +153,7 @@ impl RequiredAccess {
         RequiredAccess { is_for_root: true, ..RequiredAccess::default() }
     }
 
-    /// A permission for any key or channel.
+    /// Requires a permission for at least one key or channel.
     fn to_any_key() -> RequiredAccess {
         RequiredAccess { needs_any_key: true, ..RequiredAccess::default() }
     }

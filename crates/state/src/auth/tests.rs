@@ -274,8 +274,7 @@ fn outdated_token_is_refused_for_leases_with_keys() {
     assert_eq!(revoke(8), Ok(()), "it has no keys");
 }
 
-/// A read begins when its client is authenticated, and ends when the member has caught up. The password may have
-/// changed in between.
+/// The password may change during a read, after the client is authenticated and before the member has caught up.
 #[test]
 fn password_credential_ends_with_the_password() {
     let mut fixture = Fixture::enabled();

@@ -1,7 +1,7 @@
 //! Records that a compaction will delete, ordered by revision.
 //!
-//! They are found in key order, and there may be one for each revision that was ever written. Most of them are short
-//! and the only record of their revision. A compressed bitmap stores those in one bit to two bytes each.
+//! The scan finds them in key order, and there may be one for each revision that was ever written. Most of them are
+//! short and the only record of their revision. A compressed bitmap stores those in one bit to two bytes each.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -23,11 +23,11 @@ use crate::compact::pins::Pin;
 use crate::kv::write::PendingWrites;
 use quorate_storage::{Backend, Batch, StorageError};
 
-/// A step ends once the records that it has deleted reach this total size. The storage rewrites the leaves around them
-/// in one flush, and even a full disk must have enough space for that.
+/// A step ends once it has deleted this many bytes of records. The storage rewrites the affected leaves in one flush,
+/// and must have space for that even on a full disk.
 const STEP_BYTES_MAX: usize = 256 * 1024;
 
-/// A step also ends once the storage has to rewrite this much for it, so that writes get their turn in between.
+/// A step also ends once its deletions make the storage rewrite this many bytes, so that writes can run between steps.
 const STEP_WORK_BYTES_MAX: usize = 1024 * 1024;
 
 /// The compact revision before the first compaction, as in etcd.
@@ -48,11 +48,11 @@ pub(super) struct Compaction {
 /// A deletion in progress.
 #[derive(Debug)]
 struct Sweep {
-    /// The revision up to which it deletes.
+    /// Records are deleted up to this revision.
     main: i64,
-    /// The key with which the scan of the index continues; `None` once it is finished.
+    /// The key at which the index scan resumes; `None` once the scan is finished.
     from: Option<Box<[u8]>>,
-    /// Records that have left the index but not the storage.
+    /// Records that were removed from the index, but not yet from the storage.
     queue: DeletionQueue,
 }
 
@@ -75,7 +75,7 @@ impl Compaction {
         if !is_sound {
             return Err(damaged("mcompact is inconsistent with the revision"));
         }
-        // A deletion may have been interrupted by the end of the process.
+        // The process may have exited in the middle of a deletion.
         Ok(Compaction { requested, finished, begun: requested, sweep: None })
     }
 }
@@ -273,7 +273,8 @@ mod tests {
         assert_eq!(steps(&mut state), CompactStep::Done);
     }
 
-    /// Regression: a step was as long for scattered records as for adjacent ones, although each of them costs a leaf.
+    /// Regression: a step deleted as many scattered records as adjacent ones, although each scattered record rewrites a
+    /// leaf.
     #[test]
     fn steps_are_shorter_for_scattered_records() {
         let removed_by_first_step = |distance: usize| {

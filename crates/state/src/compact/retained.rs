@@ -21,17 +21,17 @@ pub(crate) struct RetainedRecords {
     pub(crate) kept_revision: i64,
 }
 
-/// The size of records that are read at a time. Starting a scan costs as much as reading a thousand records.
+/// The number of bytes of records to read at a time. Starting a scan costs as much as reading a thousand records.
 const READ_BYTES: usize = 4 << 20;
 
-/// The size that is read at a time while the state is locked. It is slightly less than a storage scan reads at once, so
+/// The number of bytes to read at a time while the state is locked. Slightly less than a storage scan reads at once, so
 /// that one read is enough.
 const LOCKED_READ_BYTES: usize = 224 << 10;
 
-/// Reads the records of a history ahead of their use.
+/// Prefetches the records of a history.
 #[derive(Debug)]
 pub(crate) struct RecordReader {
-    /// The storage key with which the scan continues; `None` at the end.
+    /// The storage key at which the scan resumes; `None` at the end.
     next: Option<Vec<u8>>,
     end: Vec<u8>,
     bytes: Vec<u8>,
@@ -58,7 +58,7 @@ impl RecordReader {
 
     /// Reads the next records without the state's lock, where this is safe.
     pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
-        // Up to this revision, a compaction may have deleted some chunks of a long record and not others.
+        // Do not prefetch up to the compact revision: a compaction may have deleted only some chunks of a long record.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
         let is_settled = self.next.as_ref().is_some_and(|next| next[..] >= settled[..]);
         if is_settled { self.fill(backend, READ_BYTES) } else { Ok(()) }

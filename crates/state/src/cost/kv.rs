@@ -27,7 +27,7 @@ const KEYS_PER_PAIR: u64 = 8;
 /// The number of bytes of pairs that are copied in the time that one key takes.
 const PAIR_BYTES_PER_KEY: u64 = 1024;
 
-/// The number of keys that a scan of the index passes in the time that one key takes.
+/// The number of keys that an index scan visits in the time it takes to delete one key.
 const SCANNED_PER_KEY: u64 = 8;
 
 /// The number of earlier Puts that an estimate compares with a range in the time that one key takes.

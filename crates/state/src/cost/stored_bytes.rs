@@ -7,12 +7,12 @@ use quorate_storage::Backend;
 
 use crate::{State, properties};
 
-/// The bytes to reserve for a command that stores what it contains, and 0 for one that adds no data.
+/// The bytes to reserve for `command`, assuming that it stores only its own contents; 0 if it adds no data.
 pub fn contained_bytes(command: &Body) -> u64 {
     if properties(command).adds_data { command.encoded_len() as u64 } else { 0 }
 }
 
-/// As [`State::stored_bytes_max`], if the result does not depend on the state.
+/// Like [`State::stored_bytes_max`], if the result does not depend on the state.
 pub fn fixed_stored_bytes_max(command: &Body) -> Option<u64> {
     let is_fixed = match command {
         Body::Redis(commands) => {

@@ -109,8 +109,8 @@ struct Changes<'a> {
 
 /// Collects the changes of a branch. Refuses the branch if two operations could change the same key.
 ///
-/// Two deletions may overlap, because the second one finds nothing. So may the two branches of a nested Txn, because
-/// only one is executed.
+/// Two deletions may overlap, because the second one finds nothing. The two branches of a nested Txn may overlap too,
+/// because only one is executed.
 ///
 /// As in etcd, two kinds of conflict go undetected, so a key can change twice in one revision. One is a put together
 /// with an open-ended deletion (`range_end` is a zero byte). The other is a put in a nested Txn followed by a deletion

@@ -1,4 +1,4 @@
-//! Events: the changes of keys, as watchers get them.
+//! Events: changes of keys, as delivered to watchers.
 
 use bytes::Bytes;
 

@@ -32,7 +32,7 @@ pub struct HashJob {
     /// Whether the checksum is the same as etcd's for the same history.
     is_etcd_hash: bool,
     kept_revision: i64,
-    /// The key with which the search for a live key at the hash's revision continues.
+    /// The next key to examine in the search for a key that is live at the hash's revision.
     live_search_from: Option<Box<[u8]>>,
     result: HashResult,
     reader: RecordReader,
@@ -64,7 +64,7 @@ impl HashJob {
         })
     }
 
-    /// Whether the checksum is of `state`, and not of one that a snapshot has replaced since.
+    /// Whether the job was started on `state`. False once a snapshot has replaced the state.
     pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
         self.pin.belongs_to(&state.pins)
     }
@@ -83,8 +83,7 @@ impl HashJob {
         state: &State<B>,
         records_max: usize,
     ) -> Result<Option<HashResult>, StorageError> {
-        // As in etcd, pairs that had been overwritten at the hash's revision are excluded, unless no other pair is
-        // left.
+        // As in etcd, exclude pairs that were already overwritten at the hash's revision, unless no key is live there.
         if let Some(from) = self.live_search_from.take() {
             let revision = self.result.hash_revision;
             match state.index.is_any_live_at(revision, &from, records_max) {

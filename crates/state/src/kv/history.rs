@@ -52,7 +52,7 @@ impl History {
         if start < oldest {
             return Err(RequestError::Compacted);
         }
-        // The previous pairs of the first events are those of the revision before.
+        // Pin one revision earlier, where the previous pairs of the first events are.
         let pin = state.pins.pin((start - 1).clamp(oldest, state.compact_revision()));
         Ok(History { next: start, last: state.revision(), pin })
     }
@@ -70,7 +70,7 @@ impl History {
     /// The next events, which may be none where history was compacted; `None` at the end. Their previous pairs are not
     /// filled in, see [`History::find_prev`].
     ///
-    /// `backend` is that of the state, which does not have to be locked. May block on the storage.
+    /// `backend` is the state's storage; no lock is needed. May block on the storage.
     pub fn next_events<B: Backend>(
         &mut self,
         backend: &B,

@@ -1,4 +1,4 @@
-//! Ranges of keys, as requests name them.
+//! Key ranges, as specified in requests.
 
 /// One key, or a range of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum KeyRange<'a> {
 }
 
 impl<'a> KeyRange<'a> {
-    /// The range that `key` and `range_end` of a request name. An empty `range_end` means the key alone, a single zero
+    /// The range for the `key` and `range_end` of a request. An empty `range_end` means the key alone; a single zero
     /// byte means all keys from `key` on.
     pub fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {

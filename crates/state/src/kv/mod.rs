@@ -1,4 +1,4 @@
-//! etcd's keys: reads, writes, transactions and history.
+//! The etcd keyspace: reads, writes, transactions and history.
 //!
 //! - `check`: validation that needs only the request.
 //! - `key_range`, `event`: basic types.

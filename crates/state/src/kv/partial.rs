@@ -2,8 +2,8 @@
 //!
 //! The tombstones of millions of keys would take more memory than the keys if they were committed, or flushed, at once.
 //! So they are committed in parts, together with the marker `mpartial`. The entry's last batch, which contains its
-//! position and the new revision, removes the marker. If a start finds the marker, it removes the records above the
-//! stored revision, and the entry is applied again from the log.
+//! position and the new revision, removes the marker. If the marker exists at startup, the records above the stored
+//! revision are removed, and the entry is applied again from the log.
 //!
 //! **Invariant:** the storage has records above its revision only while it has the marker.
 
@@ -73,7 +73,7 @@ mod tests {
     const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
     const KEYS: usize = 2 * PART_RECORDS + 10;
 
-    /// A storage that passes on a copy of each commit.
+    /// A storage that sends a copy of each commit to a channel.
     struct Recording(Memory, Sender<Batch>);
 
     impl Backend for Recording {

@@ -9,8 +9,8 @@
 //! The first call completes the plan if the range is small. Otherwise the plan pins its revision, so that no compaction
 //! deletes its records.
 //!
-//! A response that exceeds the maximum message size is refused by its sender, with an error that names its size. So
-//! once a plan exceeds the limit, it drops the pairs it has collected and only adds up sizes.
+//! A response above the maximum message size is replaced by an error that reports its size. So once a plan exceeds the
+//! limit, it drops the pairs it has collected and only adds up sizes.
 
 use std::ops::ControlFlow;
 
@@ -131,7 +131,7 @@ impl<B: Backend> State<B> {
         plan
     }
 
-    /// Whether `plan` was made by this state, and not by one that a snapshot has replaced since.
+    /// Whether `plan` was made by this state. False once a snapshot has replaced the state that made it.
     pub fn owns_plan(&self, plan: &RangePlan) -> bool {
         plan.pin.as_ref().is_some_and(|pin| pin.belongs_to(&self.pins))
     }

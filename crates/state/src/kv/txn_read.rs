@@ -30,7 +30,7 @@ pub struct TxnRead {
     compared: usize,
     /// The progress of the next compare.
     scan: CompareScan,
-    /// Pairs that are not cached, each with the number of the compare that needs it.
+    /// Pairs that are not cached, each with the index of the compare that needs it.
     unread: Vec<(usize, Revision)>,
     /// The reads that have been planned.
     ranges: Vec<RangePlan>,
@@ -68,7 +68,7 @@ impl<B: Backend> State<B> {
         })
     }
 
-    /// Whether `read` was begun in this state, and not in one that a snapshot has replaced since.
+    /// Whether `read` was started on this state. False once a snapshot has replaced the state that started it.
     pub fn owns_txn(&self, read: &TxnRead) -> bool {
         read.pin.as_ref().is_some_and(|pin| pin.belongs_to(&self.pins))
     }

@@ -1,6 +1,6 @@
 //! The write transaction: all its changes happen at one revision.
 //!
-//! Put, DeleteRange, Txn and the end of a lease use it. Writes cannot be undone, so all checks come before the first
+//! Put, DeleteRange, Txn and lease revocation use it. Writes cannot be undone, so all checks come before the first
 //! one. Therefore, as in etcd, a write whose response exceeds the maximum message size takes effect, and the client
 //! gets only an error.
 
@@ -40,7 +40,7 @@ pub(crate) struct PendingWrites {
     pub(crate) records: Batch,
     /// All other pairs: leases, members and so on.
     pub(crate) metadata: Batch,
-    /// No client awaits the result of the current command, so it needs no key-value pairs.
+    /// Set if no client awaits the result of the current command, so that key-value pairs can be omitted from it.
     pub(crate) omits_pairs: bool,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Whether the next change has an event.
+    /// Whether there is room for another event.
     fn has_space(&self) -> bool {
         self.count < EVENTS_MAX
     }
@@ -243,10 +243,10 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
     fn delete_key(&mut self, key: &[u8]) {
         self.write_tombstone(key);
         self.state.leases.detach(key);
-        // Earlier releases cannot open a storage that contains a part of an entry.
+        // Commit in parts only from level 2 on: earlier releases cannot open a storage with a partial entry.
         if self.pending.records.writes.len() >= PART_RECORDS && self.state.level() >= level::V0_3 {
             let part = records::in_chunks(std::mem::take(&mut self.pending.records));
-            // After a failure, the commit of the whole entry fails, too.
+            // The error can be ignored, because the entry's final commit will fail, too.
             drop(partial::commit(&*self.state.backend, part, &mut self.pending.metadata));
         }
     }
@@ -478,7 +478,7 @@ mod tests {
         let put = OpResult::Put(PutResult::default());
         assert_eq!(unread[3].outcome, Ok(Response::Operation(put)));
         assert_eq!(unread[4].outcome, Ok(Response::Unread));
-        // All else is the same.
+        // Apart from the outcomes, the results are equal.
         for applied in awaited.iter_mut().chain(&mut unread) {
             applied.outcome = Ok(Response::Unread);
         }

@@ -1,4 +1,4 @@
-//! DynamoDB's tables: a data model without revisions and history.
+//! DynamoDB tables: a data model without revisions and history.
 //!
 //! The crate `crates/dynamodb` contains the tables, expressions and commands. Table T corresponds to etcd's key
 //! `dynamodb/T`, so that the same roles permit both.
@@ -34,7 +34,7 @@ pub fn read_changes<B: Backend>(
 }
 
 impl<B: Backend> State<B> {
-    /// DynamoDB's tables.
+    /// The DynamoDB tables.
     pub fn dynamodb(&self) -> &Tables {
         &self.dynamodb.model
     }

@@ -28,7 +28,7 @@ impl<B: Backend> State<B> {
         store::with_chunk_keys(Command::decode(encoded).map_or(0, stored))
     }
 
-    /// The events of ZooKeeper's nodes and sessions since the last call, in order.
+    /// The events of ZooKeeper nodes and sessions since the last call, in order.
     pub fn take_zookeeper_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.zookeeper_notices)
     }

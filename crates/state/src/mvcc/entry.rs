@@ -50,7 +50,7 @@ enum Tail {
     Empty,
     /// The encoded pair of that version, and whether it was read since the clock hand last passed.
     Cached { kv: Box<[u8]>, is_read: AtomicBool },
-    /// The deletion that follows that version, which is a write.
+    /// A deletion after the `last` version, which is then a write.
     Tombstone { main: i64, sub: u32, len: u32 },
 }
 
@@ -104,7 +104,7 @@ impl Entry {
     /// The encoded pair of the latest version, if it is cached. Marks it as read, which delays its eviction.
     pub(crate) fn cached(&self) -> Option<&[u8]> {
         let Tail::Cached { kv, is_read } = &self.tail else { return None };
-        // An unconditional store would make readers of a hot key compete for its cache line.
+        // Load first: an unconditional store would make readers of a hot key contend for its cache line.
         if !is_read.load(Ordering::Relaxed) {
             is_read.store(true, Ordering::Relaxed);
         }
@@ -156,7 +156,7 @@ impl Entry {
             let tombstone = self.tombstone();
             let versions = &mut self.older.get_or_insert_default().versions;
             if versions.is_empty() {
-                // Most keys never have more older versions than these.
+                // Reserve exactly, because most keys never get more older versions.
                 versions.reserve_exact(1 + usize::from(tombstone.is_some()));
             }
             versions.push(self.last);

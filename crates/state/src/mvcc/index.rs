@@ -86,7 +86,7 @@ impl Index {
             }
         };
         match flow {
-            // If `visit` breaks, its closure has noted the reason.
+            // The result is not needed: if `visit` breaks, the closure has recorded the reason.
             ControlFlow::Continue(()) | ControlFlow::Break(()) => {}
         }
     }
@@ -135,7 +135,7 @@ impl Index {
         self.cached_bytes
     }
 
-    /// Adds the version and the pair that `change` returns for the latest version so far.
+    /// Calls `change` with the latest version of the key, and adds the version and the pair that it returns.
     ///
     /// The pair stays cached at least until the next [`Index::evict`]. Also returns the previous pair if it was cached.
     pub(crate) fn write<R>(

@@ -365,7 +365,7 @@ impl Node {
                 let scored = children[first..=last.max(first)].iter().filter_map(|child| {
                     order.score_bound(&child.summary.created).map(|score| (score, child))
                 });
-                // The most promising child first: its result excludes most of the others.
+                // Visit the most promising child first: its result prunes most of the others.
                 let mut scored: Vec<(i64, &Child)> = scored.collect();
                 scored.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
                 for (score, child) in scored {

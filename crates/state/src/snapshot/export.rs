@@ -1,6 +1,6 @@
 //! Exports the keys in the format of etcd's database file, for backups.
 //!
-//! Snapshots for other members have another format, see `snapshot`.
+//! Snapshots for other members have another format, see `snapshot/mod.rs`.
 
 use std::ops::ControlFlow;
 
@@ -47,7 +47,7 @@ impl Export {
         self.reader.read_ahead(backend)
     }
 
-    /// Whether the export was made from `state`, and not from one that a snapshot has replaced since.
+    /// Whether the export was made from `state`. False once a snapshot has replaced the state.
     pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
         self.pin.belongs_to(&state.pins)
     }
@@ -88,11 +88,11 @@ pub enum SizesStep {
 #[derive(Debug, Default)]
 pub struct RecordSizes {
     records: Vec<Length>,
-    /// The key with which the scan continues.
+    /// The key at which the scan resumes.
     next: Vec<u8>,
 }
 
-/// The size of one record, in 16 bytes, because there may be millions.
+/// The length of one record. Packed into 16 bytes, because there may be millions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Length {
     main: i64,

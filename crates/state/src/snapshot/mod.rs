@@ -3,6 +3,9 @@
 //! Creating one copies no records: the reader copies the current metadata, pins the history, and then reads the records
 //! up to its revision, while the state continues to change. Written to an empty storage, the pairs make an equal state
 //! at the same position.
+//!
+//! - `export`: the keys in the format of etcd's database file, for backups.
+//! - `import`: creates a state from such a file.
 
 pub(crate) mod export;
 pub(crate) mod import;
@@ -80,7 +83,7 @@ impl SnapshotReader {
 
     /// The next pairs, about `bytes_max` bytes but at least one pair; `None` at the end.
     ///
-    /// `backend` is that of the state, which does not have to be locked.
+    /// `backend` is the state's storage; no lock is needed.
     pub fn next_chunk<B: Backend>(
         &mut self,
         backend: &B,

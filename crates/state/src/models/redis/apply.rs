@@ -55,7 +55,7 @@ impl<B: Backend> State<B> {
         permitted.map_err(|error| refusal(error, arguments))
     }
 
-    /// The approximate memory usage of Redis's keys, and its maximum.
+    /// The approximate memory usage of Redis keys, and its maximum.
     pub fn redis_bytes(&self) -> (u64, u64) {
         (self.redis.store.model.bytes() as u64, self.redis.store.model.bytes_max())
     }
@@ -209,7 +209,7 @@ impl<B: Backend> State<B> {
         }
     }
 
-    /// The events of Redis's keys since the last call, in order.
+    /// The events of Redis keys since the last call, in order.
     pub fn take_redis_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.redis.notices)
     }

@@ -1,7 +1,7 @@
-//! Redis's keys: a data model without revisions, history and quota.
+//! Redis keys: a data model without revisions, history and quota.
 //!
 //! The crate `crates/redis` contains the data types and commands. The state adds what every data model gets (see
-//! `model_store`), and access control (see `apply`).
+//! `models/store.rs`), and access control (see `apply`).
 
 mod apply;
 
