@@ -49,7 +49,7 @@ impl Member {
     /// The bytes that `command` may add to the store; `None` if that depends on the state, which is locked.
     fn try_stored_bytes_max(&self, command: &Body) -> Option<u64> {
         let of_state = || Some(self.node.replica().state.try_read()?.stored_bytes_max(command));
-        // A ZooKeeper session has several writes in flight. One that waited would be overtaken by the next.
+        // Estimate instead of waiting for the lock: the session's next write would overtake one that waited.
         let estimate = || matches!(command, Body::Zookeeper(_)).then(|| contained_bytes(command));
         fixed_stored_bytes_max(command).or_else(of_state).or_else(estimate)
     }

@@ -82,10 +82,10 @@ impl Role {
 pub(super) struct FinishedAttempt {
     /// Number of commands in the entry.
     pub(super) commands: usize,
-    /// Number of commands that are queued at its end.
+    /// Number of commands that are queued when the attempt ends.
     pub(super) waiting: usize,
-    /// Number of them that were queued before the attempt's clients got their responses. So `commands` and `early`
-    /// count no client twice.
+    /// How many of the `waiting` commands were queued before the attempt's clients got their responses. No client is
+    /// counted in both `commands` and `early`.
     pub(super) early: usize,
     pub(super) took: Duration,
 }
@@ -168,7 +168,7 @@ mod tests {
     use crate::clock;
 
     const TOOK: Duration = Duration::from_millis(2);
-    /// So long that entries are not spaced.
+    /// An attempt duration that is too long for spacing to apply.
     const SLOW: Duration = spacing::INTERVAL;
 
     /// An attempt whose clients got their responses when it ended.

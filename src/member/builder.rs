@@ -47,7 +47,7 @@ pub struct MemberBuilder {
 }
 
 impl MemberBuilder {
-    /// Prepares a member with `workers` worker threads and a state at `revision`. `on_fatal` must end the process.
+    /// Prepares a member with `workers` worker threads and a state at `revision`. `on_fatal` must exit the process.
     pub fn new(
         identity: Identity,
         options: MemberOptions,
@@ -268,7 +268,7 @@ impl Observer for MemberObserver {
 
     fn snapshot_installed(&self, revision: i64) {
         self.resync_watchers(revision);
-        // A snapshot does not contain notices, so all blocked clients have to check their keys.
+        // Wake all blocked clients to recheck their keys, because a snapshot contains no notices.
         self.pubsub.wake_all();
         // Subscribers have missed the messages of scripts, transactions and keyspace events.
         self.pubsub.disconnect_subscribers();

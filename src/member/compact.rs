@@ -6,9 +6,9 @@
 //! write rate it runs slowly, so that clients do not notice; at a high rate it speeds up, so that the history does not
 //! grow.
 //!
-//! The storage sets the pace as well, because removing a scattered record costs it a hundred times as much as removing
-//! an adjacent one. Removals are not part of the backlog at which applying pauses. They have a limit of their own, which
-//! grows with that backlog, so that a compaction keeps up with clients that never pause.
+//! The storage also limits the pace, because removing scattered records is a hundred times as expensive as removing
+//! adjacent ones. Removals do not count towards the write backlog that pauses applying. They have a separate limit,
+//! which grows with that backlog, so that a compaction keeps up with clients that never pause.
 //!
 //! Watchers may need the storage for events that were just applied. So the deletion begins when they have received all
 //! events up to the compact revision; otherwise a compaction of all history would cancel watchers that keep up.
@@ -46,14 +46,15 @@ const WATCHERS_POLL: Duration = Duration::from_millis(2);
 /// The write rate, in revisions per second, above which a compaction runs faster, because history would grow otherwise.
 const COMPACTION_FAST_WRITES: u64 = 10_000;
 
-/// The work that a compaction may queue in an otherwise idle storage. A write can end up behind this much.
+/// The number of bytes of work that a compaction may queue in an otherwise idle storage. A write may have to wait for
+/// all of it.
 const QUEUED_BYTES_MIN: usize = 4 * 1024 * 1024;
 
-/// Whether a compaction has to wait for the storage, which has yet to do `background_bytes` of its work and to write
-/// `backlog_bytes` for clients.
+/// Whether a compaction has to wait for the storage. `background_bytes` is the compaction's queued work, and
+/// `backlog_bytes` the queued writes of clients.
 ///
 /// A removed byte counts half, so compaction of adjacent records keeps up with writes. Scattered records cost more, so
-/// it can fall behind on them. It catches up as they accumulate, because they then share leaves.
+/// compaction can fall behind on them. It catches up as they accumulate, because they then share leaves.
 fn is_ahead(background_bytes: usize, backlog_bytes: usize) -> bool {
     background_bytes > QUEUED_BYTES_MIN + backlog_bytes / 2
 }
@@ -141,7 +142,7 @@ impl Compactor {
 
     /// Starts a run if there is something to compact.
     pub(crate) fn wake(&self) {
-        // The thread ends only with the process.
+        // Cannot fail: the thread runs until the process exits.
         self.wake.send(()).ok();
     }
 
@@ -152,7 +153,7 @@ impl Compactor {
         drop(finished.wait_for(|at| *at >= revision).await);
     }
 
-    /// Runs until the process ends. `failed` receives a storage error.
+    /// Runs until the process exits. `failed` receives a storage error.
     pub(crate) fn start(
         self: Arc<Self>,
         mut woken: UnboundedReceiver<()>,
@@ -183,7 +184,7 @@ impl Compactor {
         state.on_unpinned(Box::new(move || {
             wake.send(()).ok();
         }));
-        // The reader may have finished just before the callback was registered.
+        // Check again: the reader may have finished just before the callback was registered.
         Ok(if state.compaction_pending() { CompactStep::More } else { CompactStep::Pinned })
     }
 

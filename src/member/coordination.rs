@@ -31,7 +31,7 @@ pub struct LeaseOverview {
 pub struct Contender {
     /// The queue's order: the oldest key holds the lock.
     pub create_revision: i64,
-    /// The lease of the key. When it ends, the key leaves the queue.
+    /// The lease of the key. When the lease expires or is revoked, the key leaves the queue.
     pub lease_id: i64,
     /// The key.
     pub key: Vec<u8>,

@@ -202,7 +202,7 @@ impl Member {
         }
     }
 
-    /// Ends the process if this member's data differs from that of the others. Called before the member is ready.
+    /// Exits the process if this member's data differs from that of the others. Called before the member is ready.
     pub async fn compare_at_start(self: &Arc<Self>) {
         if !self.options.corruption_checks.at_start {
             return;

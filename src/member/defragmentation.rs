@@ -21,7 +21,8 @@ impl PendingDefragmentation {
         is_first
     }
 
-    /// The defragmentation after the compaction at `revision` has ended. Returns the revision for the next one.
+    /// Records that the defragmentation after the compaction at `revision` has finished. Returns the revision for the
+    /// next one.
     pub(super) fn finish(&self, revision: i64) -> Option<i64> {
         let mut pending = self.0.lock();
         *pending = pending.filter(|requested| *requested > revision);

@@ -68,7 +68,7 @@ pub enum Error {
     Storage(#[from] StorageError),
 }
 
-/// Why a linearizable read could not get a read index. A copy goes to each read that has waited for it.
+/// Why a linearizable read could not get a read index. Each read of the round gets a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadIndexError {
     Timeout,

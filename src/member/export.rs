@@ -260,7 +260,7 @@ impl Sources {
 
 impl SnapshotFile {
     fn plan(member: Arc<Member>) -> Result<SnapshotFile, Error> {
-        // A single lock for all parts, so that no entry is applied between them. Locking twice could also deadlock
+        // Lock once for all parts, so that no entry is applied between them. Locking twice could also deadlock
         // with a writer that waits for the first lock.
         let (mut small, leases, history, models) = {
             let state = member.state();

@@ -23,7 +23,7 @@ impl HistorySource for StateHistory {
         needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
         let read = self.read_pinned(from, needs_prev_kv);
-        // The read may have delayed a compaction.
+        // Wake the compactor, which this read may have delayed.
         self.compactor.wake();
         read.inspect_err(|error| (self.on_fatal)(&error.to_string()))
     }

@@ -73,7 +73,7 @@ impl Member {
     pub async fn lease_ids(self: &Arc<Self>, client: &Client) -> Result<(Vec<i64>, i64), Error> {
         let member = Arc::clone(self);
         let caller = client.caller().clone();
-        // There may be a million leases.
+        // Use a blocking thread: there may be a million leases.
         run_blocking(move || {
             let (expiries, revision) = {
                 let state = member.state();

@@ -133,7 +133,7 @@ impl Member {
             let keys = if request.keys { lease.shared_keys() } else { Vec::new() };
             (remaining_ms, lease.ttl_seconds(), keys)
         };
-        // A new leader extends all leases a little, but clients never see more than the TTL.
+        // Cap at the TTL: a new leader extends all leases a little, which clients must not see.
         let remaining_seconds = i64::try_from(remaining_ms / 1000).unwrap_or(i64::MAX);
         let remaining_seconds = remaining_seconds.min(granted_seconds);
         // There may be many keys, so they are copied after the state is unlocked.

@@ -80,7 +80,7 @@ impl Member {
 
     /// From now on, this member refuses `token`. Other members accept it until it expires.
     pub async fn log_out(&self, client: &Client, token: &[u8]) {
-        // Only valid tokens are remembered, so that others cannot push them out.
+        // Remember only valid tokens, so that invalid ones cannot evict them.
         if let Ok(Caller::User { .. }) = self.caller(client, Some(token), None).await {
             self.authenticator.logouts.add(token.strip_prefix(b"Bearer ").unwrap_or(token));
         }
@@ -103,7 +103,7 @@ impl Member {
         let Some(signed_token) = tokens::SignedToken::decode(token) else { return Ok(None) };
         let mut user = self.signed_user(&signed_token).await;
         if user.is_none() && signed_token.index > self.node.replica().applied_index() {
-            // The token may have been issued by a member that has applied more entries than this one.
+            // Catch up first: the token may have been issued by a member that has applied more entries.
             self.read_barrier(client.worker()).await?;
             user = self.signed_user(&signed_token).await;
         }

@@ -65,7 +65,7 @@ impl Member {
         self.reclaim().await
     }
 
-    /// Returns the space of compacted data once the compaction at `revision` has finished. Until then, the quota
+    /// Reclaims the space of compacted data once the compaction at `revision` has finished. Until then, the quota
     /// may be exceeded a little.
     pub(super) fn defragment_in_background(self: &Arc<Self>, revision: i64) {
         if !self.defragmentation.request(revision) {

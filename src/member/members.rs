@@ -25,8 +25,8 @@ impl Member {
     }
 
     /// Detects that this member has lost its data and formed a new cluster by mistake. Returns the id of another member
-    /// that knows this one from the old cluster. If the first such request arrives after `NEW_CLUSTER_WATCH_TIME`, its
-    /// sender is considered the outdated one.
+    /// that knows this one from the old cluster. If the first request of such a member arrives after
+    /// `NEW_CLUSTER_WATCH_TIME`, that member is considered outdated instead.
     ///
     /// The flags of a cluster's first member may name only that member. If it is started without its data, it contacts
     /// no other member and leads a new cluster under the old ids, alongside its original cluster.

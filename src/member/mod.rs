@@ -16,7 +16,7 @@
 //! | `corruption` | comparing the members' data |
 //! | `counts`, `histograms`, `usage` | metrics |
 //! | `defragmentation` | requests for a defragmentation after a compaction |
-//! | `dynamodb/` | commands and upkeep of DynamoDB's tables |
+//! | `dynamodb/` | commands and maintenance of DynamoDB tables |
 //! | `error` | failures of an attempt |
 //! | `export` | snapshots for clients, in etcd's format |
 //! | `info` | information about the state, other than its keys |
@@ -325,7 +325,7 @@ impl Member {
                 Ok(Ok(_) | Err(Error::Stopped)) => return,
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "cannot publish this member yet");
-                    // Some errors are returned immediately.
+                    // Sleep, or an immediate error would make this a busy loop.
                     tokio::time::sleep(PUBLISH_RETRY).await;
                 }
                 // The entry may have been applied as part of a snapshot, which has no outcomes. It is safe to publish
@@ -379,7 +379,7 @@ impl Member {
             if self.node.has_leader() {
                 led_at = now;
             }
-            // An election that was almost over may still succeed.
+            // Without a leader, wait half an election timeout in case an election completes.
             if now >= deadline || now >= led_at + self.options.election_timeout / 2 {
                 return;
             }
@@ -387,7 +387,7 @@ impl Member {
         }
     }
 
-    /// Fails writes that have reached their deadline, and runs the upkeep of the data models, several times per second.
+    /// Fails timed-out writes and runs the maintenance of the data models, several times per second.
     async fn run_periodic_tasks(self: Arc<Self>, client: Client) {
         let leadership = self.node.watch_leadership();
         let mut leader = leadership.borrow().leader;

@@ -148,7 +148,7 @@ impl Proposer {
         }
     }
 
-    /// Called when the leader has lost its majority. The next command restarts the timeouts of ZooKeeper's sessions.
+    /// Called when the leader has lost its majority. The next command restarts the timeouts of ZooKeeper sessions.
     pub(crate) fn majority_lost(&self) {
         self.zookeeper_term.majority_lost();
     }
@@ -174,7 +174,7 @@ impl Proposer {
         let bytes = command.encoded_len();
         let bytes_max = match command.body {
             Some(Body::Redis(_)) => limits::REDIS_REQUEST_BYTES_MAX,
-            // The API has a limit of its own for each request.
+            // The ZooKeeper API enforces its own limit on each request.
             Some(Body::Zookeeper(_)) => limits::REQUEST_BYTES_MAX,
             Some(Body::Dynamodb(_)) => limits::DYNAMODB_REQUEST_BYTES_MAX,
             _ => self.request_bytes_max,

@@ -21,13 +21,13 @@ const QUOTA_POLL: Duration = Duration::from_millis(500);
 /// An upper bound for the rate at which clients can fill the disk.
 const DISK_BYTES_PER_MICROSECOND: u64 = 100;
 
-/// The space of a compaction is reclaimed once less than this part of the quota is left. While that is pending, the
-/// quota may be exceeded by as much.
+/// The space of a compaction is reclaimed once less than `quota / MARGIN_PART` is left. Until that is done, the quota
+/// may be exceeded by the same amount.
 const MARGIN_PART: u64 = 8;
 
 impl Member {
-    /// Checks the quota for a command that adds data. If it seems to be exceeded, waits until that has turned out to be
-    /// wrong or the alarm is raised.
+    /// Checks the quota for a command that adds data. If the estimate exceeds the quota, waits until an exact
+    /// measurement either disproves it or raises the alarm.
     ///
     /// # Errors
     /// [`RequestError::NoSpace`], or [`Error::Timeout`] if there is no result in time.
@@ -48,7 +48,7 @@ impl Member {
         decided.await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Compares the size of the storage with the quota, and returns whether that is exceeded.
+    /// Compares the size of the storage with the quota. Returns whether the quota is exceeded.
     pub(super) fn update_quota(&self) -> bool {
         let quota = self.options.quota_bytes.cast_unsigned();
         let margin = if self.defragmentation.is_pending() { quota / MARGIN_PART } else { 0 };

@@ -4,8 +4,8 @@
 //! ([`crate::state::range`]), so a slow disk does not delay applying. If a snapshot replaces the state meanwhile, the
 //! read starts again.
 //!
-//! A read reserves memory as its response grows. If there is none, it drops what it has read, waits for memory, and
-//! starts again, too.
+//! A read reserves memory as its response grows. If a reservation fails, the read drops what it has collected, waits
+//! for memory, and starts again.
 
 use std::sync::Arc;
 
@@ -296,8 +296,8 @@ fn range_in_memory(
     Ok((found, state.revision()))
 }
 
-/// Like [`run_blocking`], for work that takes `memory`. It stays charged until the work ends, even if the caller is
-/// canceled.
+/// Like [`run_blocking`], for work that takes `memory`. The memory stays charged until the work finishes, even if the
+/// caller is canceled.
 pub(super) async fn run_blocking_with<T: Send + 'static>(
     memory: &mut Charge,
     work: impl FnOnce(&mut Charge) -> Result<T, Error> + Send + 'static,
@@ -312,6 +312,6 @@ pub(super) async fn run_blocking_with<T: Send + 'static>(
 pub(super) async fn run_blocking<T: Send + 'static, E: Into<Error> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, Error> {
-    // The task can only fail when the member is stopping: a panic ends the process.
+    // The task can only fail when the member is stopping: a panic exits the process.
     tasks::spawn_blocking(work).await.map_err(|_| Error::Stopped)?.map_err(Into::into)
 }

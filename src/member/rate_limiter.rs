@@ -12,12 +12,12 @@ use crate::state::Caller;
 /// A token bucket for each user that has a limit.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
-    /// Spares writes the lock while there are no limits.
+    /// Fast path: lets writes skip the lock while there are no limits.
     has_limits: AtomicBool,
     buckets: Mutex<BTreeMap<String, Bucket>>,
 }
 
-/// Holds the writes of one second at most.
+/// Holds at most one second's worth of tokens.
 #[derive(Debug)]
 struct Bucket {
     per_second: f64,

@@ -69,7 +69,7 @@ impl Worker {
     /// The number of queued messages is bounded by the requests in flight, because each reply belongs to a waiting
     /// request. The feed limits watch updates to [`crate::limits::WATCH_WINDOW_BYTES_MAX`].
     pub(crate) fn send(&self, message: WorkerMessage) {
-        // The channel is only closed when the worker thread has ended, and with it all its requests.
+        // Fails only if the worker thread has exited, and then no request is waiting.
         self.inbox.send(message).ok();
     }
 

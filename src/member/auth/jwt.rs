@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(longer.verify(token.as_bytes()), None, "the token has another method");
     }
 
-    /// The first two crashed etcd (#15676).
+    /// The first two cases crashed etcd (#15676).
     #[test]
     fn missing_or_malformed_claims_are_invalid() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-/// The maximum number of tokens. Beyond it, the oldest is forgotten, which has most likely expired.
+/// The maximum number of tokens. Beyond it, the oldest one is dropped; it has most likely expired.
 const LOGOUTS_MAX: usize = 10_000;
 
 /// Tokens that this member refuses, by their hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Logouts {
-    /// Spares other requests the lock and the hash while there are none.
+    /// Fast path: lets requests skip the lock and the hash while the set is empty.
     has_any: AtomicBool,
     hashes: Mutex<Hashes>,
 }

@@ -83,8 +83,8 @@ impl TokenCache {
         TokenLookup::User(found.user.clone())
     }
 
-    /// Whether a token that was not used on this member before is still valid at `clock_ms`, going by its time of
-    /// issue.
+    /// Whether a token that was not used on this member before is still valid at `clock_ms`, based on when it was
+    /// issued.
     pub(crate) fn is_fresh(&self, token: &SignedToken, clock_ms: u64) -> bool {
         u128::from(clock_ms.saturating_sub(token.issued_ms())) <= self.ttl.as_millis()
     }

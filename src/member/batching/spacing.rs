@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 /// The target interval between the starts of two entries.
 pub(super) const INTERVAL: Duration = Duration::from_millis(6);
 
-/// Up to this many concurrent commands, the whole interval would gather too few to be worth its delay.
+/// Up to this many concurrent commands count as few clients: a full interval would gather too few commands to justify
+/// the delay.
 const FEW_CLIENTS: usize = 8;
 const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
 
@@ -91,15 +92,15 @@ impl Spacing {
         self.hold = Some(Hold { until, delay_max, arrivals: None });
     }
 
-    /// There is a queued command at `now`.
+    /// Records that a command is queued at `now`.
     pub(super) fn queued(&mut self, now: Instant) {
         if let Some(hold) = self.hold.as_mut().filter(|hold| now < hold.until) {
             hold.arrivals.get_or_insert((now, now)).1 = now;
         }
     }
 
-    /// When the hold ends. While no command is queued, the earliest time at which it may end for one that arrives
-    /// later. So a timer that is set now is never late.
+    /// When the hold ends. If no command is queued, this is the earliest end for a command that arrives later, so a
+    /// timer that is set now is never late.
     pub(super) fn hold_end(&self, now: Instant) -> Option<Instant> {
         self.hold.map(|hold| hold.end(hold.arrivals.map_or(now, |(first, _)| first)))
     }
@@ -225,7 +226,8 @@ mod tests {
         }
     }
 
-    /// Commands that are evenly paced rarely overlap. Once is enough to notice that there are several clients.
+    /// Commands that are evenly paced rarely overlap. A single overlap is enough to notice that there are several
+    /// clients.
     #[test]
     fn evenly_paced_commands_share_entries() {
         let run = Leader::new().run(0, |tick| tick % 20 == 0 || tick == 5);

@@ -24,7 +24,7 @@ impl Member {
         if known.is_some() {
             return Ok(known);
         }
-        // It may have been created through another member just now.
+        // Catch up and look again: the key may have just been created through another member.
         self.log_barrier(client.worker()).await?;
         Ok(self.read_state().await.dynamodb().access_key(id).cloned())
     }

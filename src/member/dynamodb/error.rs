@@ -1,4 +1,4 @@
-//! Why a request of DynamoDB's API has no result.
+//! Errors of DynamoDB requests.
 
 use quorate_dynamodb::Error as Refusal;
 

@@ -1,4 +1,4 @@
-//! The limits of DynamoDB's tables and streams. From feature level 3 on, commands carry them and `apply` enforces them.
+//! The limits of DynamoDB tables and streams. From feature level 3 on, commands carry them and `apply` enforces them.
 
 use quorate_dynamodb::{Envelope, Error as Refusal, Write};
 
@@ -9,8 +9,8 @@ use crate::level::V0_4;
 /// Streams are not trimmed below this size for lack of disk space, since that would free next to nothing.
 const STREAM_BYTES_KEPT: u64 = 4 << 20;
 
-/// The limit for streams of `stream_bytes` on a disk with `free_bytes`: they leave as much space as they take. That
-/// is room for the log, for merging their files, and for the other APIs.
+/// The size limit for streams that now take `stream_bytes`, on a disk with `free_bytes`. At the limit, as much space is
+/// free as the streams take. That leaves room for the log, for merging the streams' files, and for the other APIs.
 fn stream_bytes_for_disk(stream_bytes: u64, free_bytes: u64) -> u64 {
     stream_bytes.midpoint(free_bytes).max(STREAM_BYTES_KEPT)
 }
@@ -53,8 +53,8 @@ impl Member {
         })
     }
 
-    /// Refuses a request that may add data if the memory is full. Writes to items with an envelope pass
-    /// the memory limit here, because `apply` refuses those that make items larger.
+    /// Refuses a request that may add data if the memory is full. Item writes with an envelope are not checked here,
+    /// because `apply` refuses those that make items larger.
     pub(super) fn check_dynamodb_room(
         &self,
         write: &Write,

@@ -1,6 +1,6 @@
-//! DynamoDB on this member: requests, access keys, and the leader's upkeep of the tables.
+//! DynamoDB on this member: requests, access keys, and table maintenance on the leader.
 //!
-//! This member's state may be some milliseconds old and lack a new table, item or permission. So a refusal is returned
+//! This member's state may be a few milliseconds old and lack a new table, item or permission. So a refusal is returned
 //! only after a read barrier.
 //!
 //! - `access_keys`: the keys that sign requests. `upkeep`: removes expired items, and continues work that is too large
@@ -51,7 +51,7 @@ struct WriteCall<'a> {
 }
 
 impl Member {
-    /// Carries out a request with the permissions of `client`. Returns the body of the response, which `memory` reserves.
+    /// Executes a request with the permissions of `client`. Returns the response body, which is charged to `memory`.
     ///
     /// # Errors
     /// See [`DynamoDbError`].
@@ -206,7 +206,7 @@ impl Member {
             self.log_barrier(client.worker()).await?;
             let known = {
                 let state = self.read_state().await;
-                // The outcome may contain the item, and the permission may have been revoked.
+                // Check permissions again: the outcome may contain the item, and access may have been revoked.
                 state.permits_dynamodb(client.caller(), &call.accesses)?;
                 state.dynamodb().preview(command)
             };

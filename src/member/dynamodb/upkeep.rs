@@ -1,4 +1,4 @@
-//! Upkeep by the leader: removes expired items, and continues work that is too large for one log entry.
+//! Maintenance on the leader: removes expired items, and continues work that is too large for one log entry.
 //!
 //! Any member trims streams that exceed its own limit, because its disk may be the only one that is short of space.
 
@@ -14,8 +14,8 @@ use crate::tasks;
 /// checks, which is every ten seconds.
 const CHECKS_PER_POLL: u32 = 40;
 
-/// After this many steps, the upkeep stops, and the next check resumes it with a fresh time. Deleting a large table can
-/// take minutes, and items of other tables expire meanwhile.
+/// After this many steps, maintenance stops, and the next check resumes it with the current time. Deleting a large
+/// table can take minutes, and items of other tables expire meanwhile.
 const STEPS_MAX: usize = 100;
 
 /// The next command of the leader, if there is something to do.
@@ -67,7 +67,7 @@ impl Member {
 
     /// Writes one log entry per step until there is nothing left to do, or [`STEPS_MAX`] is reached.
     async fn run_dynamodb_upkeep(&self, client: &Client) {
-        // The time of the majority, so that items do not expire early if this member's clock is wrong.
+        // Use the majority's time, so that items do not expire early if this member's clock is wrong.
         let unix_seconds = self.redis.clock.majority_unix_ms(&self.node).await / 1000;
         for _ in 0..STEPS_MAX {
             let command = {

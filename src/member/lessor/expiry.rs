@@ -4,7 +4,7 @@
 //! - After a change of leaders every lease is extended by [`limits::LEASE_SLACK`], see `table`, and by the age of the
 //!   last timestamp in the log, see [`Lessor::write_timestamps`].
 //! - Leases expire in batches, with a pause of `LEASE_EXPIRE_PAUSE` in between.
-//! - The cluster clock leaves out time in which leases cannot be renewed.
+//! - The cluster clock excludes time in which leases cannot be renewed.
 //! - Nothing expires without a leader, or before a new one has applied an entry with its own timestamp.
 
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Lessor {
             let wait_ms = next.saturating_sub(expiry_cutoff_ms(&node));
             if wait_ms > 0 {
                 let wait = Duration::from_millis(wait_ms).min(LEASE_SLEEP_MAX);
-                // The table is checked in both cases.
+                // Timeout or notification: either way, the loop checks the table again.
                 drop(tokio::time::timeout(wait, self.expiry_changed.notified()).await);
                 continue;
             }
@@ -71,7 +71,7 @@ impl Lessor {
             if let Some(table) = &mut self.inner.lock().table {
                 expired.iter().for_each(|&(id, _)| table.keep(id));
             }
-            // Without a quorum the next attempt would fail immediately.
+            // Wait before retrying: without a quorum, the next attempt would fail immediately.
             node.wait_leader_change(limits::LEASE_ENDING_POLL).await;
         }
         true

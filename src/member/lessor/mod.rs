@@ -8,9 +8,9 @@
 //! that one second.
 //!
 //! ```text
-//!   keep-alive ─► renewed recently? ─────► answer            (worker thread)
-//!                   └─► queue ─► one entry for many ─► answers        leader
-//!                            └─► one request for many ─► answers      follower
+//!   keep-alive ─► renewed recently? ─────► response           (worker thread)
+//!                   └─► queue ─► one entry for many ─► responses       leader
+//!                            └─► one request for many ─► responses     follower
 //!   clock ─► table: expired? ─► LeaseExpire, a few per entry ─► applied: removed
 //! ```
 //! [`Lessor::observe`] receives the changes that applied entries make to leases, on every member. Once the expiry of a
@@ -173,7 +173,7 @@ impl Inner {
         receiver
     }
 
-    /// Tries these keep-alives again after a while, because their leases are about to be removed.
+    /// Retries these keep-alives after a delay, because their leases are about to be removed.
     fn defer(&mut self, mut keep_alives: Vec<QueuedKeepAlive>, now: Instant) {
         if !keep_alives.is_empty() {
             self.deferred.keep_alives.append(&mut keep_alives);
@@ -331,7 +331,7 @@ impl Lessor {
         if table.grant(lease) {
             self.expiry_changed.notify_one();
         }
-        // The client learns of its lease only now. If an expensive entry has delayed the grant, it could not renew it.
+        // Extend the lease: an expensive entry may have delayed the grant, and the client could not renew until now.
         let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clock_ms());
         table.extend(lease.id, now_ms.saturating_sub(table::SLACK_MS));
     }
@@ -431,7 +431,7 @@ impl Lessor {
         let before = {
             let mut inner = self.inner.lock();
             inner.term = term;
-            // A replayed entry of an earlier run may have the sequence number of the next renewal.
+            // Reset: a replayed entry of an earlier run may have the sequence number of the next renewal.
             inner.last_renewal = LastRenewal::default();
             std::mem::replace(&mut inner.table, table)
         };

@@ -4,8 +4,8 @@
 //!
 //! - A **committed** renewal is applied by every later leader, and proves that this member still led. So it is answered
 //!   from the table, unless an earlier entry may remove the lease.
-//! - The **only member** of a cluster cannot be replaced. While its disk is stuck, it answers with the time that the
-//!   lease would have left after a crash. The cluster clock is paused meanwhile, so that time does not run out.
+//! - The **only member** of a cluster cannot be deposed. While its disk is stuck, it responds with the time that the
+//!   lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not expire.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
 use crate::raft::Node;
 
-/// How long a renewal waits to be applied before its commit suffices.
+/// How long to wait for a renewal to be applied. After that, keep-alives are answered once it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
 
-/// The minimum time for which the only member waits for its disk.
+/// The minimum time that a single-member cluster waits for its disk.
 const DISK_WAIT_MIN: Duration = Duration::from_millis(500);
 
-/// How far an entry of renewals has come.
+/// The progress of an entry of renewals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Appended,
@@ -57,7 +57,7 @@ impl Lessor {
             let leases = std::mem::take(&mut inner.last_renewal.leases);
             leases.into_iter().map(|lease| (lease.id, lease.ttl_seconds)).collect()
         } else {
-            // The table of an earlier term lacks the changes of the leaders in between.
+            // Ignore the table of an earlier term: it lacks the changes made by the leaders in between.
             let table = inner.table.as_ref().filter(|_| term == node.leadership().term)?;
             let now_ms = node.clock_ms();
             let ttl_of = |id| match stage {

@@ -1,7 +1,7 @@
 //! Who was last permitted to renew each lease on this member.
 //!
 //! The permission depends on the lease's keys, which cannot be read while an expensive entry is being applied.
-//! Keep-alives must not wait for that, so they repeat the last result if users and roles have not changed since.
+//! Keep-alives must not wait for that, so they reuse the last result if users and roles have not changed since.
 
 use std::collections::HashMap;
 
@@ -25,7 +25,7 @@ impl Renewers {
         self.0.lock().insert(id, Renewer { caller: caller.clone(), auth_revision });
     }
 
-    /// Whether that was recorded for each of `ids`.
+    /// Whether `caller` was permitted to renew each of `ids` at `auth_revision`.
     pub(crate) fn contains_all(&self, ids: &[i64], caller: &Caller, auth_revision: u64) -> bool {
         let renewers = self.0.lock();
         let is_same =
@@ -33,12 +33,12 @@ impl Renewers {
         ids.iter().all(|id| renewers.get(id).is_some_and(is_same))
     }
 
-    /// Forgets a lease that has ended.
+    /// Forgets a lease that was revoked or has expired.
     pub(super) fn remove(&self, id: i64) {
         self.0.lock().remove(&id);
     }
 
-    /// Forgets all leases, because a snapshot does not show which ones have ended.
+    /// Forgets all leases, because a snapshot does not show which ones were removed.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }

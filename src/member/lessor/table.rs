@@ -151,7 +151,7 @@ impl LeaseTable {
         lease.map(|lease| lease.ttl_seconds)
     }
 
-    /// The whole seconds for which a lease lives even if this leader crashes now, at most its TTL.
+    /// The number of whole seconds that the lease would have left if this leader crashed now, at most its TTL.
     pub(super) fn durable_seconds(&self, id: i64, now_ms: u64) -> Option<i64> {
         let end_ms = self.leases.get(&id)?.expires_at_ms.saturating_add(SLACK_MS);
         let seconds = (end_ms.saturating_sub(now_ms) / 1000).cast_signed();

@@ -74,14 +74,14 @@ impl EntryBuilder {
     /// Adds a group of a follower, if it may still be written.
     pub(super) fn add_group(&mut self, next: ForwardedGroup) {
         if next.term != self.term {
-            // The follower sends it to the current leader.
+            // The follower will resend the group to the current leader.
             next.done.send(Err(WriteError::NotAppended)).ok();
         } else if !next.done.is_closed() {
             self.bytes += next.bytes;
             self.groups.push(next.group);
             self.forwarded.push(next.done);
         }
-        // Otherwise the follower has given up, and its group must not take effect at an unexpected time.
+        // Otherwise drop the group: the follower has given up, and the writes must not take effect later.
     }
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without

@@ -145,8 +145,8 @@ impl SeparateQueue {
         }
     }
 
-    /// Takes the first group of `share`, or the commands before it. Within an entry, this member's commands precede
-    /// the groups, and could use up its budget every time.
+    /// Takes either the first group of `share` or the local commands queued before it, never both. Within an entry,
+    /// local commands precede the groups, and could use up the budget every time.
     fn fill_with_share(&mut self, entry: &mut EntryBuilder, share: Share) {
         let is_local =
             |queue: &Self| matches!(queue.expensive.front_of(share), Some(Waiting::Local(_)));

@@ -1,4 +1,4 @@
-//! How commands are scheduled: the lane in which a command waits, and the share with which it takes turns.
+//! How commands are scheduled. A *lane* is a priority class. A *share* is the unit of round-robin scheduling.
 //!
 //! Both follow from the command alone, so the leader can schedule the groups of followers in the same way.
 
@@ -28,7 +28,7 @@ pub(super) enum Lane {
     /// Precedes the ordinary commands. As in etcd, revoking a lease does, so that an overloaded member can reduce its
     /// number of leases.
     Urgent,
-    /// Takes a time in proportion to its size.
+    /// Takes time proportional to its size.
     Ordinary,
     /// May take long, depending on the state. Only one entry of such commands is in flight.
     Expensive,

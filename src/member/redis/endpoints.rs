@@ -89,7 +89,7 @@ impl Member {
                     return;
                 }
                 let Some(new) = found else {
-                    // Try again with the next call.
+                    // Reset the leader, so that the next call retries.
                     known.leader = 0;
                     return;
                 };

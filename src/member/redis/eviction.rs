@@ -14,7 +14,7 @@ use crate::pb::quorate::command::{RedisCommand, RedisCommands, RedisVersion};
 use crate::raft::Store;
 use crate::{limits, tasks};
 
-/// Eviction keeps one part in this many of the Redis memory limit free.
+/// Eviction keeps `limit / REDIS_FREE_MEMORY_PART` bytes of the Redis memory limit free.
 const REDIS_FREE_MEMORY_PART: u64 = 16;
 
 /// The maximum number of keys that one entry evicts.

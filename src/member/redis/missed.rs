@@ -1,10 +1,10 @@
-//! Which members have missed pub/sub messages of this one.
+//! Tracks which members have missed pub/sub messages from this member.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// The members that may have missed messages of this one, and do not know it yet.
+/// The members that may have missed messages from this member and have not been notified yet.
 #[derive(Debug, Default)]
 pub(super) struct MissedMessages(Mutex<BTreeMap<u64, Missed>>);
 
@@ -12,9 +12,9 @@ pub(super) struct MissedMessages(Mutex<BTreeMap<u64, Missed>>);
 struct Missed {
     /// The number of messages that the member has not confirmed.
     count: u64,
-    /// The number of those that it has been told about.
+    /// How many of the missed messages have been reported to the member.
     reported: u64,
-    /// Whether a call without a message is telling it.
+    /// Whether a standalone report, one without a message, is in flight.
     is_reporting: bool,
 }
 
@@ -23,19 +23,19 @@ impl MissedMessages {
         self.0.lock().entry(member).or_default().count += 1;
     }
 
-    /// The number of messages that `member` has missed, if it does not know of all of them.
+    /// The number of messages that `member` has missed; `None` if all were reported to it.
     pub(super) fn unreported(&self, member: u64) -> Option<u64> {
         self.0.lock().get(&member).filter(|it| it.reported < it.count).map(|it| it.count)
     }
 
-    /// `member` has confirmed a call that was sent after it had missed `count` messages.
+    /// Records that `member` has acknowledged a report of `count` missed messages.
     pub(super) fn mark_reported(&self, member: u64, count: u64) {
         if let Some(missed) = self.0.lock().get_mut(&member) {
             missed.reported = missed.reported.max(count);
         }
     }
 
-    /// The members that have to be told by a call without a message, with their counts. Each is returned again only after
+    /// The members that need a standalone report, with their counts. A member is returned again only after
     /// [`MissedMessages::end_report`].
     pub(super) fn begin_reports(&self) -> Vec<(u64, u64)> {
         let mut due = Vec::new();

@@ -57,8 +57,8 @@ impl Member {
         &self.redis.pubsub
     }
 
-    /// Executes commands through the log, and returns their replies. `None` if a watched key has changed. The commands
-    /// of a transaction share one entry; others do unless they take long.
+    /// Executes commands through the log, and returns their replies. `None` if a watched key has changed. A transaction
+    /// is always one entry; other commands may be split over several if they take long.
     ///
     /// # Errors
     /// See [`Member::propose`].

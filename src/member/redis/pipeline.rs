@@ -1,8 +1,8 @@
 //! Splits pipelines, because a member does nothing else while it applies a log entry.
 //!
-//! The parts follow estimates. How long scripts take is known only when they run, so from level 3 on an entry defers
-//! what exceeds its budget, and this member proposes that again. A connection has one part in flight, which keeps the
-//! order of its commands.
+//! The split is based on estimates. The duration of a script is known only when it runs, so from level 3 on an entry
+//! defers the commands that exceed its budget, and this member proposes them again. A connection has one part in flight
+//! at a time, which preserves the order of its commands.
 
 use std::collections::VecDeque;
 
@@ -121,9 +121,8 @@ impl Member {
     }
 }
 
-/// Divides deferred commands into parts that double in length, beginning with as many as the last entry has executed.
-/// If all are slow, each is sent a logarithmic number of times. If the rest is fast, it takes a logarithmic number of
-/// entries.
+/// Splits deferred commands into parts that double in length, starting with `executed`, the number that the last entry
+/// executed. If all commands are slow, each is sent O(log n) times. If the rest are fast, they take O(log n) entries.
 fn growing_parts<T>(commands: Vec<T>, executed: usize) -> Vec<Vec<T>> {
     let mut commands = commands.into_iter();
     let mut parts = Vec::new();

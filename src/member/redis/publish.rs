@@ -1,8 +1,8 @@
 //! Publishes messages on all members.
 //!
 //! In Redis, a subscriber that is still connected has missed nothing, and caches rely on that. So a member remembers
-//! which other members have not confirmed a message. It tells them with each further message, and several times per
-//! second, until they confirm that. They then disconnect their subscribers.
+//! which other members have not confirmed a message. It reports the loss to them with each further message, and several
+//! times per second, until they acknowledge the report. They then disconnect their subscribers.
 
 use std::sync::Arc;
 

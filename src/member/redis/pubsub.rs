@@ -188,7 +188,7 @@ struct Inner {
     subscriptions: BTreeMap<Subscription, BTreeMap<u64, SubscriberHandle>>,
     /// The number of keys of `subscriptions`, by [`Subscription::kind`].
     counts: [usize; 3],
-    /// The subscribers that have subscriptions, with their numbers.
+    /// The subscribers that have subscriptions, each with its number of subscriptions.
     subscribers: BTreeMap<u64, (SubscriberHandle, usize)>,
     /// Connections that are blocked on a key, in the order in which they started to wait. Each consumer group of the
     /// key has its own queue.
@@ -409,7 +409,7 @@ impl PubSub {
             let mut inner = self.inner.lock();
             for queue in keys.queues() {
                 let Some(waiting) = inner.waiting.get_mut(&queue) else { continue };
-                // Usually it is the first, so that the time does not grow with the queue.
+                // The subscriber is usually first in the queue, so this search takes constant time.
                 if let Some(at) = waiting.iter().position(|it| it.id == subscriber.handle.id) {
                     waiting.remove(at);
                 }

@@ -5,7 +5,7 @@
 //! change before the events of that change are in the connection's queue, and the fan-out to many watchers delays no
 //! log entry.
 //!
-//! A watch is set while the state is locked for reading, so no notice can fall between reading and watching.
+//! A watch is set while the state is locked for reading, so no notice is missed between the read and the watch.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::event_queue::{ConnectionStatus, EventQueue};
 /// compared with the tree instead.
 const NOTICES_MAX: usize = 100_000;
 
-/// The number of watched paths of a closed connection that are removed before other clients are served.
+/// The number of watched paths of a closed connection to remove before yielding to other clients.
 const PATHS_REMOVED_AT_ONCE: usize = 1000;
 
 const MOVED: ConnectionStatus =

@@ -18,7 +18,7 @@ const EVENT_BYTES: usize = 48;
 /// Whether a connection can continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionStatus {
-    /// It can.
+    /// The connection can continue.
     Open,
     /// The session was closed or has expired, at this zxid.
     Ended(i64),

@@ -27,7 +27,7 @@ pub(crate) struct LocalZooKeeperState {
     pub(super) is_ending: AtomicBool,
     /// The number of searches for due sessions since the last one for idle nodes.
     pub(super) checks: AtomicU32,
-    /// Whether the log has a warning that the port needs no login although authentication is enabled.
+    /// Whether this member has warned that the ZooKeeper port needs no login although authentication is enabled.
     pub(super) has_warned: AtomicBool,
 }
 

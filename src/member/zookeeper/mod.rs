@@ -9,7 +9,7 @@
 //! | `options` | the quota, and how often idle containers are checked |
 //! | `sessions` | opening sessions, and what their connections read |
 //! | `term` | the first command of each leader's term |
-//! | `upkeep` | renewing and ending sessions, deleting idle nodes, and disconnecting the clients of an unhealthy member |
+//! | `upkeep` | renewing and expiring sessions, deleting idle nodes, disconnecting the clients of an unhealthy member |
 
 mod admission;
 mod connections;
@@ -70,7 +70,7 @@ impl Member {
         (level >= V0_4).then_some(self.options.zookeeper.bytes_max)
     }
 
-    /// Checks the quota for a command that does not carry it, so that `apply` cannot.
+    /// Checks the quota for a command that does not carry the limit, because `apply` cannot check such a command.
     fn check_zookeeper_quota(&self, command: &Command<'_>) -> Result<(), Error> {
         let Command::Write { caller, writes } = command else { return Ok(()) };
         if caller.rules.bytes_max.is_none()

@@ -12,7 +12,7 @@ use crate::tasks;
 /// Why a connection gets no session.
 #[derive(Debug, thiserror::Error)]
 pub enum Rejection {
-    /// The session has ended, or the password is wrong. The response reports this to the client.
+    /// The session has expired or was closed, or the password is wrong. The response reports this to the client.
     #[error("the session has expired")]
     Expired,
     /// The connection is closed without a response, and the client tries again.
@@ -65,7 +65,7 @@ impl Member {
         let registration = register(&grant);
         let worker = client.worker().id;
         let state = self.read_state().await;
-        // The session may have ended or moved already. This connection is not registered yet, so it was not notified.
+        // Check again: the session may have expired or moved, and an unregistered connection is not notified.
         match state.zookeeper().session(grant.session) {
             None => return Err(Rejection::Expired),
             Some(known) if known.epoch != grant.epoch || known.is_closing => {

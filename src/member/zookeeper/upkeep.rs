@@ -1,9 +1,9 @@
-//! Upkeep of sessions and nodes. Every member reports which of its sessions are active; the leader ends the others, and
-//! deletes containers and TTL nodes that are no longer used.
+//! Maintenance of sessions and nodes. Every member reports which of its sessions are active; the leader expires the
+//! others, and deletes containers and TTL nodes that are no longer used.
 //!
 //! A session is renewed through the log after each request, at most once per sixth of its timeout. A request within
-//! that time is covered by the next renewal, which is proposed later than the request arrived. So no session ends
-//! before its timeout has passed since the last request, but it may end up to a sixth later.
+//! that time is covered by the next renewal, which is proposed later than the request arrived. So no session expires
+//! before its timeout has passed since the last request, but it may expire up to a sixth later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -15,12 +15,12 @@ use quorate_zookeeper::{Command, Tree};
 use super::super::{Client, Member};
 use crate::{clock, limits, tasks};
 
-/// The maximum number of sessions that are ended, or nodes that are deleted, at a time.
+/// The maximum number of sessions that are expired, or nodes that are deleted, at a time.
 const DUE_MAX: usize = 1000;
-/// The limit on ephemeral nodes in the sessions that are ended at a time. They may all be deleted by one log entry,
+/// The limit on ephemeral nodes in the sessions that are expired at a time. They may all be deleted by one log entry,
 /// which delays the entries behind it.
 const EPHEMERALS_MAX: usize = 10_000;
-/// A batch of idle nodes whose paths have this size may have been cut short, like one with [`DUE_MAX`] nodes.
+/// A batch of idle nodes counts as full if its paths total this many bytes, or if it has [`DUE_MAX`] nodes.
 const LONG_BATCH_BYTES: usize = 1 << 20;
 
 /// Takes sessions from the front until their ephemeral nodes total [`EPHEMERALS_MAX`]. The others are still due at the
@@ -57,8 +57,8 @@ impl Member {
         self.zookeeper.renewals.lock().insert((due, session));
     }
 
-    /// Renews and ends sessions, deletes idle nodes, and disconnects clients while this member is not serving. Called several
-    /// times per second.
+    /// Renews and expires sessions, deletes idle nodes, and disconnects clients while this member is not serving.
+    /// Called several times per second.
     pub(crate) fn maintain_zookeeper(self: &Arc<Self>, client: &Client) {
         self.warn_of_open_zookeeper_port();
         let now = clock::now();
@@ -104,7 +104,7 @@ impl Member {
             return;
         }
         if !self.node.has_recent_majority() {
-            // Without a majority, clients may be unable to renew their sessions.
+            // Expire nothing: without a majority, clients may be unable to renew their sessions.
             return self.proposer.majority_lost();
         }
         local.is_ending.store(true, Relaxed);
