@@ -94,8 +94,8 @@ impl Node {
         Ok(upto == target)
     }
 
-    /// The index up to which the log can be purged, at most `upto`. Entries that receivers of snapshots need are kept,
-    /// unless the log, whose size is `bytes`, is too long, or the disk is nearly full.
+    /// The index up to which the log can be purged, at most `upto`. `bytes` is the size of the log. Entries that
+    /// receivers of snapshots need are kept, unless the log is too long or the disk is nearly full.
     fn purgeable_index(&self, upto: u64, bytes: u64) -> u64 {
         let pins = &self.replica.log_pins;
         let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;

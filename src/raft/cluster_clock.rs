@@ -4,8 +4,8 @@
 //! effect.
 //!
 //! Time in which the cluster cannot accept renewals does not count, apart from a short grace period. The clock stands
-//! still while no member runs. A leader pauses it while it cannot commit ([`ClusterClock::run_until`]), and a new leader
-//! leaves out the time without a leader ([`ClusterClock::limit`]).
+//! still while no member runs. A leader pauses it while it cannot commit ([`ClusterClock::run_until`]), and a new
+//! leader skips the time without a leader ([`ClusterClock::limit`]).
 //!
 //! A leader puts a timestamp into its entries. A follower sets its copy of the clock whenever it applies one, so that
 //! it follows the leader's rate and never runs ahead of it. A new leader continues from the last timestamp plus the
@@ -37,7 +37,7 @@ const SUSPENSION_MIN: Duration = Duration::from_millis(50);
 pub struct ClusterClock {
     member_id: u64,
     reading: Mutex<Option<Reading>>,
-    /// The total time that this member has left out, in milliseconds, without a pause that has not ended.
+    /// The total time that this member has excluded from the clock, in milliseconds, not counting a pause in progress.
     omitted_ms: AtomicU64,
     /// The term of the last entry that this member wrote as leader and has applied since startup; 0 if there is none.
     own_term: AtomicU64,
@@ -120,7 +120,7 @@ impl ClusterClock {
     /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id && self.own_term.load(Ordering::Acquire) != at.term {
-            // All timestamps of this term are later than any suspension, although the clock may have been set back.
+            // Reset: all timestamps of this term follow any suspension, even if the clock was set back.
             self.suspension.lock().clock_ms = 0;
             self.own_term.store(at.term, Ordering::Release);
         }
@@ -167,16 +167,16 @@ impl ClusterClock {
         }
     }
 
-    /// The total time that this member has left out of the clock, in milliseconds.
+    /// The total time that this member has excluded from the clock, in milliseconds.
     pub(crate) fn omitted_ms(&self, now: Instant) -> u64 {
         let reading = self.reading.lock();
         let paused_ms = reading.and_then(|reading| reading.paused_ms(now));
         self.omitted_ms.load(Ordering::Relaxed) + paused_ms.unwrap_or(0)
     }
 
-    /// Must be called before [`ClusterClock::is_confirmed`], with `slept`, the total time that this machine has been
-    /// suspended. The clock stops during a suspension, and another leader may be elected meanwhile. So the clock has to
-    /// be confirmed again by an entry with a later timestamp.
+    /// Records `slept`, the total time that this machine has been suspended. Must be called before
+    /// [`ClusterClock::is_confirmed`]. The clock stops during a suspension, and another leader may be elected
+    /// meanwhile. So the clock has to be confirmed again by an entry with a later timestamp.
     pub(crate) fn update_suspended(&self, slept: Duration, now: Instant) {
         let mut suspension = self.suspension.lock();
         if slept.saturating_sub(suspension.slept) > SUSPENSION_MIN {

@@ -17,7 +17,8 @@ const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The maximum number of deferred responses. Far below the number of requests that may be in flight.
 const DEFERRED_MAX: usize = 8;
 
-/// The items of `responses` in order. Those for which `may_defer` is true wait for the next one for which it is not.
+/// Yields the items of `responses` in order. An item for which `may_defer` is true is held back until the next item
+/// that cannot be deferred.
 pub(super) fn defer<S: Stream>(
     responses: S,
     may_defer: impl FnMut(&S::Item) -> bool,

@@ -26,7 +26,7 @@ const LEVEL_POLL_NEW: Duration = Duration::from_millis(5);
 const FIRST_INDEX: u64 = 2;
 
 impl Node {
-    /// While this member leads, raises the feature level as far as possible. Ends at the highest level that this
+    /// While this member leads, raises the feature level as far as possible. Returns at the highest level that this
     /// release supports.
     pub(super) async fn raise_feature_level(self: Arc<Self>) {
         let mut leadership = self.watch_leadership();
@@ -90,7 +90,7 @@ impl Node {
         first.first().is_some_and(|entry| entry.log_id.leader_id.term == self.leadership().term)
     }
 
-    /// Logs which member keeps the level from rising, unless that is what was `logged` last.
+    /// Logs which member holds back the feature level, unless the last message, `logged`, was the same.
     fn log_obstacle(&self, logged: &mut Option<(u64, String)>) {
         let peers = self.peers();
         let level = self.level();

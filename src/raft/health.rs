@@ -21,14 +21,14 @@ use crate::clock;
 /// A member stops serving after this many election timeouts without a leader, as in etcd, or with a backlog this old.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 
-/// The minimum of the time that a member may take to apply a committed entry. Disks are no faster with short election
-/// timeouts.
+/// The lower bound of the timeout for applying a committed entry. A short election timeout does not make disks faster.
 const APPLY_DELAY_MIN: Duration = Duration::from_secs(3);
 
-/// How long expensive entries may delay a committed entry in addition. Deleting five million keys takes a third of it.
+/// The extra time by which expensive entries may delay a committed entry. Deleting five million keys takes a third of
+/// this.
 const EXPENSIVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The minimum of the time for which a leader's clock continues after a successful check.
+/// The lower bound of the time for which a leader's clock keeps running after a successful check.
 const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
 
 /// Detects that an index does not advance although it is behind its target.
@@ -84,7 +84,7 @@ impl Backlog {
         }
         let is_overdue =
             |mark: &Mark| mark.idle_age >= delay_max || mark.age >= delay_max + EXPENSIVE_DELAY_MAX;
-        // A mark takes the place of the one before it once both are overdue, which bounds their number.
+        // Keep only the newest overdue mark, which bounds the number of marks.
         while self.marks.get(1).is_some_and(is_overdue) {
             self.marks.pop_front();
         }
@@ -163,7 +163,7 @@ impl Node {
                 transfer_at = now + timeout;
                 self.hand_over("the disk does not write the log").await;
             } else if is_stalled && now >= transfer_at {
-                // Less often, because the successor may be just as slow.
+                // Repeat this transfer less often, because the successor may be just as slow.
                 transfer_at = now + delay_max;
                 self.hand_over("committed entries are not applied").await;
             }

@@ -127,7 +127,7 @@ impl Node {
     /// Waits until the leadership changes, at most for `timeout`.
     pub async fn wait_leader_change(&self, timeout: Duration) {
         let mut leadership = self.leadership.subscribe();
-        // The caller checks the leadership in both cases.
+        // Timeout or change: either way, the caller checks the leadership again.
         drop(tokio::time::timeout(timeout, leadership.changed()).await);
     }
 

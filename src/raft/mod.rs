@@ -19,7 +19,7 @@
 //!
 //! # Files
 //!
-//! - `node`: [`Node`], this member's openraft instance, the tasks beside it and the interface for the layers above
+//! - `node`: [`Node`], this member's openraft instance, its background tasks and the interface for the layers above
 //! - `leadership`: who leads, and transfers of leadership
 //! - `options`: options of a node, and the openraft configuration that follows from them
 //! - `runtime`: the async runtime for openraft

@@ -1,4 +1,4 @@
-//! [`Node`]: this member's openraft instance, the tasks that run beside it, and the interface for the layers above.
+//! [`Node`]: this member's openraft instance, its background tasks, and the interface for the layers above.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub struct Node {
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) leader_changes: AtomicU64,
     pub(super) health: watch::Sender<Health>,
-    /// Set during shutdown: errors no longer end the process.
+    /// Set during shutdown: errors no longer exit the process.
     pub(super) is_stopping: AtomicBool,
     confirmations: Confirmations,
     forwarder: Forwarder,
@@ -275,7 +275,7 @@ impl Node {
         self.replica.clock.timestamp(leadership.term, clock::now(), clock::unix_ms)
     }
 
-    /// As [`Node::timestamp_ms`], but a new leader waits until it has caught up, at most until `deadline`.
+    /// Like [`Node::timestamp_ms`], but a new leader waits until it has caught up, at most until `deadline`.
     pub async fn wait_timestamp_ms(&self, deadline: Instant) -> Option<u64> {
         if let Some(timestamp) = self.timestamp_ms() {
             return Some(timestamp);
@@ -342,7 +342,7 @@ impl Node {
         self.write_at(self.peers.version().cluster_version().level, leader, proposal).await
     }
 
-    /// As [`Node::write`], encoding the entry for `level`.
+    /// Like [`Node::write`], encoding the entry for `level`.
     pub(super) async fn write_at(
         &self,
         level: Level,
@@ -354,7 +354,7 @@ impl Node {
         self.wait_applied(applied).await
     }
 
-    /// As [`Node::write`], for a caller that also needs to know when the entry is committed.
+    /// Like [`Node::write`], for a caller that also needs to know when the entry is committed.
     pub async fn append(
         &self,
         leader: LeaderTerm,
@@ -407,7 +407,8 @@ impl Node {
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
         let version = self.peers.version();
         if version.supported_by(leader).unwrap_or_default() < version.cluster_version().level {
-            // The leader would drop fields that it does not know. It is about to stop anyway.
+            // Do not forward to a leader below the cluster's feature level: it would drop unknown fields, and is about
+            // to stop anyway.
             return Err(WriteError::NotAppended);
         }
         let left = deadline.saturating_duration_since(clock::now());
@@ -427,7 +428,7 @@ impl Node {
     /// Waits until a write of unknown outcome is either applied here or certainly lost. Returns false if that is still
     /// unknown at `deadline`.
     pub async fn wait_settled(&self, write: SentWrite, deadline: Instant) -> bool {
-        // The leader may be an earlier release, which appends writes in any term.
+        // Below level 2 this cannot be known: the leader may run an earlier release, which appends writes in any term.
         if self.peers.version().cluster_version().level < V0_3 {
             return false;
         }
@@ -464,7 +465,7 @@ impl Node {
     /// Stops the node and waits until its last write is on disk, unless the disk is full.
     pub async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        // openraft may be waiting for its vote to be written.
+        // Stop waiting for disk space first: openraft may be blocked on writing its vote.
         self.replica.log.begin_close();
         self.replica.disk.state.close();
         if let Err(error) = self.raft.shutdown().await {

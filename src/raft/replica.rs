@@ -217,8 +217,8 @@ impl Replica {
         self.log.space_low() || self.disk.is_low()
     }
 
-    /// Reserves the disk space for a command that stores at most `bytes`: for its copy in the log, and for what the
-    /// storage makes of it. `None` if the command has to be refused. Makes no system call.
+    /// Reserves the disk space for a command that stores at most `bytes`: for its copy in the log, and for the data in
+    /// the storage. `None` if the command has to be refused. Makes no system call.
     ///
     /// The reservation must be held until the command is applied. From then on the storage accounts for its data.
     pub fn reserve_disk(&self, bytes: u64) -> Option<DiskReservation> {
@@ -230,7 +230,8 @@ impl Replica {
         self.disk.state.is_paused()
     }
 
-    /// Whether this member has found damage in its state on disk. It lasts until a snapshot replaces the state.
+    /// Whether this member has found damage in its state on disk. The flag stays set until a snapshot replaces the
+    /// state.
     pub fn is_damaged(&self) -> bool {
         self.state.backend().is_damaged()
     }

@@ -180,8 +180,8 @@ impl Peer for PeerService {
             Some((request, appends))
         });
         let answers = running.node.raft().stream_append(requests);
-        // An answer that reports no progress is usually that to a new commit index. The leader does not wait for it,
-        // but earlier releases measure the round-trip time with it.
+        // Defer replies that report no progress, which usually acknowledge a new commit index. The leader does not wait
+        // for them. Not below level 2: earlier releases measure the round-trip time with them.
         let mut last_matched = None;
         let peers = Arc::clone(&self.peers);
         let answers = defer(answers, move |answer| match answer {
@@ -485,7 +485,7 @@ impl Peer for PeerService {
 impl Node {
     /// Refuses a leader whose log contradicts what is committed here.
     ///
-    /// openraft assumes that all entries up to its committed index are equal. So a member that meets another
+    /// openraft assumes that all entries up to its committed index are equal. So a member that encounters another
     /// incarnation of its cluster, before either has an incarnation id, would keep its own old entries and append those
     /// of the other.
     ///

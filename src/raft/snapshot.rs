@@ -1,10 +1,10 @@
 //! Snapshots: sent and received as a stream, without a copy of the data and with a few MiB of memory on each side.
 //!
 //! The leader streams its state in frames with checksums. A large state travels as blocks of the storage's files, which
-//! neither side has to decode. Otherwise the frames contain records, which members of all releases understand. The
-//! receiver writes either to a new, staged storage. It verifies the number of frames and their checksums, makes the data
-//! durable and opens it, and then switches to it atomically. If the stream breaks or a process crashes before that, the
-//! old state is unchanged. The incomplete data is deleted at once, or at the next start after a crash.
+//! neither side has to decode. Otherwise the frames contain records, which members of all releases understand. In both
+//! cases the receiver writes to a new, staged storage. It verifies the number of frames and their checksums, makes the
+//! data durable and opens it, and then switches to it atomically. If the stream breaks or a process crashes before
+//! that, the old state is unchanged. The incomplete data is deleted at once, or at the next start after a crash.
 //!
 //! - `send`: the leader's side
 //! - `receive`: the follower's side, up to a state that can be installed
@@ -87,7 +87,7 @@ impl<T: Send + 'static> Deref for DropInBackground<T> {
 impl<T: Send + 'static> Drop for DropInBackground<T> {
     fn drop(&mut self) {
         let Some(value) = self.0.take() else { return };
-        // Without a runtime, this thread may block.
+        // Outside of a runtime, it is safe to drop the value on this thread.
         if Handle::try_current().is_ok() {
             drop(tasks::spawn_blocking(move || drop(value)));
         }

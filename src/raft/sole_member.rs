@@ -12,7 +12,7 @@ use crate::state::Position;
 ///
 /// In that case a read of the applied state is linearizable without a round: no other member can commit or acknowledge
 /// a write, and this one acknowledges a write only after applying it. The log store reports each membership entry
-/// *before* it can be replicated, so the permission ends before another member can act on a new membership.
+/// *before* it can be replicated, so local reads stop before another member can act on a new membership.
 #[derive(Debug)]
 pub struct SoleMember {
     member_id: u64,

@@ -29,7 +29,7 @@ pub trait StateDir: Send + Sync + 'static {
         Err(StorageError::new("receiving files", io::ErrorKind::Unsupported.into()))
     }
 
-    /// The account of the member's disk space.
+    /// The member's disk space account.
     fn disk_account(&self) -> DiskAccount {
         DiskAccount::on(Volume::unlimited()) // The default is for storages without a disk.
     }

@@ -83,7 +83,7 @@ impl StateMachine {
             }
         };
         let applied = self.apply_proposal(at, proposal, before).await;
-        // An error is reported by itself, and is no crash.
+        // Clear the marker even after an error: errors are reported separately, and are not crashes.
         if let Some(marker) = marker {
             marker.clear();
         }
@@ -133,8 +133,8 @@ impl StateMachine {
     /// Applies the first entry of a leader's term.
     async fn apply_blank(&self, at: Position) -> io::Result<()> {
         let mut state = self.replica.state.write_async().await;
-        // While there are leases, a leader writes timestamps regularly. So if the last one is older, there was no leader
-        // to renew them.
+        // Exclude the time without a leader from the clock. While there are leases, a leader writes timestamps
+        // regularly, so an older last timestamp means that there was no leader to renew them.
         if at.leader == self.replica.peers.member_id() && state.leases().next().is_some() {
             let age_ms_max = 2 * limits::LEASE_STAMP_INTERVAL.as_millis() as u64;
             self.replica.clock.limit(state.time_unix_ms() + age_ms_max, clock::now());

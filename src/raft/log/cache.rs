@@ -138,7 +138,7 @@ impl LogCache {
             self.leaders.clear();
             self.first_index = self.next_index();
         } else if index < self.next_index() {
-            // The entry before the cut belongs to the first leader whose last entry is not before it.
+            // Find the leader of the new last entry: the first one whose entries reach `index - 1`.
             let at = self.leaders.partition_point(|leader| leader.index < index - 1);
             let leader_id = self.leaders[at].leader_id;
             self.leaders.truncate(at);
@@ -237,8 +237,8 @@ impl LogCache {
         })
     }
 
-    /// Whether a leader that sends the entries after `prev` up to `last` has the last committed entry, too. Assumes
-    /// that none of them contradicts the committed log.
+    /// Whether the log of a leader that sends the entries after `prev` up to `last` contains this member's last
+    /// committed entry. Assumes that none of the sent entries contradicts the committed log.
     pub(super) fn is_committed_in(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
         let Some(committed) = self.committed else { return true };
         match prev.filter(|prev| prev.index >= committed.index) {

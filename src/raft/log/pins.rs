@@ -115,13 +115,13 @@ pub(crate) struct SnapshotTransfer {
     pins: Arc<LogPins>,
     member: u64,
     end: u64,
-    /// Its key in [`Receivers::by_number`], once it has begun.
+    /// The key of this transfer in [`Receivers::by_number`], once it has begun.
     number: Mutex<Option<u64>>,
     canceled: Arc<Notify>,
 }
 
 impl SnapshotTransfer {
-    /// The receiver has taken a frame: pins the log.
+    /// Pins the log. Called once the receiver has accepted a frame.
     pub(crate) fn begin(&self) {
         self.number.lock().get_or_insert_with(|| {
             let mut receivers = self.pins.receivers.lock();

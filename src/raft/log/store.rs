@@ -99,7 +99,7 @@ impl LogStore {
         self.inner.wal.flush([]).await
     }
 
-    /// The error that ended the log, if any.
+    /// The error with which the log has failed, if any.
     pub fn failed(&self) -> Option<WalError> {
         self.inner.wal.failed()
     }
@@ -171,7 +171,7 @@ impl LogStore {
     /// Durably marks this log as older than the cluster's; see `peers/stale_disk.rs`.
     pub(crate) async fn mark_stale(&self) -> io::Result<()> {
         let vote = self.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        // openraft may be saving a vote for the next term right now.
+        // Add two terms, because openraft may be saving a vote for the next term right now.
         self.raise_min_log_id(marker(vote.leader_id.term + 2)).await
     }
 

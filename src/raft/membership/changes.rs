@@ -398,12 +398,12 @@ impl Node {
         let new_id = |urls: &[String]| self.new_id(urls, &view);
         let plan = view.plan(change, self.options.learners_max, new_id);
         let Plan { step, added } = plan.map_err(|refusal| match refusal {
-            // An older release would mistake an unknown refusal for success.
+            // Report a refusal that older releases know: they would mistake an unknown one for success.
             ChangeRefusal::BeingReplaced if level < V0_3 => ChangeRefusal::UrlInUse,
             refusal => refusal,
         })?;
         if *change == Change::Remove(self.member_id()) {
-            // The next leader removes this member, so that there always is a leader.
+            // Transfer leadership first and let the successor remove this member, so that there is always a leader.
             self.transfer_leadership(self.election_timeout()).await;
             return Err(ChangeRefusal::NotLeader);
         }
@@ -421,7 +421,7 @@ impl Node {
         Ok(Some(ChangeReply { refusal, added: added.unwrap_or(0), members }))
     }
 
-    /// Whether `change` is refused while the majority is in danger.
+    /// Whether `change` is refused if it would endanger the majority.
     pub fn protects_majority(&self, change: &Change) -> bool {
         let adds_voter = matches!(change, Change::Add(AddMember { is_learner: false, .. }));
         adds_voter && self.options.strict_reconfig_check
@@ -457,7 +457,7 @@ impl Node {
 
     /// Completes a change that a leader left in a joint configuration.
     async fn leave_joint_config(&self, seen: &StoredMembership) {
-        // The caller checks the membership again.
+        // The result is not needed: the caller checks the membership again.
         drop(self.apply_step(seen, ChangeMembers::AddVoterIds(BTreeSet::new())).await);
     }
 

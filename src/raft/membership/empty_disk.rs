@@ -340,7 +340,7 @@ impl Node {
         state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
     }
 
-    /// Whether this member manages, within `timeout`, to apply everything that was committed before the call.
+    /// Whether this member applies everything that was committed before the call within `timeout`.
     pub(in crate::raft) async fn is_up_to_date(&self, timeout: Duration) -> bool {
         let Some(index) = self.read_index(timeout / 2).await else { return false };
         let mut applied = self.replica().applied();

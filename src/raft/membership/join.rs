@@ -170,7 +170,7 @@ async fn request_members(
     let asked = client.members(MembersRequest {});
     let reply = match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, asked).await {
         Ok(Ok(reply)) => reply.into_inner(),
-        // Without a source, the error came from the member: network errors have one.
+        // The member itself sent this error: a network error would have a source.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
             return Err(NoMembership::NoLeader);
         }

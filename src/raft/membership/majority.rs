@@ -1,4 +1,4 @@
-//! Logs that the majority is lost, and that it is back: one line each, on every member that still runs.
+//! Logs the loss and the recovery of the majority: one line each, on every running member.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::raft::node::Node;
 
-/// An election usually ends within this many election timeouts. A longer time without a leader means that something is
-/// wrong.
+/// An election usually completes within this many election timeouts. A longer time without a leader means that
+/// something is wrong.
 const ELECTION_TIMEOUTS: u32 = 2;
 
 impl Node {
-    /// Runs until the node ends.
+    /// Runs until the node stops.
     pub(in crate::raft) async fn report_majority(self: Arc<Self>) {
         let mut has_leader = self.watch_has_leader();
         // A new cluster has no majority to lose.

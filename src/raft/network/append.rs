@@ -45,7 +45,7 @@ struct InFlightAppend {
     /// When it was sent or, if later, when it became the oldest one in flight.
     since: Instant,
     bytes: usize,
-    /// An empty append that is the first of its stream, as heartbeats are. It does not wait for the disk, and its
+    /// Whether this is a heartbeat: an empty append at the start of a stream. It does not wait for the disk, and its
     /// acknowledgement is not deferred, so it measures the round-trip time.
     is_probe: bool,
 }

@@ -31,7 +31,7 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// The delay before a receiver without disk space gets another snapshot.
 const SNAPSHOT_SPACE_RETRY: Duration = Duration::from_secs(10);
 
-/// How a transfer has ended.
+/// The outcome of a transfer.
 enum TransferEnd {
     /// The receiver has installed the snapshot.
     Installed(SnapshotReply),
@@ -124,7 +124,8 @@ impl NetworkClient {
     }
 }
 
-/// Whether the stream stalled or ended early, or the receiver could not use it. With files, the same may happen again.
+/// Whether the stream stalled or ended early, or the receiver could not use it. Sending files again may fail in the
+/// same way.
 fn is_rejected(status: &Status) -> bool {
     use tonic::Code::{Aborted, DeadlineExceeded, Internal, InvalidArgument};
     matches!(status.code(), Aborted | DeadlineExceeded | Internal | InvalidArgument)

@@ -51,7 +51,7 @@ impl Peers {
         wire::number_from_pb(index).map_err(|error| tonic::Status::internal(error.to_string()))
     }
 
-    /// Asks `target` what became of the entry `skip`.
+    /// Asks `target` for the fate of the entry `skip`: whether it has applied it, crashed in it, or lacks it.
     pub(crate) async fn entry_fate(
         &self,
         target: u64,

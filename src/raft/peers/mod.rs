@@ -232,7 +232,7 @@ impl Peers {
         })
     }
 
-    /// As [`Peers::metrics_of`], but only for members that are known.
+    /// Like [`Peers::metrics_of`], but only for members that are known.
     pub(crate) fn known_metrics_of(&self, member: u64) -> Option<Arc<PeerMetrics>> {
         self.peer_metrics.read().get(&member).cloned()
     }

@@ -52,7 +52,7 @@ impl RemovedMembers {
         Err(RemovedMembers::refusal())
     }
 
-    /// The response to a removed member, which makes it stop.
+    /// The response that makes a removed member stop.
     pub(super) fn refusal() -> Status {
         let text = "the member has been permanently removed from the cluster";
         let mut status = Status::new(Code::FailedPrecondition, text);

@@ -1,6 +1,6 @@
 //! Gets a cluster past a log entry that crashes its members.
 //!
-//! A member that has crashed while it replayed an entry names it at its next start, and tries again. If the operator
+//! A member that crashed while replaying an entry logs that entry at its next start, and tries again. If the operator
 //! starts the members with `--quorate-skip-entry`, each asks all others what became of the entry before it starts Raft:
 //!
 //! - If one has **applied** it, its commands may have been acknowledged. The others take that member's snapshot.
@@ -57,7 +57,7 @@ impl EntryStatus {
     }
 }
 
-/// Logs where the last process has crashed, and the way past it. `skip` is the current value of the flag.
+/// Logs where the last process crashed, and how to get past that entry. `skip` is the current value of the flag.
 pub(in crate::raft) fn report_crash(crash: Crash, skip: Option<&SkipEntry>) {
     let Crash { entry, command } = crash;
     // An entry may have several such commands, which are found one after the other.
@@ -102,7 +102,7 @@ fn own_fate(
     match (in_log, crashed_entry(replies)) {
         _ if has_crashed => EntryFate::Crashed,
         (None, _) => EntryFate::Missing,
-        // It has an entry of a deposed leader at this index.
+        // This member has a deposed leader's entry at this index.
         (Some(own), Some(committed)) if own != committed => EntryFate::Missing,
         (Some(_), _) => EntryFate::Untried,
     }

@@ -14,7 +14,8 @@ use crate::raft::types::Vote;
 use crate::{limits, tasks};
 
 impl Node {
-    /// The frames of a snapshot that contains the entry `index`, for the member `receiver`, which crashes in it.
+    /// The frames of a snapshot that contains the entry `index`, for the member `receiver`, which crashes in that
+    /// entry.
     pub(in crate::raft) async fn snapshot_past(
         self: &Arc<Self>,
         index: u64,

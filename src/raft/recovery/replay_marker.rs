@@ -43,7 +43,7 @@ impl ReplayMarker {
         Ok(marker)
     }
 
-    /// The command during which the last process that replayed anything has ended.
+    /// The command that was being replayed when an earlier process exited, if any.
     pub(crate) fn last_crash(&self) -> Option<Crash> {
         self.last_crash
     }
@@ -61,7 +61,7 @@ impl ReplayMarker {
 
     fn write(&self, text: &str) {
         let line = format!("{text:width$}\n", width = FILE_BYTES - 1);
-        // Without the record, a crash is only not explained.
+        // Ignore errors: without the record, a crash merely goes unexplained.
         self.file.write_all_at(line.as_bytes(), 0).ok();
     }
 }

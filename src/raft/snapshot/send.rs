@@ -2,8 +2,8 @@
 //!
 //! Records are read at the position that openraft was given, while the history is pinned against compaction. Files are
 //! captured once the receiver is connected, because that takes a flush, and an unreachable receiver is retried every
-//! second. So they may contain more entries than openraft assumes. It then sends these again, as it does after a lost
-//! response.
+//! second. So the files may contain more entries than openraft assumes. openraft then sends those entries again, as it
+//! does after a lost response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

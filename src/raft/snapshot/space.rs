@@ -1,6 +1,6 @@
 //! Refuses snapshots that do not fit on the disk, before they fill it up.
 //!
-//! A snapshot is optional work: it leaves the reserve, and what the log and the current state have been promised.
+//! A snapshot is optional work: it must not use the disk reserve, or space reserved for the log and the current state.
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use quorate_space::{Claim, Volume, Writer};
 use crate::clock;
 use crate::storage::StorageError;
 
-/// The space that must be available for each frame. It is several times the size of one, so that commands are not refused
-/// because of a snapshot that does not fit.
+/// The space that must be available for each frame. It is several times the frame size, so that commands are not
+/// refused because of a snapshot that does not fit.
 const FRAME_BYTES: u64 = 8 << 20;
 
 /// How long a snapshot is refused after one did not fit, unless space was freed. Otherwise, the leader would send it
