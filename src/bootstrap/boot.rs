@@ -1,4 +1,4 @@
-//! Start of a member, up to the point where it takes part in its cluster: its identity, whether it is new, and which
+//! Member startup, up to the point where it takes part in its cluster: its identity, whether it is new, and which
 //! entries it may have lost.
 //!
 //! The server and the simulation both start members here. They differ in files, connections and configuration only.
@@ -24,17 +24,17 @@ use crate::raft::{
 };
 use crate::tasks;
 
-/// The maximum time, in election timeouts, that a restarted member waits for all others to report which entries it must
-/// have before it may vote; see `raft/recovery/rejoin.rs`.
+/// How long, in election timeouts, a restarted member waits for the others to report which entries it needs before it
+/// may vote; see `raft/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
 /// How long, in election timeouts, a member that was stopped during its first start waits for requests of other members
 /// before it forms a cluster alone. Members without a leader send one at least every 1.2 election timeouts.
 const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
-/// A member without data may have been replaced: the running cluster then has a new member with the same URLs. The
-/// search for that member times out after the election timeout divided by this number, because the members of a new
-/// cluster cannot respond yet.
+/// The timeout for [`find_replacement`] is the election timeout divided by this number. It is short because the members
+/// of a new cluster cannot respond yet. The search detects that a member without data was replaced: the running cluster
+/// then has a new member with the same URLs.
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// The files of a member, which may not exist yet.
@@ -185,7 +185,7 @@ pub struct Boot<P> {
     pub workers: usize,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
-    /// Called on errors that the member cannot recover from. Must end the process.
+    /// Called on errors that the member cannot recover from. Must exit the process.
     pub on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -466,11 +466,11 @@ impl PreparedMember {
         let node = Node::start(self.node_options, parts).await?;
         let (member, worker_threads) = builder.start(Arc::clone(&node));
         self.service.set_node(Arc::clone(&node), Arc::clone(&member) as _);
-        // All initial members call this; others wait for a leader.
+        // Only the initial members form the cluster; the others wait for a leader.
         if self.forms && !node.is_initialized().await? {
             if self.is_restart && self.membership.members.len() == 1 {
-                // The disk may be a copy from before the first vote. In this case, members that were added later send
-                // requests during the wait.
+                // Wait before forming the cluster: the disk may be a copy from before the first vote. If so, members
+                // that were added later will send requests in the meantime.
                 tokio::time::sleep(call_wait).await;
             }
             node.initialize(self.membership.members).await?;

@@ -1,4 +1,4 @@
-//! Start of a member: finds its cluster and opens its data. Every start passes through here, not only the first one.
+//! Member startup: finds the cluster and opens the data. Every start passes through here, not only the first one.
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
 //! - `open`: opens the log and the state, and checks that they match.

@@ -109,7 +109,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The error for a state in `path` that cannot be opened. It advises removing the data only if that is damaged.
+    /// The error for a state in `path` that cannot be opened. Only for a damaged state does it advise removing the
+    /// data.
     fn state(path: PathBuf, source: StorageError) -> OpenError {
         use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
         match source.source.kind() {
@@ -199,7 +200,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
     }
 }
 
-/// Opens the log, and the account of disk space that it shares with the state.
+/// Opens the log, and the disk space account that it shares with the state.
 fn open_log(
     config: &Config,
     data_dir: &DataDir,

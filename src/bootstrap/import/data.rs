@@ -34,7 +34,7 @@ pub(crate) struct DataImport {
 pub(crate) enum Cleanup {
     /// Deletes the copy made by `quoratectl snapshot restore`.
     Delete(PathBuf),
-    /// Keeps the files of an etcd, so that the operator can go back to it.
+    /// Keeps the files of an etcd, so that the operator can roll back.
     Takeover(Takeover),
 }
 

@@ -158,8 +158,8 @@ impl Backup {
         }
         let backend = Arc::new(backend);
         let mut state = State::open(Arc::clone(&backend), Options { value_cache_bytes: 0 })?;
-        // While an alarm is active, etcd logs writes, but refuses them when it applies them. The replay must do the
-        // same.
+        // Restore the alarms before the replay: etcd logs writes during an alarm, but refuses them when it applies
+        // them.
         let alarms = self.alarms_before(tail);
         replay(&mut state, &change_alarms(AlarmAction::Activate, &alarms))?;
         replay(&mut state, commands)?;

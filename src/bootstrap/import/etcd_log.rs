@@ -1,4 +1,4 @@
-//! The end of an etcd's log: requests that its database does not contain, converted to Quorate's commands, and
+//! The tail of an etcd log: requests that its database does not contain, converted to Quorate's commands, and
 //! membership changes.
 //!
 //! etcd updates the applied index in its database only together with a change of the keys. The first entries may
@@ -159,7 +159,7 @@ enum MemberChange {
     Remove(u64),
 }
 
-/// The decoded end of an etcd's log.
+/// The decoded tail of an etcd log.
 #[derive(Debug, Default)]
 pub struct LogTail {
     pub(crate) commands: Vec<Command>,
@@ -239,7 +239,8 @@ impl LogTail {
                 MemberChange::Remove(id) => drop(members.remove(id)),
                 MemberChange::Add(added) => {
                     let name = members.get(&added.id).map(|known| known.name.clone());
-                    // A member publishes its name only after it has started, so the database may have a newer name.
+                    // Keep the name from the database, which may be newer: a member publishes its name only after it
+                    // has started.
                     let name = name.filter(|_| added.name.is_empty());
                     let name = name.unwrap_or_else(|| added.name.clone());
                     members.insert(added.id, ListedMember { name, ..added.clone() });

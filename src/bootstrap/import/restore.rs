@@ -40,7 +40,7 @@ pub(crate) fn find(data_dir: &Path) -> Result<Option<DataImport>, DataImportErro
     let dir = data_dir.join("restore");
     let part = data_dir.join("restore.part");
     if part.exists() && !dir.exists() {
-        // Without the backup, the member would begin an empty cluster.
+        // Refuse to start: without the backup, the member would form an empty cluster.
         let reason = "`quoratectl snapshot restore` was interrupted; run it again";
         return Err(DataImportError::new(&part, reason));
     }

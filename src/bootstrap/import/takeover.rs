@@ -110,7 +110,7 @@ impl Paths {
         sync(&self.staging)
     }
 
-    /// Moves this member's log from its temporary place to `--wal-dir`. Every step can be repeated.
+    /// Moves this member's log from its temporary location to `--wal-dir`. Idempotent.
     fn move_log(&self) -> io::Result<()> {
         let Some(wal_dir) = &self.separate_wal_dir else { return Ok(()) };
         let staging = wal_dir.join(STAGED_LOG);
@@ -133,7 +133,7 @@ impl Paths {
         Ok(archive)
     }
 
-    /// Moves the remaining files of the etcd to the archive. Every step can be repeated.
+    /// Moves the remaining files of the etcd to the archive. Idempotent.
     fn archive_etcd_files(&self) -> io::Result<()> {
         for theirs in ["member", "etcd"].map(|name| self.staging.join(name)) {
             if theirs.join("snap").exists() {
@@ -149,7 +149,7 @@ impl Paths {
         if self.member.join(IDENTITY).exists() {
             let mut left = file_names(wal_dir)?;
             left.retain(|name| is_log_file(Path::new(name)));
-            // An etcd does not start without its first log file, so that one is moved first.
+            // Move the oldest log file first, because etcd cannot start without it.
             left.sort();
             if !left.is_empty() {
                 fs::create_dir_all(&log_archive)?;
@@ -209,7 +209,7 @@ impl Takeover {
         Ok(Takeover { paths, is_done: false, _lock: lock })
     }
 
-    /// The temporary places of the data directory and of the log, if that has a directory of its own.
+    /// The temporary locations of the data directory and, with `--wal-dir`, of the log.
     pub(crate) fn staging(&self) -> (&Path, Option<&Path>) {
         (&self.paths.staging, self.paths.staged_wal.as_deref())
     }
