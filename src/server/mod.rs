@@ -51,7 +51,7 @@ use signals::Signals;
 /// How long a removed member continues to run, so that its clients get their responses.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a stopping member waits for client connections to end: once before it refuses writes, and once before it
+/// How long a stopping member waits for client connections to close: once before it refuses writes, and once before it
 /// exits. Watches never end, so they delay a shutdown by twice this time.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(100);
 
@@ -102,7 +102,7 @@ pub enum ServerError {
     /// Raft could not start.
     #[error(transparent)]
     Raft(#[from] crate::raft::StartError),
-    /// The program was built wrongly.
+    /// The program was linked with an unpatched Lua.
     #[error("this program was linked with a Lua that lacks Quorate's changes; build it again")]
     UnpatchedLua,
     /// A runtime cannot be created.
@@ -242,8 +242,8 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
     connections_ended(stop).await;
 }
 
-/// Waits until all client connections have ended, at most for [`CONNECTIONS_PAUSE`]. They end when their last response
-/// is sent.
+/// Waits until all client connections have closed, at most for [`CONNECTIONS_PAUSE`]. A connection closes once its last
+/// response is sent.
 async fn connections_ended(stop: &watch::Sender<bool>) {
     // Connections that are still open after the timeout have calls that never end, or clients that do not read.
     drop(tokio::time::timeout(CONNECTIONS_PAUSE, stop.closed()).await);
@@ -259,7 +259,7 @@ fn data_lost(member: &Member, other: u64) -> ExitReason {
     ExitReason::Code(ExitCode::FAILURE)
 }
 
-/// Ends the process without a graceful shutdown, which could still acknowledge requests.
+/// Exits the process without a graceful shutdown, which could still acknowledge requests.
 fn exit_at_once(reason: &str) -> ! {
     tracing::error!(%reason, "unrecoverable error; exiting");
     std::process::exit(tasks::EXIT_STORAGE_FAILED)

@@ -1,6 +1,6 @@
 //! Signals: SIGTERM, SIGINT and SIGHUP stop the member, most others are ignored.
 //!
-//! A process begins with [`block`], so that an early signal waits for its handler instead of ending the process.
+//! A process begins with [`block`], so that an early signal waits for its handler instead of terminating the process.
 
 use std::fs;
 use std::io;
@@ -86,8 +86,8 @@ impl Signals {
         Ok(Signals { terminate, interrupt, hang_up })
     }
 
-    /// The handlers to use during startup. Normally there are none, so that a signal ends the process at once, even if
-    /// a slow disk delays the start. The exception is a takeover from etcd, which removes its files if it is
+    /// The handlers to use during startup. Normally there are none, so that a signal terminates the process at once,
+    /// even if a slow disk delays the start. The exception is a takeover from etcd, which removes its files if it is
     /// interrupted.
     pub(super) fn during_start(takes_over: bool) -> io::Result<Option<Signals>> {
         takes_over.then(Signals::new).transpose()
