@@ -52,7 +52,7 @@ pub enum TlsError {
         #[source]
         source: rustls::Error,
     },
-    /// The certificates cannot be used as trusted authorities.
+    /// The certificates cannot be used as trusted CAs.
     #[error("cannot trust the certificates in {path}: {source}")]
     Trust {
         /// The file.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! As in etcd, new certificates are used from the next handshake on, without a restart. Unlike in etcd, this includes
-//! new trusted authorities, and no handshake reads a file. If a new certificate is invalid or does not match its key,
+//! new trusted CAs, and no handshake reads a file. If a new certificate is invalid or does not match its key,
 //! the old one stays in use, which is logged and counted in a metric.
 //!
 //! Sessions are never resumed, because that would accept certificates that have expired or been revoked.
@@ -76,7 +76,7 @@ enum Port {
 }
 
 impl Port {
-    /// The flags that name the certificate and the trusted authorities.
+    /// The flags that name the certificate and the trusted CAs.
     fn flags(self) -> [&'static str; 2] {
         match self {
             Port::Clients => ["cert-file", "trusted-ca-file"],
@@ -167,8 +167,8 @@ impl Tls {
 impl Ciphers {
     fn new(settings: &TlsSettings) -> Ciphers {
         let mut provider = quorate_tls::provider();
-        // rustls selects P-384 whenever the client supports it, regardless of the order here. It takes ten times as
-        // much CPU time, and most clients need another round trip for it.
+        // Leave out P-384: rustls selects it whenever the client supports it, regardless of the order here. It takes
+        // ten times as much CPU time, and most clients need another round trip for it.
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         let names = &settings.cipher_suites;
         if !names.is_empty() {

@@ -60,7 +60,7 @@ fn make(urls: &[Url], years: u32) -> Result<(String, String), rcgen::Error> {
 fn write(folder: &Path, pair: &KeyPair, certificate: &str, key: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     for (path, text) in [(&pair.key, key), (&pair.certificate, certificate)] {
-        // A new file, because the permissions of the old one may be wrong.
+        // Create a new file, because the old one may have the wrong permissions.
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

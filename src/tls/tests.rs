@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::fuzz::fuzz;
 use crate::metrics::{Gauges, Metrics};
 
-/// A certificate authority and a directory with its files: `ca.pem` and the certificates it has issued.
+/// A CA and a directory with its files: `ca.pem` and the certificates it has issued.
 struct Authority {
     folder: TempDir,
     authority: Issuer<'static, KeyPair>,

@@ -1,4 +1,4 @@
-//! Verifies certificates: they must be signed by a trusted authority, and allowed by the flags.
+//! Verifies certificates: they must be signed by a trusted CA, and allowed by the flags.
 //!
 //! As in etcd, revocation lists are compared by serial number only.
 
@@ -83,7 +83,7 @@ impl Restrictions {
     }
 }
 
-/// The trusted authorities from the file that `flag` names, or those of the system.
+/// The trusted CAs from the file that `flag` names, or those of the system.
 fn authorities(
     side: &TlsInfo,
     flag: &'static str,
@@ -93,7 +93,7 @@ fn authorities(
     let mut authorities = Authorities::default();
     for certificate in files.certificates(flag, &path)? {
         let added = authorities.add(certificate);
-        // The system's list may have certificates that are not supported.
+        // Ignore unsupported certificates in the system's list, but not in a configured file.
         if let (Err(source), Some(path)) = (added, &side.trusted_ca) {
             return Err(TlsError::Trust { path: path.clone(), source });
         }
@@ -122,7 +122,7 @@ impl ClientVerifier {
         Ok(ClientVerifier { authorities, subjects, restrictions, is_for_members: false })
     }
 
-    /// Refuses certificates that are only for clients. One authority often signs both client and member certificates,
+    /// Refuses certificates that are only for clients. One CA often signs both client and member certificates,
     /// and a client must not pass as a member, because members trust each other completely. Certificates without
     /// extended key usages are accepted, because many clusters have no others.
     pub(super) fn for_members(self) -> ClientVerifier {
