@@ -23,7 +23,7 @@ pub(super) struct Settings {
 /// A section of settings.
 struct Section {
     name: &'static str,
-    /// etcd's names for the type of the section and for the owner of its settings, in error texts.
+    /// The names of etcd's Go types for the section and for the struct that holds its settings. Used in error texts.
     types: [&'static str; 2],
     /// The name of each setting and its flag.
     settings: &'static [(&'static str, &'static str)],

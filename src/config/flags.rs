@@ -226,7 +226,7 @@ impl Values {
         find(gate).or_else(|| find(all)).unwrap_or(known.is_on)
     }
 
-    /// Moves the value of a renamed flag to the new name, unless that is set, too.
+    /// Moves the value of a renamed flag to the new name, unless both are set.
     fn rename_flag(&mut self, name: &'static str) {
         let Some(Support::RenamedTo(new_name)) = table::find(name).map(|f| f.support) else {
             return;

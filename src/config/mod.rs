@@ -189,7 +189,7 @@ pub struct Config {
     pub value_cache_bytes: usize,
     /// `--quorate-wal-segment-bytes`: the size of a log segment.
     pub wal_segment_bytes: u64,
-    /// `--quorate-client-memory-bytes`; 0 follows the memory that the process may use.
+    /// `--quorate-client-memory-bytes`; with 0, it is derived from the memory available to the process.
     pub client_memory_bytes: u64,
     /// `--quorate-serving-threads`: the number of worker threads; `None` means one per core.
     pub worker_threads: Option<usize>,

@@ -23,14 +23,14 @@ pub struct TlsSettings {
     pub self_signed_validity_years: u32,
 }
 
-/// The certificates and trusted authorities for one kind of connections, like etcd's `TLSInfo`.
+/// The certificates and trusted CAs for one kind of connection, like etcd's `TLSInfo`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsInfo {
     /// `cert-file` and `key-file`.
     pub certificate: Option<KeyPair>,
     /// `client-cert-file` and `client-key-file`: used for outgoing connections instead of the other pair.
     pub client_certificate: Option<KeyPair>,
-    /// `trusted-ca-file`: the authorities for the certificates of peers. Without it, those of the system are trusted.
+    /// `trusted-ca-file`: the CAs that verify the certificates of peers. Defaults to the system's CAs.
     pub trusted_ca: Option<PathBuf>,
     /// `client-cert-auth`: whether clients must have a certificate. `trusted_ca` has the same effect.
     pub client_cert_auth: bool,
@@ -42,7 +42,7 @@ pub struct TlsInfo {
     pub allowed_hostnames: Vec<String>,
     /// `auto-tls`, without a given certificate: the member creates a self-signed one.
     pub auto_tls: bool,
-    /// Accept every certificate, because the automatically created ones are not signed by an authority.
+    /// Accept every certificate, because the automatically created ones are not signed by a CA.
     pub insecure_skip_verify: bool,
     /// Whether the address of a client must be in its certificate.
     pub verify_client_san: bool,
@@ -198,7 +198,7 @@ impl TlsSettings {
             && (self.peers.client_cert_auth || self.peers.trusted_ca.is_some())
         {
             warnings.push(
-                "--peer-auto-tls: members do not have to show certificates, because no authority signs them"
+                "--peer-auto-tls: members do not have to show certificates, because no CA signs them"
                     .to_owned(),
             );
         }

@@ -33,8 +33,8 @@ const HONOURED: &[&str] = &[
 
 /// Settings without effect: the prefix of their names, and the reason. The first match counts.
 const INERT: &[(&str, &str)] = &[
-    ("dataDir", "--data-dir names the folder for data"),
-    ("dataLogDir", "--wal-dir names the folder for the log"),
+    ("dataDir", "--data-dir sets the data directory"),
+    ("dataLogDir", "--wal-dir sets the log directory"),
     ("server.", "--initial-cluster names the members"),
     ("dynamicConfigFile", "--initial-cluster names the members"),
     ("group.", "every voting member has one vote"),
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!(found.urls, "zookeeper://0.0.0.0:2181");
         assert_eq!(found.settings, "maxSessionTimeout=60000,skipACL=no,tickTime=2000");
         let expected = [
-            "zoo.cfg: dataDir has no effect: --data-dir names the folder for data",
+            "zoo.cfg: dataDir has no effect: --data-dir sets the data directory",
             "zoo.cfg: initLimit, syncLimit have no effect: --election-timeout decides when members give up",
             "zoo.cfg: server.1, server.2 have no effect: --initial-cluster names the members",
             "zoo.cfg: superUser has no effect: the user `super` of the JAAS file has all permissions",

@@ -10,7 +10,7 @@ use super::flags::Values;
 use super::url::{self, Url};
 use crate::limits::ZOOKEEPER_REQUEST_BYTES_MAX;
 
-/// The schemes of authentication that `enforce.auth.schemes` can name.
+/// The authentication schemes that `enforce.auth.schemes` accepts.
 const SCHEMES: [&str; 4] = ["digest", "ip", "sasl", "x509"];
 
 /// The flags of the ZooKeeper API.
@@ -108,7 +108,8 @@ impl ZooKeeperFlags {
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
         let is_protected = values.bool("quorate-zookeeper-protected-mode");
-        // Before release 0.4.0, znodes counted towards etcd's quota. It is the default, so that they still fit.
+        // Default to `--quota-backend-bytes`, which covered znodes before release 0.4.0, so that existing ones still
+        // fit.
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = super::quota_bytes(super::nonzero(quota, values.int("quota-backend-bytes")));
         let bytes_max = quota.unwrap_or(u64::MAX);
@@ -118,7 +119,7 @@ impl ZooKeeperFlags {
     /// Whether clients on other hosts can use the API without credentials. `requires_certificates` is whether clients
     /// need a certificate for TLS.
     pub fn is_port_open(&self, requires_certificates: bool) -> bool {
-        // Every client has an address, and `digest` accepts any password.
+        // `ip` and `digest` verify nothing: every client has an address, and `digest` accepts any password.
         let is_verified = |scheme: &&str| matches!(*scheme, "sasl" | "x509");
         let needs_login =
             self.settings.required_schemes().is_some_and(|all| all.iter().all(is_verified));
@@ -156,7 +157,7 @@ impl AdminServer {
 }
 
 impl ZooKeeperSettings {
-    /// The schemes in one of which each client needs an identity; `None` if clients need none.
+    /// A client must authenticate with one of these schemes; `None` if no authentication is required.
     pub fn required_schemes(&self) -> Option<&[&'static str]> {
         if self.requires_sasl {
             return Some(&["sasl"]);
@@ -192,7 +193,7 @@ impl ZooKeeperSettings {
         if settings.session_timeout_ms_min > settings.session_timeout_ms_max {
             return Err(format!("minSessionTimeout={}", settings.session_timeout_ms_min));
         }
-        // No client could connect with these.
+        // Refuse settings with which no client could connect.
         match settings.required_schemes() {
             Some([]) => Err("enforce.auth.enabled=true without enforce.auth.schemes".to_owned()),
             Some(["sasl"]) if settings.login_config.is_none() => {
