@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <data-dir>/member/LOCK          locked while a process uses the directory; contains its pid
-//!                   IDENTITY      format, feature level, cluster id, member id, incarnation, place of the log
+//!                   IDENTITY      format, feature level, cluster id, member id, incarnation, log location
 //!                   DISCOVERED    the initial cluster, if the member found it by discovery
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   wal/          the log, unless --wal-dir is set
@@ -47,7 +47,7 @@ const CURRENT: &str = "CURRENT";
 const STATE_PREFIX: &str = "state-";
 
 /// A locked data directory. The lock is released when the directory and its staging directories are dropped, so keep
-/// them while the member runs.
+/// this value while the member runs.
 #[derive(Debug)]
 pub struct DataDir {
     member: PathBuf,
@@ -69,7 +69,7 @@ pub struct StagingDir {
     path: PathBuf,
     /// CURRENT may name this directory, so it must not be removed.
     is_adopted: bool,
-    /// While the directory exists, no other process may create one with the same name.
+    /// Keeps the data directory locked, so that no other process creates a staging directory with the same name.
     _locks: Arc<Vec<File>>,
 }
 
@@ -86,7 +86,7 @@ impl Drop for StagingDir {
         if self.is_adopted {
             return;
         }
-        // A failed storage keeps its files open, so their space would stay in use after their removal.
+        // Truncate first: a failed storage keeps its files open, so unlinking them would not free their space.
         truncate_files(&self.path);
         if let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
@@ -515,7 +515,7 @@ fn is_empty(dir: &Path) -> Result<bool, DataDirError> {
     Ok(fs::read_dir(dir).map_err(at(dir))?.next().is_none())
 }
 
-/// Locks a directory. The kernel releases the lock when the process ends, even after a crash.
+/// Locks a directory. The kernel releases the lock when the process exits, even after a crash.
 fn lock(dir: &Path) -> Result<File, DataDirError> {
     let path = dir.join(LOCK);
     let mut options = OpenOptions::new();

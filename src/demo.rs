@@ -1,7 +1,8 @@
 //! `quorate demo`: three members with temporary data in one terminal.
 //!
-//! Each member is a process of its own, so that it can be killed to watch a failover; it is started again after some
-//! seconds. Ctrl-C stops all of them and deletes the data. If the demo itself is killed, the kernel ends its members.
+//! Each member is a process of its own, so that it can be killed to watch a failover; it is restarted after a few
+//! seconds. Ctrl-C stops all of them and deletes the data. If the demo itself is killed, the kernel terminates its
+//! members.
 
 use std::env;
 use std::ffi::OsString;
@@ -31,11 +32,11 @@ const PORTS: [[u16; 3]; MEMBERS] = [[2379, 2380, 6379], [22379, 22380, 6380], [3
 /// The interval at which signals and processes are checked.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of pauses after which the demo gives up on a member that has not started, or kills one that has not
-/// stopped.
+/// The number of [`PAUSE`] intervals after which the demo gives up on a member that has not started, or kills one that
+/// has not stopped.
 const PAUSES_MAX: usize = 300;
 
-/// Pauses until a member that ended is started again.
+/// The number of [`PAUSE`] intervals before a member that has exited is restarted.
 const PAUSES_DOWN: usize = 100;
 
 /// The timeout for the demo's own requests, which usually take a few milliseconds.
@@ -49,7 +50,7 @@ const KEYS: [(&str, &str); 4] = [
     ("demo/users/ann", "{\"name\": \"Ann\", \"admin\": true}"),
 ];
 
-/// If this process is a member of a demo, makes it end when the demo's process does.
+/// If this process is a member of a demo, asks the kernel to terminate it when the demo exits.
 pub(crate) fn end_with_parent() {
     let Some(parent) = env::var(PARENT).ok().and_then(|pid| pid.parse().ok()) else { return };
     // Needed only if the demo is killed. Otherwise, the demo stops its members itself.
@@ -65,7 +66,7 @@ Usage:
 
   quorate demo
     Start three members with temporary data in this terminal, to try things out. Each can be killed, and starts again
-    after some seconds. Ctrl-C stops them and deletes their data.
+    after a few seconds. Ctrl-C stops them and deletes their data.
 ";
 
 /// Runs `quorate demo` with the `arguments` after that word.
@@ -95,7 +96,7 @@ struct Member {
     /// Ports for clients, members and Redis clients.
     ports: [u16; 3],
     process: Option<Child>,
-    /// Pauses since it ended.
+    /// The number of [`PAUSE`] intervals since the member exited.
     down: usize,
 }
 
@@ -112,7 +113,7 @@ impl Demo {
         for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
             signal_hook::flag::register(signal.as_raw(), Arc::clone(&is_stopping))?;
         }
-        // Not the process id: in a container it is often the same, and a killed demo leaves its folder behind.
+        // Use a random name, not the pid: pids repeat in containers, and a killed demo leaves its directory behind.
         let folder = env::temp_dir().join(format!("quorate-demo-{:016x}", fastrand::u64(..)));
         DirBuilder::new().mode(0o700).create(&folder)?;
         let named = (1..).zip(ports()?);
@@ -213,7 +214,7 @@ impl Demo {
         out.flush()
     }
 
-    /// Restarts members that ended, until the user stops the demo.
+    /// Restarts members that have exited, until the user stops the demo.
     fn supervise(&mut self, out: &mut dyn Write) -> io::Result<()> {
         while !self.is_stopping.load(Relaxed) {
             sleep(PAUSE);
@@ -225,7 +226,7 @@ impl Demo {
                         let seconds = PAUSE.as_secs_f64() * PAUSES_DOWN as f64;
                         writeln!(
                             out,
-                            "{} has ended. It starts again in {seconds:.0} s.",
+                            "{} has exited. It restarts in {seconds:.0} s.",
                             member.name
                         )?;
                     }
@@ -250,7 +251,7 @@ impl Drop for Demo {
             self.members.iter_mut().filter_map(|it| it.process.take()).collect();
         for process in &running {
             if let Some(pid) = i32::try_from(process.id()).ok().and_then(Pid::from_raw) {
-                // It may have ended already.
+                // Fails if the member has already exited.
                 kill_process(pid, Signal::TERM).ok();
             }
         }

@@ -22,11 +22,11 @@
 //! | [`wal`] | crate `wal`: the write-ahead log |
 //!
 //! All layers use [`config`] (flags), [`data_dir`] (ownership of the data directory), [`identity`] (cluster and member
-//! ids), [`level`] (features that all members support), [`limits`], [`logging`], [`memory`] (what clients take),
+//! ids), [`level`] (features that all members support), [`limits`], [`logging`], [`memory`] (memory used by clients),
 //! [`metrics`], [`release`] (versions), [`tasks`] (threads and tasks), [`clock`], [`tls`] and [`pb`] (protobuf
-//! messages). Further crates: `redis`,
-//! `zookeeper` and `dynamodb` (data and commands of these stores), `data-model` (their interface to the state), `files`
-//! (etcd's file formats), `space` (the account of disk space), `srv` (DNS SRV records), and `ctl` (`quoratectl`).
+//! messages). Further crates: `redis`, `zookeeper` and `dynamodb` (data and commands of these stores), `data-model`
+//! (their interface to the state), `etcd-files` (etcd's file formats), `space` (disk space accounting), `dns-srv` (DNS
+//! SRV records), and `ctl` (`quoratectl`).
 //!
 //! # The path of a Put
 //!
@@ -54,9 +54,9 @@
 //! | How is a Range executed? | `api/etcd/kv.rs` decodes it, [`Member::range`] reads, [`State::range`] selects keys |
 //! | What makes a read linearizable? | [`Member::read_barrier`], which waits until [`Node::read_index`] is applied |
 //! | What orders writes? | the log, which [`Member::propose`] writes to |
-//! | What ends a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
-//! | What ends a ZooKeeper session? | `member/zookeeper/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
-//! | How does a DynamoDB condition reach the log? | parsed: see the head of `crates/dynamodb/src/lib.rs` |
+//! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
+//! | What expires a ZooKeeper session? | `member/zookeeper/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
+//! | How does a DynamoDB condition reach the log? | parsed: see the header comment of `crates/dynamodb/src/lib.rs` |
 //! | How do I add an RPC or a Redis command? | see `CONTRIBUTING.md` |
 //!
 //! # Invariants

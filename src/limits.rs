@@ -101,8 +101,8 @@ pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The time in which the next frame of a snapshot must arrive. The sender adds the transmission time of the frame.
 pub const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// After a snapshot, the log entries that its receiver needs next are kept as long as the receiver's lag shrinks by a
-/// tenth within this time. Meanwhile the log grows on disk.
+/// After a snapshot, the log is retained for its receiver as long as the receiver's lag shrinks by a tenth within this
+/// time. Meanwhile the log grows on disk.
 pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 
 /// The log is kept for receivers of snapshots up to this multiple of [`LOG_RETAINED_BYTES_MAX`], if there is enough
@@ -115,8 +115,8 @@ pub const CHECKPOINT_POLL: Duration = Duration::from_millis(500);
 /// The maximum size of the log that is kept for slow followers. Beyond it they get a snapshot.
 pub const LOG_RETAINED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The removal of expired keys and outdated records waits while more than this has yet to be written to the storage. It
-/// does not wait forever, because clients may never pause.
+/// The removal of expired keys and outdated records pauses while the storage backlog exceeds this size. The pause is
+/// bounded, because clients may write continuously.
 pub const MAINTENANCE_BACKLOG_BYTES_MAX: usize = 1024 * 1024;
 
 /// The interval at which the size of unwritten data is checked.
@@ -148,8 +148,8 @@ pub const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 /// The size of the storage's cache. Recent values are cached by the state.
 pub const STORAGE_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The timeout for the first request on an HTTP connection, and for the next one with HTTP/1. Load balancers keep
-/// connections for up to ten minutes, and a request is lost if the connection is closed at the same time.
+/// The timeout for the first request on an HTTP connection, and for the next one with HTTP/1. Longer than the ten
+/// minutes for which load balancers keep idle connections, because a request that races with the close is lost.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(660);
 
 /// The maximum size of entries that are read at a time, except for a single larger one.
@@ -207,7 +207,7 @@ pub const REDIS_UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// not counted.
 pub const REDIS_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The maximum size of a request to DynamoDB's API, as at AWS, and of a command that is made from it. Larger requests
+/// The maximum size of a request to the DynamoDB API, as in AWS, and of the resulting command. Larger requests
 /// are refused.
 pub const DYNAMODB_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 

@@ -232,7 +232,7 @@ struct Fields {
 impl Fields {
     fn push(&mut self, field: &Field, value: &dyn fmt::Display) {
         let name = field.name();
-        // Typed JSON parsers reject duplicate keys.
+        // Rename fields that collide with the standard keys: typed JSON parsers reject duplicates.
         let prefix = if OWN_KEYS.contains(&name) { "field." } else { "" };
         write!(self.rest, ",\"{prefix}{name}\":{value}").expect("writing to a String cannot fail");
     }

@@ -87,9 +87,9 @@ fn log_start(config: &Config) {
     );
 }
 
-/// Terminates the process by the signal that stopped the server, so that the parent process sees it.
+/// Re-raises the signal that stopped the server, so that the parent process sees it in the exit status.
 ///
-/// As in etcd: the first process of a container exits with 0, because the kernel does not deliver the signal to it.
+/// As in etcd, PID 1 of a container exits with 0, because the kernel does not deliver the signal to it.
 fn terminate_by(signal: i32) -> ExitCode {
     if std::process::id() != 1 {
         // Returns only on failure.
@@ -109,7 +109,7 @@ fn arm_failpoints() {
             std::process::abort();
         }
     }));
-    // Dropping the scenario would disable them.
+    // Leak the scenario: dropping it would disable the failpoints.
     std::mem::forget(fail::FailScenario::setup());
 }
 
