@@ -1,4 +1,4 @@
-//! Upkeep by the leader: removes expired items, and continues work that is too large for one log entry.
+//! Maintenance on the leader: removes expired items, and continues work that is too large for one log entry.
 //!
 //! Any member trims streams that exceed its own limit, because its disk may be the only one that is short of space.
 
@@ -14,8 +14,8 @@ use crate::tasks;
 /// checks, which is every ten seconds.
 const CHECKS_PER_POLL: u32 = 40;
 
-/// After this many steps, the upkeep stops, and the next check resumes it with a fresh time. Deleting a large table can
-/// take minutes, and items of other tables expire meanwhile.
+/// After this many steps, maintenance stops, and the next check resumes it with the current time. Deleting a large
+/// table can take minutes, and items of other tables expire meanwhile.
 const STEPS_MAX: usize = 100;
 
 /// The next command of the leader, if there is something to do.

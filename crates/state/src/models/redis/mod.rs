@@ -1,4 +1,4 @@
-//! Redis's keys: a data model without revisions, history and quota.
+//! Redis keys: a data model without revisions, history and quota.
 //!
 //! The crate `crates/redis` contains the data types and commands. The state adds what every data model gets (see
 //! `models::store`), and access control (see `apply`).
