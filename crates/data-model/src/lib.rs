@@ -1,17 +1,17 @@
-//! The interface between the replicated state and the data models besides etcd's keys: Redis's keyspace, ZooKeeper's
-//! tree, DynamoDB's tables.
+//! The interface between the replicated state and the data models other than etcd's: the Redis keyspace, the ZooKeeper
+//! tree and DynamoDB tables.
 //!
 //! A data model keeps its data in memory and describes every change as records for the storage. The state calls
 //! [`DataModel::begin`] at the first command of a log entry and [`DataModel::finish`] after the last one. It stores
 //! the records in one batch with the entry's position, and rebuilds the model from them with a [`Loader`].
 //!
-//! A data model is a function of the log: the same entries give the same data, replies and records on every member.
-//! It reads no clock, draws no random numbers from outside and iterates over no `HashMap`.
+//! A data model is deterministic: the same entries give the same data, replies and records on every member. It reads no
+//! clock, draws no random numbers from outside and iterates over no `HashMap`.
 
 /// Where a record is stored. Records are loaded in the order of their slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot {
-    /// Rises with each change, by the same amount on every member.
+    /// Increases with each change, by the same amount on every member.
     pub main: u64,
     /// Usually 0. It is higher for tombstones, which are written only by members that keep outdated records.
     pub sub: u32,
@@ -31,7 +31,7 @@ pub struct Journal {
     pub orphaned: Vec<Stored>,
 }
 
-/// Data with commands of its own, as a function of the log.
+/// Data with its own commands, derived deterministically from the log.
 pub trait DataModel: Default {
     /// What happened to the data, for clients that wait or watch.
     type Notice;
@@ -89,7 +89,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Continues after a journal that ended with these values.
+    /// Resumes from the next slot and the checksum that the last journal ended with.
     pub fn new(next_slot: u64, sum: u32) -> Writer {
         Writer { next_slot, sum, ..Writer::default() }
     }
@@ -114,7 +114,7 @@ impl Writer {
         self.next_slot = self.next_slot.max(slot);
     }
 
-    /// Adds a record, which outdates the one in `before`.
+    /// Adds a record, which supersedes the one in `before`.
     pub fn write(&mut self, before: Option<Stored>, record: Vec<u8>) -> Stored {
         self.journal.removed.extend(before);
         self.sum = crc32c::crc32c_append(self.sum, &record);
@@ -173,7 +173,7 @@ mod tests {
         let (next_kept, kept) = write(true);
         assert_eq!((next.0, next), (11, next_kept));
         assert_eq!((plain.added.len(), kept.added.len()), (3, 4));
-        // The tombstone is removed last, so that its object never comes back.
+        // The tombstone is removed last, so that the deleted object cannot reappear.
         assert_eq!(kept.removed[..2], plain.removed[..]);
         assert_eq!(kept.removed[2], (Slot { main: 9, sub: 1 }, 1));
     }

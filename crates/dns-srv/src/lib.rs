@@ -73,7 +73,7 @@ impl Resolver {
     /// The instances of the TCP service `service` in `domain`, ordered by priority.
     ///
     /// # Errors
-    /// With Go's text if there are none, or no name server responds.
+    /// If there are none, or no name server responds. The message is the same as Go's.
     pub fn services(&self, service: &str, domain: &str) -> Result<Vec<Service>, String> {
         let name = format!("_{service}._tcp.{}", domain.trim_end_matches('.'));
         self.find(&name).map_err(|why| format!("lookup {name} on {}: {why}", self.servers[0]))
@@ -120,7 +120,7 @@ impl Resolver {
 fn over_udp(server: &SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any)?;
-    // Afterwards the kernel drops packets from other addresses.
+    // Once the socket is connected, the kernel drops packets from other addresses.
     socket.connect(server)?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(query)?;
@@ -192,7 +192,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
-/// The name at position `at`, with a trailing dot, and its end. It can refer to an earlier part of the message.
+/// Decodes the name at `at`, following compression pointers. Returns it with a trailing dot, and the offset after it.
 fn name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
     let mut text = String::new();
     let mut end = None;
@@ -209,13 +209,13 @@ fn name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
             192.. => {
                 end = end.or(Some(at + 2));
                 let before = usize::from(number(bytes, at)? & 0x3fff);
-                // References must go backwards, so every chain of them terminates. The length limit below breaks cycles
-                // that contain labels.
+                // Pointers must point backwards, so every chain of them terminates. The length limit below breaks
+                // cycles that contain labels.
                 at = Some(before).filter(|before| *before < at)?;
             }
             _ => return None,
         }
-        // The maximum length of a name.
+        // DNS limits a name to 255 bytes.
         if text.len() > 255 {
             return None;
         }

@@ -80,7 +80,7 @@ impl ErrorKind {
         }
     }
 
-    /// The member with the message. Some errors capitalize it.
+    /// The name of the JSON member that holds the message. Some errors capitalize it.
     fn message_member(self) -> &'static str {
         match self {
             ErrorKind::Serialization
@@ -161,7 +161,7 @@ impl Error {
         Error::new(ErrorKind::ItemCollectionSizeLimitExceeded, message)
     }
 
-    /// The next changes of a stream were removed, because of their age or the limit for streams.
+    /// The changes that a client would read next were trimmed, because of their age or the size limit of streams.
     pub(crate) fn trimmed() -> Error {
         let message = "The operation attempted to read past the oldest stream record in a shard";
         Error::new(ErrorKind::TrimmedDataAccess, message)

@@ -1,4 +1,4 @@
-//! DynamoDB's tables, expressions and requests, as a function of commands and time.
+//! DynamoDB tables, expressions and requests, as a deterministic function of commands and time.
 //!
 //! The crate has no clock, task, socket or randomness. A server adds HTTP, the log and the storage:
 //!
@@ -22,7 +22,7 @@
 //!
 //! # The log
 //!
-//! A log entry begins with [`DataModel::begin`], carries out its commands with [`Tables::apply`], and ends with
+//! A log entry begins with [`DataModel::begin`], executes its commands with [`Tables::apply`], and ends with
 //! [`DataModel::finish`], which returns the records to store. An error of `apply` is a result like any other: all
 //! members return the same one, and the tables are unchanged. Only an encoded [`Command`] reaches the log, never the
 //! text of an expression, so members of different releases agree.
@@ -46,9 +46,9 @@
 //!
 //! # Limits
 //!
-//! [`Tables::totals`] has the memory of the tables and the size of their streams. A server limits both through the
-//! [`Envelope`] of each command. At the memory limit, writes that make items larger are refused; nothing is evicted.
-//! At the limit for streams, old changes are removed.
+//! [`Tables::totals`] reports the memory use of the tables and the size of their streams. A server limits both through
+//! the [`Envelope`] of each command. At the memory limit, writes that make items larger are refused; nothing is
+//! evicted. At the limit for streams, old changes are removed.
 //!
 //! # Example
 //!
@@ -98,7 +98,7 @@
 //! - `expression`: parsers, parsed trees, their evaluation. `value`: attribute values in one encoding. `number`:
 //!   decimals.
 //! - [`signature`]: request signatures. `error`: AWS's errors. `time`: dates.
-//! - `tape`: the JSON of requests. `json`: that of responses. `codec`: the encoding of commands and records.
+//! - `tape`: the JSON of requests. `json`: the JSON of responses. `codec`: the encoding of commands and records.
 //!   `digest`: hashes.
 //!
 //! [`DataModel::begin`]: quorate_data_model::DataModel::begin

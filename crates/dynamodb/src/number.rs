@@ -143,7 +143,7 @@ impl Number {
         }
         let power = 10u128.checked_pow(u32::from(self.exponent.unsigned_abs()));
         let whole = if self.exponent < 0 {
-            // A power that overflows exceeds `digits`.
+            // If the power overflows, the value is below 1 and rounds up to 1.
             power.map_or(1, |power| self.digits.div_ceil(power))
         } else {
             self.digits.checked_mul(power?)?
@@ -203,14 +203,14 @@ impl Number {
         let mut exponent = 2 * (number.power - number.pairs.len() as i32);
         for at in 0..number.pairs.len() {
             let digit = number.digit(at);
-            // Drops the zero at the end: 38 digits with a zero on each side would overflow.
+            // Drop the trailing zero of the last pair: 38 digits padded with a zero on each side would overflow.
             let has_padding = at + 1 == number.pairs.len() && digit.is_multiple_of(10);
             let (factor, digit) = if has_padding { (10, digit / 10) } else { (100, digit) };
             exponent += i32::from(has_padding);
             digits = digits.checked_mul(factor)?.checked_add(u128::from(digit))?;
         }
         let number = Number::normal(number.is_negative, digits, exponent as i16).ok()?;
-        // Refuses any other encoding of the same number.
+        // Refuse non-canonical encodings.
         let mut again = Vec::with_capacity(encoded.len());
         number.encode(&mut again);
         (again == encoded).then_some(number)
@@ -303,7 +303,7 @@ impl Ord for Number {
     }
 }
 
-/// The digits of a text without its point.
+/// The digits of a number's text, without the decimal point.
 struct Significant {
     digits: u128,
     /// Significant digits.

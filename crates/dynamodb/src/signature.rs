@@ -62,7 +62,7 @@ pub struct Signature<'a> {
     date: &'a str,
 }
 
-/// Verifies signatures of one access key on one day.
+/// The key that verifies the signatures of one access key on one day.
 #[derive(Clone)]
 pub struct SigningKey(Hmac<Sha256>);
 
@@ -75,7 +75,7 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 impl Error {
-    /// There is no access key with the id in the signature.
+    /// The error for a signature with an unknown access key id.
     pub fn unknown_access_key() -> Error {
         let message = "The security token included in the request is invalid.";
         Error::new(ErrorKind::UnrecognizedClient, message)
@@ -117,7 +117,7 @@ impl<'a> Signature<'a> {
             }
             return Err(incomplete(format!("{missing}Authorization={header}")));
         };
-        // The id may contain slashes, the rest does not.
+        // Split from the right, because only the id may contain slashes.
         let mut pieces = credential.rsplitn(5, '/');
         let terminator = pieces.next();
         let service = pieces.next();
@@ -179,7 +179,8 @@ impl<'a> Signature<'a> {
         if names().count() > SIGNED_HEADERS_MAX {
             return Err(invalid(format!("More than {SIGNED_HEADERS_MAX} headers are signed.")));
         }
-        // An unsigned header could be replaced in transit. These two headers select the server and the operation.
+        // Require signatures on the headers that select the server and the operation: an unsigned header could be
+        // replaced in transit.
         for required in ["host", "x-amz-target"] {
             let is_there = required == "host" || request.header(required).is_some();
             if is_there && !names().any(|name| name.eq_ignore_ascii_case(required)) {

@@ -75,7 +75,7 @@ impl Tape {
         let parsed = parser.deserialize_any(&mut writer).and_then(|()| parser.end());
         match parsed {
             Ok(()) if text.len() <= TEXT_BYTES_MAX => Ok(Tape(writer.out)),
-            // DynamoDB's limit for nested values is lower than the limit of the parser.
+            // Report it as DynamoDB's nesting error: DynamoDB's limit is lower than that of the parser.
             Err(error) if error.to_string().starts_with("recursion limit") => {
                 Err(Error::nested_too_deeply())
             }

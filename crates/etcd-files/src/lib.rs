@@ -1,4 +1,5 @@
-//! etcd's file formats: databases, snapshots and logs ([`log`]). Also text files in various encodings ([`text`]).
+//! etcd's file formats: databases, snapshots and logs ([`log`]). Also decodes text files in various encodings
+//! ([`text`]).
 //!
 //! A database (bbolt) has buckets of ordered pairs, in pages. A snapshot is a database followed by a checksum.
 //!

@@ -179,7 +179,8 @@ impl Log {
             }
         }
         if kind == CHECKSUM {
-            // The first existing segment can start in the middle of the log.
+            // Any checksum is accepted at first, because the oldest existing segment can start in the middle of the
+            // log.
             let is_next = sum.is_none_or(|sum| sum == crc);
             *sum = Some(crc);
             return is_next.then_some(());
@@ -231,7 +232,7 @@ pub fn is_segment(path: &Path) -> bool {
         .is_some_and(|(sequence, first)| is_number(sequence) && is_number(first))
 }
 
-/// Whether the record can be the result of a crash: it is incomplete, and the missing sectors are zeros.
+/// Whether the record can be a torn write: it is incomplete, and the missing sectors are zeros.
 fn is_truncated(record: &[u8], at: usize) -> bool {
     let until_sector = (SECTOR_BYTES - at % SECTOR_BYTES).min(record.len());
     let (first, rest) = record.split_at(until_sector);
@@ -434,7 +435,7 @@ mod tests {
         for at in 0..whole.len() - 1100 {
             let mut damaged = whole.clone();
             damaged[at] ^= 1;
-            // Only changes in the padding and its length are not detected.
+            // Only changes to the padding and its length go undetected.
             if let Ok(log) = read(&damaged, 0) {
                 assert!(log.last <= (2, 3), "byte {at}: {log:?}");
             }

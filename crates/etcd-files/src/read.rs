@@ -1,7 +1,7 @@
 //! Reads databases that may be damaged or malicious.
 //!
 //! **Invariant:** no file makes the reader panic, loop, or hold more than a few pages in memory. Each page is visited
-//! once, and pairs are visited in order. Errors have the number of the damaged page.
+//! once, and pairs are visited in order. Errors contain the number of the damaged page.
 
 use std::fs::File;
 use std::io;
@@ -205,9 +205,9 @@ impl<S: Source> Reader<S> {
 
 /// The newer of the two meta pages, located as bbolt does it.
 ///
-/// The position of the second one depends on the page size, which is in the first one. A value at another position can
-/// look like a meta page. So other positions are only tried if the first page is invalid, and then the lowest valid one
-/// is used, because it precedes all values.
+/// The position of the second meta page depends on the page size, which is stored in the first. A stored value at
+/// another position can look like a meta page. So other positions are only tried if the first page is invalid, and then
+/// the lowest valid one is used, because it precedes all values.
 fn find_meta(source: &impl Source) -> Option<Meta> {
     let second = |page_bytes| {
         read_meta(source, page_bytes).filter(|meta: &Meta| meta.page_bytes == page_bytes)
@@ -251,7 +251,7 @@ struct VisitedPages {
 }
 
 impl VisitedPages {
-    /// Allocates a bit for each page. The file has all of them, because its size was checked.
+    /// Allocates a bit for each page. This is bounded: the file was checked to be large enough for all pages.
     fn new(pages: u64) -> VisitedPages {
         VisitedPages { words: vec![0; pages.div_ceil(64) as usize], pages, count: 0 }
     }
@@ -400,8 +400,8 @@ mod tests {
         assert!(refused > 500 && harmless > 500, "{refused} refused, {harmless} harmless");
     }
 
-    /// If such a value were accepted, a user with write access to a single key could replace all other keys, and the
-    /// users, in every backup.
+    /// Security: if such a value were accepted as a meta page, a user with write access to a single key could replace
+    /// all other keys, and the users, in every backup.
     #[test]
     fn value_that_looks_like_a_meta_page_is_ignored() {
         let meta = |page_bytes: u32| {

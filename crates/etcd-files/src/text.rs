@@ -1,5 +1,5 @@
-//! Decodes text files of editors and shells: UTF-8 with or without a byte-order mark, or UTF-16 with one, which
-//! PowerShell's `>` and Notepad's "Unicode" write.
+//! Decodes text files written by editors and shells: UTF-8 with or without a byte-order mark, or UTF-16 with one, as
+//! written by PowerShell's `>` and Notepad's "Unicode".
 //!
 //! Other encodings are errors with a line number, because guessing could store wrong data.
 

@@ -5,9 +5,9 @@
 //! page 2 …    for each bucket its leaves in key order, then the branches above them, up to its root
 //! last page   the root: the name and the root page of each bucket
 //! ```
-//! The meta pages come first and refer to the last page. So a [`Tree`] first gets all keys and value lengths, and
-//! determines its pages. Then the same pairs are passed again to be written. A tree takes about forty bytes per page,
-//! regardless of the length of the values.
+//! The meta pages come first and refer to the last page. So writing takes two passes: a [`Tree`] first gets all keys
+//! and value lengths and lays out its pages, then the same pairs are passed again to be written. A tree takes about
+//! forty bytes per page, regardless of the length of the values.
 //!
 //! **Invariant:** every branch has at least two children, because etcd would otherwise fail on it, possibly weeks
 //! later. Keys are in order, within pages and across them.

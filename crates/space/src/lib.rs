@@ -1,9 +1,10 @@
-//! The account of a member's disk space. Commands, the log, the storage and incoming snapshots all draw on it.
+//! Accounts for a member's disk space, which commands, the log, the storage and incoming snapshots share.
 //!
 //! The space of a command is accounted from its admission until it is on disk: first by a [`DiskReservation`], then by a
 //! promise that the storage makes when the command is applied, and finally by the claim of the flush that writes it.
 //!
-//! The last free bytes of a [`Volume`] are its *reserve*. The less a write can be postponed, the more of it it may use:
+//! The last free bytes of a [`Volume`] are its *reserve*. The more urgent a write is, the more of the reserve it may
+//! use:
 //!
 //! | write | leaves free | otherwise |
 //! |---|---|---|
@@ -15,7 +16,7 @@
 //!
 //! So deletions can always be logged and stored, and they make room for the rest.
 //!
-//! **Invariant:** space is checked before it is written to. A write that fails all the same is never repeated.
+//! **Invariant:** space is checked before it is written to. A write that fails anyway is never retried.
 
 mod volume;
 
@@ -31,10 +32,11 @@ pub use volume::{Claim, Pause, Promise, Volume, Writer};
 /// that fills the disk with data does not keep others from taking locks.
 pub const SMALL_COMMAND_BYTES: u64 = 4096;
 
-/// What the log and the storage each add to a command, at most: headers, keys and positions.
+/// The maximum overhead that the log and the storage each add to a command: headers, keys and positions.
 const COMMAND_OVERHEAD_BYTES: u64 = 128;
 
-/// The disk space that the storage needs for `bytes` of pairs. It rounds the size of a leaf up by at most a half.
+/// The disk space that the storage needs for `bytes` of pairs. The storage rounds the size of a leaf up by at most 50
+/// %.
 pub fn stored_bytes(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 2)
 }

@@ -1,4 +1,4 @@
-//! The space of one file system: what was free at the last measurement, less what is promised or being written.
+//! The space of one file system: what was free at the last measurement, minus what is promised or being written.
 //!
 //! **Invariant:** a claim shrinks only after a measurement, so bytes that were written never count as free.
 
@@ -31,12 +31,12 @@ pub struct Volume {
     is_closed: AtomicBool,
 }
 
-/// Who writes, which determines how much of the reserve it may use.
+/// The kind of writer, which determines how much of the reserve it may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writer {
-    /// Work that can be given up. It leaves the reserve and all that is promised.
+    /// Work that can be abandoned. It uses neither the reserve nor promised space.
     Optional,
-    /// The storage, which keeps the promises.
+    /// The storage, which may use promised space because it writes the promised data.
     Storage,
     /// The log, while entries wait for a file.
     Log,
@@ -48,7 +48,7 @@ impl Volume {
         let dir = File::open(dir)?;
         Ok(Volume::new(RESERVE_BYTES, move || {
             let space = rustix::fs::fstatvfs(&dir)?;
-            // Some file systems have no size.
+            // A file system that reports no size counts as unlimited.
             let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
             Ok(if space.f_blocks == 0 { u64::MAX } else { free_bytes })
         }))
@@ -85,7 +85,7 @@ impl Volume {
     }
 
     fn record(&self, measure: &Measure) -> u64 {
-        // After an error the last result stays. Writes still fail if it is too high.
+        // After an error, keep the last result. If it is too high, the writes themselves fail.
         if let Ok(free_bytes) = measure() {
             self.free_bytes.store(free_bytes, SeqCst);
         }
@@ -99,7 +99,8 @@ impl Volume {
 
     /// The free bytes that are neither promised nor claimed.
     pub fn available_bytes(&self) -> u64 {
-        // In the order in which bytes move on, so that they are counted twice rather than missed.
+        // Read the promises before the claims. Bytes move from a promise to a claim, so they may be counted twice but
+        // are never missed.
         let taken = self.promised_bytes.load(SeqCst) + self.claimed_bytes.load(SeqCst);
         self.free_bytes().saturating_sub(taken)
     }
@@ -109,7 +110,7 @@ impl Volume {
         self.reserve_bytes + self.upkeep_bytes.load(SeqCst)
     }
 
-    /// Enlarges the reserve by `bytes`, in place of an earlier amount. A large state needs more room to shrink.
+    /// Sets the part of the reserve that grows with the state: a large state needs more room to shrink.
     pub fn set_upkeep_bytes(&self, bytes: u64) {
         self.upkeep_bytes.store(bytes, SeqCst);
     }
@@ -138,7 +139,7 @@ impl Volume {
     pub(crate) fn admit(self: &Arc<Self>, bytes: u64, is_small: bool) -> Option<Promise> {
         let usable = self.reserve_bytes / 8 * if is_small { 3 } else { 2 };
         let floor = self.reserve_bytes() - usable;
-        // No disk is that large, and the sum of all promises must not overflow.
+        // Refuse sizes that no disk has, so that the sum of all promises cannot overflow.
         let is_absurd = bytes > 1 << 48;
         let is_refused = if is_small { self.is_paused() } else { self.is_low() };
         if is_absurd || is_refused || self.available_bytes() < bytes + floor {
@@ -150,8 +151,8 @@ impl Volume {
         (self.available_bytes() >= floor).then_some(promise)
     }
 
-    /// Whether a command was refused while the volume was low, since the last call. That can be over within a flush, too
-    /// soon for a periodic check to notice.
+    /// Whether a command was refused for low space since the last call. A shortage can end within one flush, too soon
+    /// for a periodic check to notice.
     pub fn take_refusal(&self) -> bool {
         self.has_refused.swap(false, SeqCst)
     }
@@ -161,7 +162,7 @@ impl Volume {
         Claim { volume: Arc::clone(self), writer, bytes: 0 }
     }
 
-    /// Reports that the storage waits for `needed_bytes`, until the result is dropped.
+    /// Reports that the storage waits for `needed_bytes`, until the returned guard is dropped.
     pub fn pause(self: &Arc<Self>, needed_bytes: u64) -> Pause {
         self.pauses.fetch_add(1, SeqCst);
         tracing::error!(
@@ -209,7 +210,7 @@ impl Drop for Promise {
     }
 }
 
-/// Free space that belongs to one writer. Changing or dropping it measures the volume, and so may block.
+/// Free space that is set aside for one writer. Changing or dropping a claim measures the volume, and so may block.
 #[derive(Debug)]
 pub struct Claim {
     volume: Arc<Volume>,
@@ -258,7 +259,8 @@ impl Drop for Claim {
     }
 }
 
-/// A storage that waits for space. Meanwhile commands are refused, and optional files are given up.
+/// A guard that exists while the storage waits for space. Meanwhile commands are refused, and optional files are
+/// deleted.
 #[derive(Debug)]
 #[must_use = "dropping it ends the pause"]
 pub struct Pause(Arc<Volume>);

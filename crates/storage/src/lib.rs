@@ -12,7 +12,7 @@
 //! ```
 //!
 //! There are two implementations: [`memory::Memory`] for tests and other uses without a disk, and
-//! [`sled::SledBackend`]. Only the folder `sled/` uses the sled crate.
+//! [`sled::SledBackend`]. Only the directory `sled/` uses the sled crate.
 
 pub mod memory;
 pub mod sled;
@@ -84,7 +84,7 @@ impl StorageError {
 /// that order, usually by committing from one thread.
 ///
 /// After the first error every later call fails as well, and the member must stop. The exception is damage to
-/// append-only pairs, which fails only the reads that meet it; see [`Backend::is_damaged`].
+/// append-only pairs, which fails only the reads of the damaged data; see [`Backend::is_damaged`].
 pub trait Backend: Send + Sync + 'static {
     /// The value of `key` after every commit so far.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
@@ -119,10 +119,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Bytes of commits that are not yet written to the disk. Callers pause when this grows large.
     ///
-    /// While a commit waits for disk space, neither it nor any removal counts: later commits may remove what it adds.
+    /// While a commit waits for disk space, that commit and all removals are excluded, so that callers continue: their
+    /// later commits may remove what it adds.
     fn backlog_bytes(&self) -> usize;
 
-    /// The sum of [`Batch::background_bytes`] of the commits that are not yet written. Background work limits it.
+    /// The sum of [`Batch::background_bytes`] of the commits that are not yet written. Background work throttles itself
+    /// by this number.
     fn background_bytes(&self) -> usize {
         0
     }

@@ -114,7 +114,7 @@ fn random_batches_match_the_model() {
     }
 }
 
-/// Regression: Redis's values, which have append-only keys, used up the quota for etcd's.
+/// Regression: Redis values, which have append-only keys, used up the quota for etcd values.
 #[test]
 fn append_only_pairs_do_not_count_towards_the_size() {
     const BYTES: usize = 1_000_000;

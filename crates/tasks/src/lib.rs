@@ -1,10 +1,10 @@
-//! Spawns every thread and task, so that a panic in any of them ends the process.
+//! Spawns every thread and task, so that a panic in any of them terminates the process.
 //!
-//! A member that has lost a background task could return wrong results or hang. Ending the process is safer: the other
-//! members keep serving, and the supervisor restarts this one.
+//! A member that has lost a background task could return wrong results or hang. Exiting is safer: the other members
+//! keep serving, and the supervisor restarts this one.
 //!
 //! The simulation runs several members in one process. Everything spawned inside a [`Scope`] belongs to that scope:
-//! blocking work and dedicated threads become tasks there, and what would end the process ends only the scope.
+//! blocking work and dedicated threads become tasks there, and what would terminate the process kills only the scope.
 
 use std::any::Any;
 use std::future::Future;
@@ -22,7 +22,7 @@ pub mod watch;
 
 pub use scope::{Environment, Scope};
 
-/// Spawns `future` on the current runtime; a panic in it ends the process.
+/// Spawns `future` on the current runtime; a panic in it terminates the process.
 pub fn spawn<F>(name: &'static str, future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -45,7 +45,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     }
 }
 
-/// Runs `future` on a dedicated thread, where it may block; a panic in it ends the process.
+/// Runs `future` on a dedicated thread, where it may block; a panic in it terminates the process.
 ///
 /// # Panics
 /// If the operating system cannot create a thread.
@@ -68,7 +68,7 @@ pub async fn sleep_blocking(pause: Duration) {
     }
 }
 
-/// Runs `work` on a new thread; a panic in it ends the process.
+/// Runs `work` on a new thread; a panic in it terminates the process.
 ///
 /// # Panics
 /// If the operating system cannot create a thread.
@@ -115,7 +115,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
-/// Ends the process after a panic. The panic hook has already printed the panic itself.
+/// Exits the process after a panic. The panic hook has already printed the panic itself.
 fn stop(name: &str) -> ! {
     tracing::error!(task = name, "a task panicked; the member stops");
     std::process::exit(EXIT_PANIC)

@@ -34,7 +34,7 @@ pub trait Environment: Send + Sync + 'static {
     fn suspended(&self) -> Duration;
     /// How long the next piece of blocking work takes.
     fn blocking_time(&self) -> Duration;
-    /// Called when a real member would have ended its process. The scope has already been killed.
+    /// Called when a real member would have exited. The scope has already been killed.
     fn exited(&self, reason: &str);
 }
 
@@ -87,7 +87,7 @@ impl Scope {
         work()
     }
 
-    /// Spawns `future` in the scope; a panic in it ends the scope.
+    /// Spawns `future` in the scope; a panic in it kills the scope.
     pub fn spawn<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,

@@ -142,7 +142,7 @@ impl<T> Receiver<T> {
         self.shared.version.load(Ordering::Acquire) != self.seen
     }
 
-    /// Waits for an unseen change and marks it as seen. Cancel safe.
+    /// Waits for an unseen change and marks it as seen. Cancel-safe.
     ///
     /// # Errors
     /// [`Closed`] if all senders were dropped and there is no unseen change.
@@ -176,7 +176,7 @@ impl<T> Shared<T> {
     async fn changed(&self, seen: &mut u64) -> Result<(), Closed> {
         loop {
             let changed = self.changed.notified();
-            // Read before the version: the last sender may change the value just before it is dropped.
+            // Read this before the version: the last sender may change the value just before it is dropped.
             let is_closed = self.senders.load(Ordering::Acquire) == 0;
             let version = self.version.load(Ordering::Acquire);
             if version != *seen {

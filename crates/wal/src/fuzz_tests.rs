@@ -13,7 +13,7 @@ use crate::fuzz::fuzz;
 
 pub(super) const IDENTITY: Identity = Identity { cluster_id: 1, member_id: 2 };
 
-/// A segment without its checksums.
+/// The fields of a segment, without its checksums.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Words {
     #[prost(uint64, tag = "1")]

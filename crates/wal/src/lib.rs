@@ -22,7 +22,7 @@
 //!   all logs: damage that leaves no later batch intact looks like a torn write.
 //! - No submitted payload can pass for a record, wherever it ends up on disk. This guarantee and the newest-segment
 //!   marker exist from format 2 on, see [`Wal::use_format`].
-//! - A failed write or flush ends the log permanently, and the member must exit ([`WalObserver::failed`]).
+//! - A failed write or flush is fatal for the log, and the member must exit ([`WalObserver::failed`]).
 //! - A full disk is not a failure. The pool reports [`WalObserver::space_low`] while the current segment still has
 //!   space. Once it is full, submissions wait for space, as they do for a disk that hangs.
 //!
@@ -86,7 +86,8 @@ pub const LOG_RECORD_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Once this many bytes are queued, [`Wal::wait_queue_space`] waits. Usually reached only if the disk is full or hangs.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Called once: on the writer thread or, if the log has already ended, by [`Wal::submit`]. Must not block.
+/// Called once: on the writer thread or, if the log has already failed or was closed, by [`Wal::submit`]. Must not
+/// block.
 pub type Callback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// How and where to open a log.
@@ -94,7 +95,7 @@ pub type Callback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 pub struct Options {
     /// Where the segments are stored.
     pub disk: Arc<dyn Disk>,
-    /// The account that the log shares with the state. `None` if the log has its disk to itself.
+    /// The disk space account that the log shares with the state. `None` if the log has its disk to itself.
     pub account: Option<DiskAccount>,
     /// The member that owns the log.
     pub identity: Identity,
@@ -307,7 +308,7 @@ impl Shared {
 
     fn complete(&self, batch: &mut Batch, durable_next: u64) {
         {
-            // A queued truncation will remove entries that this flush has made durable.
+            // Do not report entries as durable if a queued truncation will remove them.
             let queue = self.queue.lock();
             let next = durable_next.min(queue.truncated_from);
             self.durable.send_if_modified(|durable| {
@@ -344,7 +345,7 @@ impl Shared {
     }
 }
 
-/// An open log. Dropping it writes everything that is queued and ends the threads.
+/// An open log. Dropping it writes everything that is queued and stops the threads.
 pub struct Wal {
     shared: Arc<Shared>,
     pool: Arc<SegmentPool>,
@@ -360,8 +361,8 @@ impl Wal {
     ) -> Result<Self, WalError> {
         let dir = options.disk.path("");
         let names = options.disk.list().map_err(|error| WalError::io("list", &dir, error))?;
-        // A killed process may have left renames that are not durable. Data written to such a file would be found under
-        // its old name after a power loss.
+        // Sync the directory first: a killed process may have left renames that are not durable. After a power loss,
+        // data written to such a file would be found under its old name.
         options.disk.sync_dir().map_err(|error| WalError::io("flush", &dir, error))?;
         fail::fail_point!("log_after_names");
         let recovered = recovery::recover(options, &names, &mut visit)?;
@@ -408,7 +409,7 @@ impl Wal {
     }
 
     /// Queues changes in order. `done` is called once they and all earlier changes are durable, or with the error that
-    /// ended the log. Never blocks and does no IO.
+    /// stopped the log. Never blocks and does no IO.
     pub fn submit(&self, ops: impl IntoIterator<Item = Op>, done: Option<Callback>) {
         let mut queue = self.shared.queue.lock();
         let refused = if queue.closed { Some(WalError::Closed) } else { queue.failed.clone() };
@@ -500,12 +501,12 @@ impl Wal {
         }
     }
 
-    /// The error that ended the log, if any.
+    /// The error that stopped the log, if any.
     pub fn failed(&self) -> Option<WalError> {
         self.shared.queue.lock().failed.clone()
     }
 
-    /// From now on, nothing waits for disk space. If there is none, the log ends with [`WalError::Closed`].
+    /// From now on, nothing waits for disk space. If there is none, the log stops with [`WalError::Closed`].
     pub fn begin_close(&self) {
         self.pool.begin_close();
     }

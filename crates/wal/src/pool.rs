@@ -3,9 +3,9 @@
 //! This runs on its own thread, so that neither zero-filling 64 MiB nor unlinking a file delays an acknowledgement. A
 //! full disk is noticed here first: `space_low` warns while the writer still has space in its current segment.
 //!
-//! Files draw on the member's account of disk space. A spare file is optional: it is smaller if space is short, and is
-//! given up if the state needs its space. Only the file that the writer is waiting for may use the reserve, because the
-//! deletions that free space have to pass through the log.
+//! Files are charged to the member's disk space account. A spare file is optional: it is smaller if space is short, and
+//! is given up if the state needs its space. Only the file that the writer is waiting for may use the reserve, because
+//! the deletions that free space have to pass through the log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,7 +30,7 @@ const SYNC_BYTES: u64 = 4 * 1024 * 1024;
 const RETRY: Duration = Duration::from_secs(1);
 /// The writer checks the disk space at least once per this many written bytes.
 const CHECK_BYTES: u64 = 1024 * 1024;
-/// The smallest file that is created for lack of space.
+/// The minimum size of a spare file when disk space is short.
 const SMALL_FILE_BYTES: u64 = 1024 * 1024;
 const SUFFIX_READY: &str = ".spare";
 const SUFFIX_UNFINISHED: &str = ".tmp";
@@ -183,7 +183,7 @@ impl SegmentPool {
         }
     }
 
-    /// The log is closing. From now on a full disk ends the writer instead of making it wait.
+    /// The log is closing. From now on a full disk stops the writer instead of making it wait.
     pub(super) fn begin_close(&self) {
         self.state.lock().closing = true;
         self.changed.notify();
@@ -197,7 +197,8 @@ impl SegmentPool {
 
     /// Creates the file for the first segment, before the thread exists.
     pub(super) fn make_first(&self) -> Result<(), WalError> {
-        // A member with small segments can start on a disk that is smaller than the reserve.
+        // Require at most a quarter of a segment in reserve, so that a member with small segments can start on a disk
+        // that is smaller than the reserve.
         let volume = &self.account.log;
         let bytes_min = self.segment_bytes + volume.reserve_bytes().min(self.segment_bytes / 4);
         let created = match volume.measure() >= bytes_min {
@@ -304,7 +305,8 @@ impl SegmentPool {
         Ok(true)
     }
 
-    /// Without a thread of its own, the pool neither watches the free space nor can the writer wait for it.
+    /// Whether the pool has its own thread. Without one, it does not watch the free space, and the writer cannot wait
+    /// for space.
     fn has_thread(&self) -> bool {
         matches!(self.workers, Workers::Threads)
     }
@@ -389,7 +391,7 @@ impl SegmentPool {
         Ok(true)
     }
 
-    /// Removes all spare files but one while space is low, and that one, too, while the state waits for space.
+    /// Removes all spare files but one while space is low, and the last one as well while the state waits for space.
     fn give_up_spares(&self) -> io::Result<()> {
         let volume = &self.account.log;
         while self.has_thread() && volume.is_low() {

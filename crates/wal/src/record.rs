@@ -21,7 +21,7 @@ pub(super) const RECORD_HEADER_BYTES: usize = 32;
 /// Records start at multiples of this.
 pub(super) const ALIGN: usize = 8;
 const CRC_BYTES: usize = 4;
-/// Upper limit of sequence numbers and indexes. No log gets there, so larger numbers are garbage.
+/// Upper limit of sequence numbers and indexes. No log reaches it, so larger numbers are garbage.
 pub(super) const NUMBER_MAX: u64 = 1 << 62;
 
 /// The kind of a record.
@@ -77,7 +77,7 @@ impl SegmentKey {
     /// The key of a segment, with a random `salt`.
     ///
     /// In format 1 the salt is 0, so a client that knows the ids can forge records. Guessing all 56 bits of salt is
-    /// hopeless; the 32 bits of a checksum would not be enough, because a segment has space for millions of attempts.
+    /// infeasible; the 32 bits of a checksum would not be enough, because a segment has space for millions of attempts.
     pub(super) fn new(sequence: u64, identity: Identity, salt: u64) -> Self {
         let crc = crc32c::crc32c(&sequence.to_le_bytes());
         let crc = crc32c::crc32c_append(crc, &identity.cluster_id.to_le_bytes());

@@ -243,7 +243,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         Ok(())
     }
 
-    /// The marker of a segment is durable before its first record is written.
+    /// Records that `segment` must have had a marker, since a marker is durable before the segment's first record is
+    /// written.
     fn expect_marker(&mut self, segment: &Segment) {
         if segment.format >= FORMAT_SALTED {
             self.marked_min = segment.sequence;
@@ -324,7 +325,7 @@ fn truncate_tail(segment: &Segment, offset: u64, next_lsn: u64) -> Result<(), Wa
         segment.file.write_at(&zeroes, offset).map_err(|error| segment.io("truncate", error))?;
         fail::fail_point!("cut_after_write");
     }
-    // If only the process crashed, valid records may exist only in the page cache.
+    // Sync, because after a crash of the process alone, valid records may exist only in the page cache.
     segment.file.sync().map_err(|error| segment.io("flush", error))?;
     fail::fail_point!("cut_after_flush");
     Ok(())

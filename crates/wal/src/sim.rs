@@ -5,7 +5,7 @@
 //!   its new content.
 //! - A file that was renamed since the last flush of the directory may end up with any name that it has had since then,
 //!   independently of other files.
-//! - If only the process ends, reads still see data that is not durable, and a later power loss can still lose it.
+//! - If only the process crashes, reads still see data that is not durable, and a later power loss can still lose it.
 //! - A failed flush loses the dirty sectors, although reads still see them. Linux does the same.
 //!
 //! A disk can also be reset to an older copy, and files can be changed or removed from outside.
@@ -147,7 +147,7 @@ impl State {
         Self { files, names, durable_names, next_file: self.next_file, ..Self::default() }
     }
 
-    /// The content after the end of the process. The page cache survives, including data that is not durable.
+    /// The content after a crash of the process. The page cache survives, including data that is not durable.
     fn after_process_end(&self) -> Self {
         let named = self.names.values().chain(self.durable_names.values()).copied();
         let named = named.chain(self.name_changes.iter().map(|change| change.file));

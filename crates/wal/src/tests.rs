@@ -424,7 +424,7 @@ impl WalObserver for Flushes {
     }
 }
 
-/// Regression: the write time covered only writes made by the flush itself, which makes none.
+/// Regression: the write time covered only writes made during the flush, and there are none.
 #[test]
 fn write_time_includes_all_writes() {
     let flushes = Arc::new(Flushes::default());

@@ -1,8 +1,8 @@
 //! The writer thread: takes everything that is queued, writes it, flushes once and runs the callbacks.
 //!
 //! There is no timer. The next batch accumulates while a flush is running, so batches grow with the load and a single
-//! write never waits. Callbacks run newest first: openraft's are watermarks, so the newest one wakes it and the older
-//! ones change nothing.
+//! write never waits. Callbacks run newest first: openraft's are watermarks, so the newest one wakes openraft and the
+//! older ones change nothing.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
@@ -383,7 +383,7 @@ fn create_segment(
     let path = disk.path(&name);
     let block = header.encode();
     let failed = |error| WalError::io("make", &path, error);
-    // The name comes last, so that every segment has a valid header.
+    // Rename the file last, so that every segment has a valid header.
     fail::fail_point!("segment_before_header");
     spare.file.write_at(&block, 0).map_err(failed)?;
     fail::fail_point!("segment_before_flush");

@@ -14,7 +14,8 @@ use crate::jute::Jute;
 
 /// The maximum number of entries in an ACL, because every access to the node searches them. A longer ACL is invalid.
 const ACL_LEN_MAX: usize = 1000;
-/// A client with more identities has them sorted for a search, instead of comparing each with each entry of an ACL.
+/// The identities of a client with more than this many are sorted and searched, instead of being compared with every
+/// entry of an ACL.
 const IDS_COMPARED_MAX: usize = 8;
 
 /// The permissions in an ACL's entry.
@@ -124,7 +125,7 @@ fn prefix(address: IpAddr, bits: u32) -> u128 {
         IpAddr::V4(address) => (u128::from(address.to_bits()), 32),
         IpAddr::V6(address) => (address.to_bits(), 128),
     };
-    // A shift by all 128 bits overflows. A prefix of 0 bits has nothing to compare.
+    // A prefix of 0 bits is always 0, although the shift by all 128 bits overflows.
     number.checked_shr(width - bits.min(width)).unwrap_or(0)
 }
 
@@ -176,7 +177,7 @@ pub fn anyone(permissions: i32) -> AclList {
 /// Whether `list` gives a client with the identities `ids` one of `permissions`.
 pub fn permits(list: &[Acl], permissions: i32, ids: &[Id]) -> bool {
     if ids.len() > IDS_COMPARED_MAX && list.len() > IDS_COMPARED_MAX {
-        // Only these can match an entry without being equal to it.
+        // Only these identities can match an entry without being equal to it.
         let is_special = |id: &&Id| id.scheme == "ip" || id.scheme == "super" || id.id == "super";
         let (special, plain): (Vec<&Id>, Vec<&Id>) = ids.iter().partition(is_special);
         let plain = BTreeSet::from_iter(plain);

@@ -1,4 +1,4 @@
-//! Commands, as the log contains them.
+//! Commands and their encoding in the log.
 //!
 //! A command is encoded as a byte for its kind and its fields in jute. Both are permanent: members replay what earlier
 //! releases have written.
@@ -11,7 +11,7 @@ use crate::request::Write;
 /// The client connection of a request, and the settings that apply to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// The session; 0 for tools of the server that have none. They cannot create ephemeral nodes.
+    /// The session; 0 for server tools, which have no session and cannot create ephemeral nodes.
     pub session: i64,
     /// The epoch of the connection, from the [`Grant`](crate::Grant) that established it.
     pub epoch: i32,
@@ -114,7 +114,7 @@ pub enum Command<'a> {
         /// The epoch of the connection.
         epoch: i32,
     },
-    /// Ends a session if its timeout has passed, or continues to delete its ephemeral nodes.
+    /// Expires a session if its timeout has passed, or continues to delete its ephemeral nodes.
     ExpireSession(i64),
     /// Requests of one connection, in order.
     Write {

@@ -1,7 +1,7 @@
 //! Container and TTL nodes in the files of a ZooKeeper server.
 //!
-//! Clients see them as ordinary nodes. Only the snapshots and transaction logs, which are in the folder `version-2` of
-//! the data directory, distinguish them.
+//! Clients see them as ordinary nodes. Only the snapshots and transaction logs, which are in `version-2` under the data
+//! directory, distinguish them.
 //!
 //! ```text
 //! snapshot: "ZKSN" version database │ sessions │ ACL lists │ nodes (the root is ""), then "/" as the end
@@ -24,7 +24,7 @@ const TTL_BITS: u32 = 40;
 /// A kind of node that is deleted when it is no longer used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleKind {
-    /// Deleted after its last child.
+    /// Deleted once its last child is deleted.
     Container,
     /// Deleted once it has no children and was last modified this many milliseconds ago.
     Ttl(i64),
@@ -62,7 +62,7 @@ pub fn idle_nodes(file: &[u8]) -> Option<Vec<IdleNode>> {
     let mut found = Vec::new();
     match magic {
         SNAPSHOT => {
-            // A server that was killed leaves a truncated snapshot.
+            // Keep what was read so far: a server that was killed leaves a truncated snapshot.
             let _end = read_snapshot(from, &mut found);
         }
         LOG => while read_transaction(from, &mut found).is_some() {},

@@ -54,8 +54,8 @@
 //!
 //! When a session ends, its ephemeral nodes are deleted at one zxid in the same entry. If it has more than 4,000, the
 //! rest are deleted in further steps, because an entry must not take long. Until the last one is gone the session is
-//! *closing*: it refuses all requests and `due_sessions` returns it. Its end is reported with [`Notice::SessionEnded`],
-//! and only then is `closeSession` answered.
+//! *closing*: it refuses all requests and `due_sessions` returns it. The end of the session is reported with
+//! [`Notice::SessionEnded`], and only then is `closeSession` answered.
 //!
 //! # Order
 //!

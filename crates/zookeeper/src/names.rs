@@ -92,7 +92,8 @@ impl Names {
         let place = next.map_or(page.len(), |next| next.at);
         let is_last = at + 1 == self.pages.len() && place == page.len();
         if is_last && page.len() + added.len() > PAGE_BYTES {
-            // Sequential nodes are created in name order, so starting a new page leaves their pages full.
+            // Start a new page instead of splitting. Sequential nodes are created in name order, so their pages stay
+            // full.
             return self.pages.push(added.into());
         }
         let joined = [&page[..place], &added, &page[place..]].concat();
@@ -236,7 +237,7 @@ mod tests {
                 "x".repeat(if number.is_multiple_of(500) { 1500 } else { 0 })
             );
             assert_eq!(names.get(&name), map.get(&name).copied());
-            // It grows, and then it shrinks.
+            // Grow the set at first, and shrink it later.
             if random.u32(..30_000) < round {
                 assert_eq!(names.remove(&name), map.remove(&name));
             } else if map.insert(name.clone(), round).is_none() {

@@ -52,7 +52,7 @@ pub mod flag {
     pub const SEQUENTIAL: i32 = 2;
     /// Both.
     pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
-    /// The node is deleted after its last child.
+    /// The node is deleted once its last child is deleted.
     pub const CONTAINER: i32 = 4;
     /// The node is deleted when it has no children and was not modified for its TTL.
     pub const TTL: i32 = 5;
@@ -134,7 +134,7 @@ impl<'a> Write<'a> {
         self.adds_data() || matches!(self, Write::SetAcl { .. })
     }
 
-    /// An upper bound of the memory for the copies of `ids` that replace the entries `auth` in its ACLs.
+    /// An upper bound of the memory for the copies of `ids` that replace `auth` entries in the ACLs of the request.
     pub fn copied_ids_bytes(&self, ids: &[Id]) -> u64 {
         match self {
             Write::Create(Create { acl, .. }) | Write::SetAcl { acl, .. } => {
@@ -330,7 +330,7 @@ impl<'a> Read<'a> {
     fn take_record(op: i32, from: &mut &'a [u8]) -> Option<Read<'a>> {
         if op == op::MULTI_READ {
             let reads = take_operations(from, |op, from| {
-                // Checked before the operation is decoded: recursion would overflow the stack.
+                // Check the operation before decoding it: nested multis would overflow the stack.
                 let is_part = matches!(op, op::GET_DATA | op::GET_CHILDREN);
                 match is_part.then(|| Read::take_record(op, from))?? {
                     Read::GetData { path, .. } => Some(Read::GetData { path, watch: false }),
@@ -402,7 +402,7 @@ pub struct SetWatches<'a> {
 pub enum Request<'a> {
     /// Goes through the log.
     Write(Write<'a>),
-    /// Is answered by the connected member.
+    /// Served by the member that the client is connected to.
     Read(Read<'a>),
     /// Waits until the member has applied what was committed before.
     Sync { path: &'a str },

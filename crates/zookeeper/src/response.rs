@@ -294,7 +294,7 @@ impl Reply<'_> {
     }
 
     /// Appends the reply to the `sasl` request `xid` that has failed with `code`. Unlike other errors, it has a record
-    /// with a null token: Java's client reads the token first, and reconnects if there is none.
+    /// with a null token: the Java client reads the token first, and reconnects if there is none.
     pub fn encode_sasl_failure(xid: i32, code: Code, out: &mut Vec<u8>) {
         frame::put(out, |out| {
             xid.put(out);

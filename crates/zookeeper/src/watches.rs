@@ -226,7 +226,7 @@ impl Watches {
         events
     }
 
-    /// Whether a change may concern a watch. Costs a few look-ups, however many watches there are.
+    /// Whether a change may trigger a watch. Takes a few lookups, however many watches there are.
     pub fn may_concern(&self, change: &Change) -> bool {
         let is_watched = |path: &str| self.paths.contains_key(path);
         let mut above = &*change.path;

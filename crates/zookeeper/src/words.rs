@@ -7,7 +7,7 @@ use std::fmt::{self, Display, Write as _};
 
 use crate::tree::{Figures, Tree};
 
-/// The answer to every word but `ruok` and `isro` while the member has no leader.
+/// The response to every word but `ruok` and `isro` while the member has no leader.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// All four-letter words of ZooKeeper.
@@ -21,7 +21,7 @@ pub fn word(first: [u8; 4]) -> Option<&'static str> {
     WORDS.into_iter().find(|word| word.as_bytes() == first)
 }
 
-/// The answer to a word that is not allowed.
+/// The response to a word that is not allowed.
 pub fn refuse(word: &str) -> String {
     format!("{word} is not executed because it is not in the whitelist.\n")
 }

@@ -47,7 +47,7 @@ pub(crate) fn parse<'a>(
     })
 }
 
-/// An expression that parentheses can enclose.
+/// A condition or an operand; either can be in parentheses.
 enum Part {
     Condition(Condition),
     Operand(Arg),
@@ -407,7 +407,7 @@ pub(crate) fn check_bounds(low: &Value, high: &Value) -> Option<String> {
     ))
 }
 
-/// A constant as errors show it: `S:text`.
+/// Formats a constant for error messages: `S:text`.
 fn shown(value: &Value) -> String {
     let view = value.view();
     let text = match view.number() {

@@ -10,13 +10,13 @@ use crate::value::{Kind, ValueRef, put_attribute};
 #[derive(Debug)]
 pub(crate) enum Node<'a> {
     Value(ValueRef<'a>),
-    /// The elements, and how many of them were there before the update. Elements after these were appended by it, and
-    /// cannot be addressed by an index.
+    /// The elements, and their number before the update. Elements that the update appended cannot be addressed by an
+    /// index.
     List(Vec<Node<'a>>, usize),
     Map(BTreeMap<&'a str, Node<'a>>),
 }
 
-/// A value that a path leads through is absent, or is not a list (before an index) or a map (before a name).
+/// A path cannot be followed: a value on the way is absent, or is not a list (for an index) or a map (for a name).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NoSuchPath;
 
@@ -53,7 +53,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The node that contains the last of `steps`, and this step.
+    /// Follows all steps but the last. Returns the node that is reached, and the last step.
     fn parent<'b>(&mut self, steps: &'b [Step]) -> Option<(&mut Node<'a>, &'b Step)> {
         let (last, before) = steps.split_last()?;
         let mut node = self;

@@ -23,7 +23,7 @@ const NOT_EXISTS: u8 = 7;
 const TYPE: u8 = 8;
 const BEGINS_WITH: u8 = 9;
 const CONTAINS: u8 = 10;
-/// The first of the comparators, in the order of [`Comparator::ALL`].
+/// The code of the first comparator; the others follow in the order of [`Comparator::ALL`].
 const COMPARE: u8 = 16;
 
 const PATH: u8 = 1;

@@ -91,8 +91,8 @@ fn attributes<'a>(item: Item<'a>) -> impl FnMut(&Step) -> Option<ValueRef<'a>> {
     }
 }
 
-/// Adds the values at all paths of `projection` and at their prefixes. These paths begin at `place`, where `child`
-/// finds the values of the first steps.
+/// Adds to `found` the values at all paths of `projection` and at their prefixes. The paths are relative to `place`,
+/// and `child` looks up their first step.
 fn find_all<'a>(
     projection: &Projection,
     mut child: impl FnMut(&Step) -> Option<ValueRef<'a>>,

@@ -1,6 +1,6 @@
 //! Splits an expression into tokens, and describes syntax errors.
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenKind {
     /// A name, a keyword or a function.
@@ -40,12 +40,12 @@ impl<'a> Lexer<'a> {
         Lexer { expression, before: None, next: token_at(expression, 0) }
     }
 
-    /// The next token, without taking it.
+    /// Returns the next token without consuming it.
     pub(crate) fn peek(&self) -> Token<'a> {
         self.next
     }
 
-    /// Takes the next token.
+    /// Consumes the next token.
     pub(crate) fn take(&mut self) -> Token<'a> {
         let token = self.next;
         self.before = Some(token);
@@ -53,7 +53,7 @@ impl<'a> Lexer<'a> {
         token
     }
 
-    /// Takes the next token if it is this sign.
+    /// Consumes the next token if it is this sign.
     pub(crate) fn takes(&mut self, sign: &str) -> bool {
         let is_it = self.next.kind == TokenKind::Sign && self.next.text == sign;
         if is_it {
@@ -62,7 +62,7 @@ impl<'a> Lexer<'a> {
         is_it
     }
 
-    /// Takes the next token if it is this keyword, in upper or lower case.
+    /// Consumes the next token if it is this keyword, in upper or lower case.
     pub(crate) fn takes_keyword(&mut self, keyword: &str) -> bool {
         let is_it = self.is_keyword(keyword);
         if is_it {

@@ -160,7 +160,7 @@ pub(crate) struct Parser<'a, 'b> {
     pub(crate) operators: usize,
 }
 
-/// A syntax error.
+/// A result whose error is a syntax error.
 pub(crate) type Syntax<T> = Result<T, String>;
 
 impl<'a, 'b> Parser<'a, 'b> {
@@ -218,7 +218,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         Err(self.lexer.syntax_error())
     }
 
-    /// Takes `sign`. Any other token is a syntax error.
+    /// Consumes `sign`. Any other token is a syntax error.
     pub(crate) fn expect(&mut self, sign: &str) -> Syntax<()> {
         if self.lexer.takes(sign) { Ok(()) } else { self.fail() }
     }
@@ -227,7 +227,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         self.grammar.keywords.iter().any(|keyword| self.lexer.is_keyword(keyword))
     }
 
-    /// Takes the name and the opening parenthesis of the function call that comes next.
+    /// Consumes the name and the opening parenthesis of the function call that comes next.
     pub(crate) fn function_name(&mut self) -> Syntax<&'a str> {
         if self.is_keyword() {
             return self.fail();
@@ -238,7 +238,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         Ok(name)
     }
 
-    /// Takes a `:value` and returns what it stands for. An undefined placeholder is recorded as a fault; any other
+    /// Consumes a `:value` and returns what it stands for. An undefined placeholder is recorded as a fault; any other
     /// token is a syntax error.
     pub(crate) fn value(&mut self) -> Syntax<Option<Value>> {
         if self.lexer.peek().kind != TokenKind::ValueRef {
@@ -261,7 +261,7 @@ impl<'a, 'b> Parser<'a, 'b> {
         Ok(None)
     }
 
-    /// Takes a document path. Any other token is a syntax error.
+    /// Consumes a document path. Any other token is a syntax error.
     pub(crate) fn path(&mut self) -> Syntax<Path> {
         let mut steps = vec![Step::Name(self.name()?)];
         loop {

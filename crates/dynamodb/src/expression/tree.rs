@@ -38,7 +38,7 @@ impl Path {
         self.steps.len() > 1
     }
 
-    /// The path as errors show it.
+    /// Formats the path for error messages.
     pub(crate) fn shown(&self) -> String {
         let steps = self.steps.iter().map(|step| match step {
             Step::Index(index) => format!("[{index}]"),
@@ -237,14 +237,14 @@ impl Update {
         !self.removes.is_empty() || !self.deletes.is_empty()
     }
 
-    /// Whether the update can do nothing but remove something.
+    /// Whether the update only removes data.
     pub(crate) fn only_removes(&self) -> bool {
         self.removes_any() && self.sets.is_empty() && self.adds.is_empty()
     }
 
     /// Whether applying the update twice may differ from applying it once.
     pub(crate) fn accumulates(&self) -> bool {
-        // The second update would append an element again, or remove the element that followed the removed one.
+        // Applied again, the update would append another element, or remove the element that followed the removed one.
         let is_element = |path: &Path| matches!(path.steps.last(), Some(Step::Index(_)));
         let is_counter = |value: &Value| matches!(value.view().kind, Kind::N | Kind::L);
         self.adds.iter().any(|(_, value)| is_counter(value))
@@ -280,7 +280,7 @@ impl Term {
 
     fn accumulates(&self) -> bool {
         match self {
-            // The value at another path may have changed in between.
+            // These read the item, which may have changed between the two applications.
             Term::Path(_) | Term::ListAppend(..) | Term::Add(..) | Term::Subtract(..) => true,
             Term::Value(_) => false,
             Term::IfNotExists(_, term) => term.accumulates(),

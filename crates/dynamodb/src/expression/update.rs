@@ -182,7 +182,7 @@ impl Parser<'_, '_> {
         Ok(Some(Term::IfNotExists(path, Box::new(second))))
     }
 
-    /// Notes a fault if `operand` is a constant of a type other than `kind`.
+    /// Records a fault if `operand` is a constant of a type other than `kind`.
     fn check_kind(&mut self, operator: &str, operand: &Term, kind: Kind) {
         if let Term::Value(value) = operand
             && value.view().kind != kind

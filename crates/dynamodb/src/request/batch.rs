@@ -213,7 +213,7 @@ impl BatchGet {
         let mut body = Object::new(&mut out);
         let mut responses = body.object("Responses");
         let mut consumed = Vec::new();
-        // How many keys of each lookup the response answers.
+        // For each lookup, the number of keys that the response covers.
         let mut answered = Vec::new();
         let mut is_full = false;
         for (lookup, found) in self.lookups.iter().zip(&batch.found) {
@@ -230,7 +230,7 @@ impl BatchGet {
                         out.push(b',');
                     }
                     lookup.selection.put(out, &item);
-                    // A single item always fits.
+                    // Drop the item if it makes the response too large. The first item always fits.
                     is_full |= out.len() > JSON_BYTES_MAX;
                     if is_full {
                         out.truncate(before);

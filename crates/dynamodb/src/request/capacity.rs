@@ -13,7 +13,7 @@ pub(crate) struct Consumed {
     table: u64,
     /// By name: whether the index is local, and its units.
     indexes: BTreeMap<String, (bool, u64)>,
-    /// The member in which a transaction repeats `CapacityUnits`.
+    /// The name of the additional member in which the response to a transaction repeats `CapacityUnits`.
     transactional: Option<&'static str>,
 }
 
@@ -40,12 +40,12 @@ impl Consumed {
         }
     }
 
-    /// Adds an item that a transaction reads, which costs twice.
+    /// Adds an item that a transaction reads, which costs twice as much.
     pub(crate) fn add_transactional_read(&mut self, bytes: usize) {
         self.add_read(None, 2 * read_halves(bytes.max(1), true));
     }
 
-    /// Adds a write. In a transaction it costs twice.
+    /// Adds a write. In a transaction it costs twice as much.
     pub(crate) fn add_write(&mut self, units: &WriteUnits) {
         let factor = if self.transactional.is_some() { 4 } else { 2 };
         self.table += units.table * factor;

@@ -108,7 +108,7 @@ impl ReadChanges {
     /// When the stream or its next changes were removed.
     pub fn select(&self, tables: &Tables) -> Result<ChangePage, Error> {
         let ShardIterator { table, first, position, .. } = self.iterator;
-        // The permission was checked for the name in the ARN.
+        // Check that the table has the name in the ARN, because permissions were checked for that name.
         let found = tables.stream(table, first);
         let found = found.filter(|(table, _)| table.definition.name == self.table());
         let (table, stream) = found.ok_or_else(Error::no_table)?;
@@ -151,7 +151,7 @@ pub struct ChangePage {
     slots: Vec<u64>,
     /// The position after these changes.
     next: ShardIterator,
-    /// Whether they are the last ones of a stream that was disabled.
+    /// Whether these are the last changes of a disabled stream.
     is_closed: bool,
     region: String,
 }

@@ -1,4 +1,4 @@
-//! Tables as responses describe them.
+//! Writes the `TableDescription` of responses.
 
 use crate::digest::digest;
 use crate::json::Object;

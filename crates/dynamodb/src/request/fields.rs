@@ -46,7 +46,7 @@ impl<'a> Fields<'a> {
         let mut members = Vec::new();
         for (at, json) in list.iter().enumerate() {
             if self.faults.len() == FAULTS_MAX {
-                // The request is refused in any case.
+                // Skip the rest: the request is refused in any case.
                 break;
             }
             let mut inner = self.inner(&format!("{name}.{}.member", at + 1), json)?;
@@ -56,7 +56,7 @@ impl<'a> Fields<'a> {
         Ok(Some(members))
     }
 
-    /// Notes that a value breaks a constraint.
+    /// Records that a value violates a constraint.
     pub(crate) fn note(&mut self, name: &str, value: Option<&str>, constraint: &str) {
         if self.faults.len() == FAULTS_MAX {
             return;
@@ -68,7 +68,7 @@ impl<'a> Fields<'a> {
         ));
     }
 
-    /// Refuses the request if a constraint was broken.
+    /// Refuses the request if a constraint was violated.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let count = self.faults.len();
         if count == 0 {
@@ -112,7 +112,7 @@ impl<'a> Fields<'a> {
             .map(Some)
     }
 
-    /// A whole number of at least `min`. Fractions are cut off.
+    /// A whole number of at least `min`. Fractions are truncated.
     pub(crate) fn number(&mut self, name: &str, min: i64) -> Result<Option<u64>, Error> {
         let Some(json) = self.get(name) else { return Ok(None) };
         let Json::Number(number) = json else { return Err(read::not_convertible(json, "Long")) };

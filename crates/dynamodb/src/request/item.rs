@@ -94,9 +94,9 @@ impl ItemOperation {
         Ok((write, reply))
     }
 
-    /// Whether a retry after the request was carried out could do harm: apply an increment twice, or remove what
-    /// another client has written since. For example, repeating the unconditional delete that released a lock could
-    /// delete the lock after another client has acquired it.
+    /// Whether it could do harm to execute a retry again: it could apply an increment twice, or remove what another
+    /// client has written since. For example, repeating the unconditional delete that released a lock could delete the
+    /// lock after another client has acquired it.
     pub(crate) fn must_run_once(&self) -> bool {
         let ItemRequest { verb, update, condition, .. } = &self.item;
         let removes = *verb == Verb::Delete || update.removes_any();
@@ -191,7 +191,7 @@ impl ItemRequest {
         Some((hash.clone(), self.attributes.view().get(hash)?.to_value()))
     }
 
-    /// Refuses an empty key, which in a transaction is a fault of the request rather than of one action.
+    /// Refuses an empty key. In a transaction, this fails the whole request rather than one action.
     pub(crate) fn check_key(&self, table: &Table) -> Result<(), Error> {
         key::check_not_empty(&table.definition.keys, self.attributes.view())
     }

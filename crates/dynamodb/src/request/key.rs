@@ -1,4 +1,4 @@
-//! Takes the keys of a table from the attributes in a request, and checks them. The attributes are a map.
+//! Extracts and checks the keys of a table from the attribute map of a request.
 
 use crate::error::Error;
 use crate::expression::tree::{Path, Update};
@@ -7,7 +7,7 @@ use crate::tables::key::{HASH_BYTES_MAX, Key, KeyAttribute, KeySchema, RANGE_BYT
 use crate::tables::table::Table;
 use crate::value::{Kind, ValueRef, put_attribute};
 
-/// The key does not have the attributes of the schema, or their types differ.
+/// The error for a key whose attributes or types do not match the schema.
 pub(crate) fn no_match() -> Error {
     Error::validation("The provided key element does not match the schema")
 }
@@ -40,7 +40,7 @@ pub(crate) fn check_kinds(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<
     if keys.attributes().all(fits) { Ok(()) } else { Err(no_match()) }
 }
 
-/// The key in a request that names only the key.
+/// Parses a `Key` parameter, which has no attributes besides the key.
 ///
 /// # Errors
 /// When it does not fit the schema.

@@ -37,7 +37,7 @@ pub(crate) struct Lookup {
     pub(crate) is_consistent: bool,
 }
 
-/// What a [`Lookup`] has found so far.
+/// The items that a [`Lookup`] has copied so far.
 #[derive(Debug)]
 pub(crate) struct Found {
     /// All keys.
@@ -96,7 +96,7 @@ impl Found {
         Some(size.unwrap_or(0))
     }
 
-    /// The number of bytes that are processed to make the response.
+    /// The number of bytes that are processed to build the response.
     pub(crate) fn work(&self) -> usize {
         self.copies.len() + self.sizes.len() * self.paths * OPERAND_BYTES
     }

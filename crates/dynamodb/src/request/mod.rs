@@ -116,7 +116,7 @@ enum Reading {
     BatchGet(BatchGet),
     TransactGet(TransactGet),
     Question(Question),
-    /// With the region, which ARNs contain.
+    /// The question and the region, which is part of ARNs.
     Stream(StreamQuestion, String),
 }
 
@@ -126,7 +126,7 @@ pub struct Write(Writing);
 
 #[derive(Debug)]
 enum Writing {
-    /// With the attempt, if a retry could do harm.
+    /// The attempt is set if a retry could do harm.
     Item(ItemOperation, Option<Attempt>),
     Batch(BatchWrite),
     Transact(TransactWrite),
@@ -305,7 +305,7 @@ impl Read {
             Reading::Get(get) => get.lookup.is_consistent,
             Reading::Search(search) => search.is_consistent,
             Reading::BatchGet(batch) => batch.lookups.iter().any(|lookup| lookup.is_consistent),
-            // A client that has created a table expects to find it.
+            // Always linearizable: a client that has created a table expects to find it.
             Reading::TransactGet(_) | Reading::Question(_) | Reading::Stream(..) => true,
         }
     }
@@ -353,7 +353,7 @@ impl Read {
         })
     }
 
-    /// The body of the response in one step, for tables that have no other users.
+    /// Executes all steps at once and returns the body of the response. For tables without concurrent users.
     ///
     /// # Errors
     /// When a step fails.
@@ -376,7 +376,7 @@ impl ReadPage {
         }
     }
 
-    /// The approximate number of bytes that [`Read::body`] processes, at a few hundred per microsecond.
+    /// The approximate number of bytes that [`Read::body`] processes, at a few hundred bytes per microsecond.
     pub fn work(&self) -> usize {
         match &self.0 {
             Copied::Item(found) => found.work(),
@@ -389,7 +389,7 @@ impl ReadPage {
 }
 
 impl Write {
-    /// The command that carries out the request, and the responder that turns its result into the response.
+    /// The command that executes the request, and the responder that turns its result into the response.
     ///
     /// # Errors
     /// When a table is unknown or the request does not fit it.

@@ -47,8 +47,8 @@ pub(crate) struct Page {
     index_bytes: usize,
     searched_bytes: usize,
     pub(crate) is_complete: bool,
-    /// Whether the range could contain items after the page, regardless of the items that exist. As in AWS, the
-    /// response then has a `LastEvaluatedKey`.
+    /// Whether the key range extends beyond the page, even if no items exist there. As in AWS, the response then has a
+    /// `LastEvaluatedKey`.
     goes_on: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Responses to commands that were carried out.
+//! Builds the responses to executed commands.
 
 use super::capacity::Consumed;
 use super::describe::put_table;
@@ -37,7 +37,7 @@ pub(crate) struct ManyWrite {
     pub(crate) table: TableName,
     /// The partition key, if `ItemCollectionMetrics` are returned.
     pub(crate) collection: Option<(String, Value)>,
-    /// The size of the item, for the cost of a repeated transaction, which only reads its items.
+    /// The size of the item. A repeated transaction is charged only for reading its items.
     pub(crate) read_bytes: usize,
 }
 

@@ -341,7 +341,8 @@ impl Search {
         Ok(())
     }
 
-    /// Refuses what cannot be read from the index, paths into keys and, in a Query, filters on its keys.
+    /// Refuses attributes that the index does not project, paths into key attributes and, in a Query, filters on key
+    /// attributes.
     pub(super) fn check_paths(&self, source: &Source<'_>) -> Result<(), Error> {
         if let Some((_, index)) = source.index
             && source.visible.is_some()

@@ -1,4 +1,4 @@
-//! Small operations on tables: ListTables, times to live, tags, and the settings that Terraform reads.
+//! Small operations on tables: ListTables, TTL, tags, and the settings that Terraform reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +109,7 @@ impl Question {
             }
             Question::ListTags { arn } => put_tags(&mut body, arn, tables)?,
             Question::DescribeLimits => {
-                // AWS's defaults. Quorate limits no throughput.
+                // Report AWS's defaults. Quorate does not limit throughput.
                 for (scope, units) in [("Account", 80_000), ("Table", 40_000)] {
                     body.plain(&format!("{scope}MaxReadCapacityUnits"), units);
                     body.plain(&format!("{scope}MaxWriteCapacityUnits"), units);

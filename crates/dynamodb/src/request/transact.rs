@@ -47,7 +47,7 @@ pub(crate) struct TransactWrite {
 }
 
 impl TransactWrite {
-    /// `caller` becomes part of the token, so different callers can use the same one.
+    /// Parses the request. `caller` is hashed into the token, so the tokens of different callers cannot collide.
     pub(crate) fn parse(mut fields: Fields<'_>, caller: &str) -> Result<TransactWrite, Error> {
         let token = fields.text("ClientRequestToken")?;
         if token == Some("") {

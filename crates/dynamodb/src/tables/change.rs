@@ -38,7 +38,7 @@ fn limit_exceeded(message: &str) -> Error {
     Error::new(ErrorKind::LimitExceeded, message)
 }
 
-/// A table would have more than [`TAGS_MAX`] tags.
+/// The error for a table that would have more than [`TAGS_MAX`] tags.
 pub(crate) fn too_many_tags() -> Error {
     Error::validation("Number of Tags exceed the current limit for the provided ResourceArn")
 }
@@ -147,7 +147,7 @@ fn update_warm(table: &mut Table, update: &TableUpdate) {
     table.definition.warm = warm;
 }
 
-/// The entries of items with a time to live, the next to expire first. Their `hash` is the time.
+/// The entries of the TTL index, ordered by expiry time, which is in their `hash` field.
 fn expiring(table: &Table, unix_seconds: u64) -> Option<impl Iterator<Item = &Key>> {
     let oldest = Place { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
     let (index, _) = table.expiry()?;
@@ -247,7 +247,7 @@ impl Tables {
         Ok(Done::Table(Box::new(summary)))
     }
 
-    /// Frees the memory of indexes later.
+    /// Queues indexes to be freed incrementally.
     fn discard(&mut self, indexes: Vec<Index>) {
         self.garbage.extend(indexes.into_iter().map(|index| index.entries));
     }

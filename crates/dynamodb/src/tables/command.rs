@@ -1,4 +1,4 @@
-//! Commands, as the log contains them.
+//! Commands and their encoding in the log.
 //!
 //! A front end makes them from requests: names are resolved, expressions are trees, items are encoded. The encoding is
 //! deterministic, and decoding returns `None` for damaged input.
@@ -102,11 +102,11 @@ pub struct Command {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// A write to one item, with the attempt if the write must not be carried out twice.
+    /// A write to one item, with the attempt if the write must not be executed twice.
     Write(ItemWrite, Option<Attempt>),
     /// Unconditional writes to different items. If one of them is not valid for its table, all are refused.
     Batch(Vec<ItemWrite>),
-    /// A transaction: all writes are carried out, or none.
+    /// A transaction: all writes are executed, or none.
     Transact {
         writes: Vec<ItemWrite>,
         token: Option<Token>,
@@ -157,7 +157,7 @@ pub(crate) enum Body {
 
 /// One attempt by a client to send a write.
 ///
-/// Attempts may arrive in any order, so a write is skipped if another attempt of its call was carried out. If the same
+/// Attempts may arrive in any order, so a write is skipped if another attempt of its call was executed. If the same
 /// attempt number arrives again, it belongs to a new call, because some clients use one id for all calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt {
@@ -175,7 +175,7 @@ impl Attempt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) id: Digest,
-    /// A hash of the content, which must be the same.
+    /// A hash of the content, which must match when the token is reused.
     pub(crate) content: Digest,
 }
 
@@ -411,7 +411,7 @@ impl Command {
         }
     }
 
-    /// Whether an encoded command is one that a member proposes by itself.
+    /// Whether an encoded command is maintenance that a member proposes by itself.
     pub fn is_upkeep(encoded: &[u8]) -> bool {
         matches!(Envelope::skip(encoded).and_then(|mut reader| reader.byte()), Some(EXPIRE | WORK))
     }

@@ -22,19 +22,19 @@ pub(crate) type WarmThroughputs = BTreeMap<String, Throughput>;
 pub(crate) const WHOLE_TABLE: &str = "";
 
 impl Throughput {
-    /// These units, or those of `other` where they are 0.
+    /// Replaces units that are 0 with those of `other`.
     pub(crate) fn or(self, other: Throughput) -> Throughput {
         let or = |units, other| if units == 0 { other } else { units };
         Throughput { read: or(self.read, other.read), write: or(self.write, other.write) }
     }
 }
 
-/// A change of how the requests to a table are billed.
+/// A change of a table's billing mode or throughput.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Billing {
     OnDemand,
     Provisioned(Throughput),
-    /// Keeps the billing mode, which has to be provisioned.
+    /// Changes only the throughput. The billing mode must be provisioned already.
     Throughput(Throughput),
 }
 

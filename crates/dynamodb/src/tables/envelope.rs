@@ -10,9 +10,9 @@ use crate::codec::{Reader, put_number};
 const ENVELOPE: u8 = 13;
 /// The number of bits in a slot below the Unix time in milliseconds. They allow 65,536 records per millisecond.
 const SLOT_TIME_SHIFT: u32 = 16;
-/// A wall clock beyond the year 3084 is wrong, and does not raise slots further.
+/// A wall clock beyond the year 3084 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: u64 = 1 << 45;
-/// Slots from this one on were derived from a wall clock. Counting records would take years to reach it.
+/// Slots from this value on were derived from a wall clock: counting records alone would take years to reach it.
 const TIMED_SLOT_MIN: u64 = 1 << 50;
 
 /// The limits and the wall clock of the member that proposes a command.
@@ -32,7 +32,7 @@ pub(super) fn first_slot_at(unix_ms: u64) -> u64 {
     unix_ms.min(UNIX_MS_MAX) << SLOT_TIME_SHIFT
 }
 
-/// The end of the slots that may have been used until `unix_ms`, including those of writes that were lost.
+/// An exclusive upper bound of the slots that may have been used by `unix_ms`, including those of lost writes.
 pub(crate) fn used_slots_end(next_slot: u64, unix_ms: u64) -> u64 {
     if next_slot < TIMED_SLOT_MIN { next_slot } else { next_slot.max(first_slot_at(unix_ms)) }
 }

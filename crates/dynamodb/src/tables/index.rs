@@ -1,7 +1,7 @@
 //! Sorted sets that refer to items: secondary indexes, and the items that expire.
 //!
-//! Each write updates the indexes at once. An index that is added to a table with items covers them up to a cursor.
-//! Steps advance the cursor, and writes to items after it do not change the index.
+//! Each write updates the indexes synchronously. An index that is added to a non-empty table is backfilled in steps: it
+//! *covers* the items up to a cursor, and ignores writes to items after the cursor.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ impl Index {
         self.cursor.as_ref().is_none_or(|cursor| key <= cursor.place())
     }
 
-    /// The entry of an item with this key, if it belongs here.
+    /// The index entry of an item with this key; `None` if the item is not in the index.
     pub(crate) fn entry(&self, key: &[u8], item: &Item<'_>) -> Option<Key> {
         match &self.rule {
             Rule::Expiry(attribute) => {
@@ -96,7 +96,7 @@ impl Index {
         bounds.into_iter().flat_map(|bounds| self.entries.range::<dyn Placed, _>(between(&bounds)))
     }
 
-    /// Refuses an item whose attributes cannot be keys of this index. The item may lack them.
+    /// Refuses an item whose attributes are not valid as keys of this index. Absent attributes are allowed.
     pub(crate) fn check(&self, item: &Item<'_>, is_update: bool) -> Result<(), Error> {
         let Some(index) = self.secondary() else { return Ok(()) };
         for (attribute, len_max) in index.keys.attributes().zip([HASH_BYTES_MAX, RANGE_BYTES_MAX]) {
@@ -179,7 +179,7 @@ impl Index {
         put_option(out, self.cursor.as_ref(), |out, cursor| put_bytes(out, &cursor.bytes));
     }
 
-    /// Reads what [`Index::put`] writes. The entries are missing.
+    /// Reads what [`Index::put`] writes, which does not include the entries.
     pub(crate) fn read(reader: &mut Reader<'_>, keys: &KeySchema) -> Option<Index> {
         let rule = match reader.byte()? {
             0 => Rule::Secondary(SecondaryIndex::read(reader)?),
@@ -196,7 +196,7 @@ impl Index {
     }
 }
 
-/// A key is too long.
+/// The error for a key that is too long.
 pub(crate) fn too_long(len_max: usize) -> Error {
     Error::invalid(if len_max == HASH_BYTES_MAX {
         "Size of hashkey has exceeded the maximum size limit of2048 bytes"

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! item    length (2) and value of the partition key, value of the sort key
-//! entry   second half of the hash (4), value of the index's sort key with an end, key of the item
+//! entry   second half of the hash (4), value of the index's sort key with a terminator, key of the item
 //! ```
 //! Items and entries are sorted by a hash of the partition key first, so a segment of a Scan is a range of hashes. An
 //! entry has no copy of the index's partition key, only its 64-bit hash. Different keys may share a hash, so a Query
 //! also compares the partition key of the item.
 //!
 //! In an entry, the item's key follows the sort key. To keep the order, a zero byte in the sort key is written as
-//! `00 FF`, and its end as `00 00`.
+//! `00 FF`, and the sort key is terminated by `00 00`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -74,7 +74,7 @@ pub(crate) trait Placed {
     fn place(&self) -> Place<'_>;
 }
 
-/// The position of an element in a sorted set, or the beginning or end of a range.
+/// A borrowed key in sort order: that of an element of a sorted set, or a bound of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place<'a> {
     pub(crate) hash: u64,
@@ -199,7 +199,7 @@ fn hash_rest(hash: &[u8]) -> [u8; HASH_REST_LEN] {
 }
 
 const ESCAPED_END: [u8; 2] = [0, 0];
-/// Sorts after all entries with the sort key that precedes it.
+/// Replaces the terminator of a sort key to get a bound after all entries with that sort key.
 const ESCAPED_PAST: [u8; 2] = [0, 1];
 
 fn put_escaped(out: &mut Vec<u8>, value: &[u8]) {
@@ -223,7 +223,7 @@ fn behind_escaped(mut bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The items or entries from one place to another. The end is not included.
+/// A half-open range of items or index entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     from: (u64, Vec<u8>),
@@ -256,7 +256,8 @@ impl KeyRange {
             }
             (hash, place)
         };
-        // In an index, the end of a sort key sorts before all longer sort keys that begin with it.
+        // The first bound after a sort key. In an index, the terminator sorts before all longer sort keys with this
+        // prefix.
         let past = |value: ValueRef<'_>| {
             let (hash, mut place) = at(value);
             place.extend(if is_index { &ESCAPED_PAST[..] } else { &[0] });
@@ -304,14 +305,14 @@ impl KeyRange {
     }
 }
 
-/// Bounds as sorted sets take them.
+/// Converts bounds to the form that `BTreeSet::range` takes.
 pub(crate) fn between<'a>(
     (from, to): &'a (Place<'a>, Place<'a>),
 ) -> (Bound<&'a (dyn Placed + 'a)>, Bound<&'a (dyn Placed + 'a)>) {
     (Bound::Included(from), Bound::Excluded(to))
 }
 
-/// The first place after all places that have this hash and begin with these bytes.
+/// The first bound after all keys that have this hash and begin with these bytes.
 fn after((hash, mut bytes): (u64, Vec<u8>)) -> (u64, Vec<u8>) {
     while bytes.pop_if(|last| *last == 0xFF).is_some() {}
     match bytes.last_mut() {

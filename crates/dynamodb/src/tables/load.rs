@@ -17,7 +17,7 @@ use super::stream::Change;
 use super::table::Table;
 use crate::codec::Reader;
 
-/// More than the possible number of records and tables: at a million per second, this takes 146,000 years.
+/// An upper bound of the number of records and tables: at a million per second, reaching it takes 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// Rebuilds [`Tables`].
@@ -124,7 +124,8 @@ impl quorate_data_model::Loader for Loader {
         self.tables.stream_bytes = self.tables.tables.values().map(Table::stream_bytes).sum();
         let live = self.tables.tables.values().filter(|table| !table.is_dropped);
         self.tables.names = live.map(|table| (table.definition.name.clone(), table.id)).collect();
-        // In this order, a record is removed before its tombstone. Without the tombstone, it would count as current.
+        // Sort so that a record is removed before its tombstone. Without the tombstone, the record would count as
+        // current.
         self.outdated.sort_unstable();
         Some((self.tables, self.outdated))
     }
@@ -184,7 +185,7 @@ impl Table {
     }
 }
 
-/// The set of the `elements` at `positions`, which are in the order of the elements.
+/// Collects the `elements` at `positions` into a set. `positions` must list them in sorted order.
 fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
     let mut elements: Vec<Option<T>> = elements.into_iter().map(Some).collect();
     let take = |at: &usize| elements[*at].take().expect("positions are distinct");
@@ -193,7 +194,7 @@ fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
     sorted.into_iter().collect()
 }
 
-/// The positions of `elements`, sorted by place. Elements with the same place keep their order.
+/// The positions of `elements` in sorted order. The sort is stable.
 fn sorted_positions<T: Placed + Ord>(elements: &[T]) -> Vec<usize> {
     // A prefix stored next to each position decides most comparisons, without an access to the element. It has to be
     // long: in an index, many entries have the same hash, and the first 6 bytes before the item's key are equal, too.

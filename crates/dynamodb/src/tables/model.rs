@@ -30,7 +30,7 @@ impl Tables {
         Ok(outcome)
     }
 
-    /// Executes a command. A step of background work ends after items of `step_bytes`.
+    /// Executes a command. A step of background work stops once it has processed `step_bytes` of items.
     fn execute(&mut self, command: &Command, step_bytes: usize) -> Result<Outcome, Error> {
         let is_full = command.is_at_memory_limit();
         let done = match &command.body {
@@ -55,7 +55,7 @@ impl Tables {
         done.map(Outcome)
     }
 
-    /// The result of a write or transaction that would change nothing now, because it is refused or was carried out
+    /// The result of a write or transaction that would change nothing now, because it is refused or was executed
     /// before. Such a command needs no log entry. The result is valid only if a linearizable read barrier precedes this
     /// call; without one, these tables may be outdated. Returns `None` for other commands and for those that take long.
     pub fn preview(&self, command: &Command) -> Option<Result<Outcome, Error>> {

@@ -14,7 +14,7 @@ pub struct Outcome(pub(crate) Done);
 pub(crate) enum Done {
     /// One result for each write.
     Written(Vec<Written>),
-    /// The transaction had been carried out before.
+    /// The transaction had already been executed.
     Repeated,
     /// The table as the command left it, or as it was when it was deleted.
     Table(Box<Summary>),

@@ -1,4 +1,4 @@
-//! Requests that were carried out recently, so that a retry is recognized: transactions with a token, and writes that
+//! Requests that were executed recently, so that a retry is recognized: transactions with a token, and writes that
 //! could do harm if they were repeated.
 //!
 //! A request is forgotten after its lifetime on the cluster's clock. Adding a request also discards a few old ones.
@@ -23,7 +23,7 @@ const EVICTED_BESIDE: usize = 1000;
 struct Executed {
     time_ms: u64,
     stored: Stored,
-    /// What the request was about, or its result.
+    /// The hash of a transaction's content, or the result of a write.
     content: Box<[u8]>,
 }
 
@@ -124,7 +124,7 @@ impl Recent {
         Some(request.stored)
     }
 
-    /// Loads a record, which begins with its kind. Returns the record that it outdates.
+    /// Loads a record, which begins with its kind. Returns the record that it supersedes.
     pub(crate) fn load(&mut self, slot: Slot, record: &[u8]) -> Option<Option<Stored>> {
         let mut reader = Reader::new(record.get(1..)?);
         let id = *reader.take(16)?.first_chunk()?;
@@ -135,7 +135,7 @@ impl Recent {
         Some(before)
     }
 
-    /// Loads a tombstone. Returns the record that it outdates.
+    /// Loads a tombstone. Returns the record that it supersedes.
     pub(crate) fn load_gone(&mut self, record: &[u8]) -> Option<Option<Stored>> {
         let id = *record.get(1..)?.first_chunk()?;
         Some(self.remove(&id))

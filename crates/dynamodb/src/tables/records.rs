@@ -19,13 +19,13 @@ pub(crate) const UPDATE: u8 = 4;
 pub(crate) const ACCESS_KEY: u8 = 5;
 /// A change in a stream.
 pub(crate) const CHANGE: u8 = 6;
-/// Added to the kind of an object that is gone. The highest bit belongs to the storage, which splits long records.
+/// Added to the kind in a tombstone. The highest bit is reserved for the storage, which uses it to split long records.
 pub(crate) const GONE: u8 = 0x40;
 
 /// The record of an item.
 pub(crate) fn item(table: u64, key: &[u8], attributes: &[u8]) -> Vec<u8> {
-    // Another thread soon frees the record, while the in-memory item of the same size stays. With a quarter more
-    // capacity, records land on different allocator pages from items, so those pages can become free again.
+    // Allocate a quarter more than needed, so that records and items land on different allocator pages. Another thread
+    // soon frees the record, while the in-memory item of the same size stays and would keep a shared page in use.
     let len = item_len(table, key.len(), attributes.len());
     let mut record = Vec::with_capacity(len + len / 4);
     record.push(ITEM);
@@ -67,7 +67,7 @@ pub(crate) fn gone(kind: u8, id: &[u8]) -> Vec<u8> {
 pub(crate) struct ChangeRecord<'a> {
     pub(crate) table: u64,
     pub(crate) event: Event,
-    /// Whether the time to live has passed.
+    /// Whether the item was removed because its TTL expired.
     pub(crate) is_expiry: bool,
     /// Unix time.
     pub(crate) seconds: u32,

@@ -25,7 +25,7 @@ pub struct Tables {
     pub(super) writer: Writer,
     /// The time of the current log entry, on the cluster's clock.
     pub(super) time_ms: u64,
-    /// Removed indexes, which are freed bit by bit.
+    /// Removed indexes, which are freed incrementally.
     pub(super) garbage: Vec<BTreeSet<Key>>,
     /// See [`Totals::stream_bytes`].
     pub(super) stream_bytes: u64,

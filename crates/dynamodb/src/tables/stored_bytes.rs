@@ -7,14 +7,14 @@ use super::state::Tables;
 use super::table::{STEP_ITEMS, Table};
 use crate::expression::apply::ENCODED_BYTES_MAX;
 
-/// More than the fixed fields of any record, together with its key in the storage.
+/// An upper bound of the fixed fields of any record, together with its key in the storage.
 const RECORD_BYTES: usize = 96;
-/// The most by which an action of an update makes an item grow, besides its own encoding and the values that it copies:
-/// the digits of a sum, and longer lengths of the maps and lists around it.
+/// The maximum growth of an item per update action, not counting the action's own encoding and the values that it
+/// copies. It covers the digits of a sum, and longer length prefixes of the enclosing maps and lists.
 const ACTION_BYTES: usize = 128;
-/// More than the names of both key attributes, or the name of an index with its consumed capacity.
+/// An upper bound of the names of both key attributes, or of the name of an index with its consumed capacity.
 const NAMES_BYTES: usize = 2100;
-/// More than the key of an item.
+/// An upper bound of the size of an item's key.
 const KEY_BYTES: usize = 3100;
 
 impl Tables {
@@ -41,7 +41,7 @@ impl Tables {
         }
         let stored =
             |it: &EncodedWrite| Some(stored_by_write(self.tables.get(&it.write.table)?, it));
-        // One record identifies the request if it is sent again.
+        // Add one record, which identifies the request if it is sent again.
         RECORD_BYTES + writes.iter().filter_map(stored).sum::<usize>()
     }
 

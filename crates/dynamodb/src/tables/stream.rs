@@ -14,16 +14,17 @@ use crate::codec::{Reader, put_number};
 /// How long changes can be read, the same as in AWS.
 pub(crate) const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 /// The maximum number of changes that one step removes, and the approximate maximum size of their records. A step takes
-/// some milliseconds.
+/// a few milliseconds.
 const TRIMMED_AT_ONCE: (usize, usize) = (1000, 4 << 20);
 /// About how much memory a stream takes without its changes.
 const OVERHEAD: usize = 256;
-/// What a change counts besides its record: its key in the storage, and its location in memory.
+/// The size of a change in addition to its record: its key in the storage, and its location in memory.
 const CHANGE_OVERHEAD: u64 = 64;
-/// The `ended_ms` of a stream that was dropped. The cluster's clock starts later.
+/// The `ended_ms` of a dropped stream. The cluster's clock starts at a higher value.
 pub(super) const DROPPED_MS: u64 = 1;
 
-/// What a change with a record of `len` bytes counts towards the limit for streams. Without a record, `len` is 0.
+/// The bytes that a change with a record of `len` bytes counts towards the size limit of streams. `len` is 0 if there
+/// is no record.
 pub(super) fn counted_bytes(len: usize) -> u64 {
     if len == 0 { 0 } else { len as u64 + CHANGE_OVERHEAD }
 }
@@ -75,7 +76,7 @@ pub(crate) enum Event {
     Remove,
 }
 
-/// When an item changes, and whether it changes because its time to live has passed.
+/// The time of a change, and whether it is a TTL expiry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cause {
     pub(crate) time_ms: u64,

@@ -190,7 +190,7 @@ impl Table {
         can_go || is_covering || self.has_old_changes(now_ms)
     }
 
-    /// Deletes some items of a dropped table, removes some old changes, or covers some more items by new indexes.
+    /// Does one step of background work: deletes items of a dropped table, trims old changes, or backfills a new index.
     /// Returns whether nothing of the table is left.
     pub(crate) fn step(&mut self, now_ms: u64, step_bytes: usize, writer: &mut Writer) -> bool {
         if self.is_dropped && !self.rows.is_empty() {
@@ -206,7 +206,7 @@ impl Table {
         self.is_dropped && self.rows.is_empty() && self.streams.is_empty()
     }
 
-    /// Moves the cursor of the first index that does not cover all items. Returns whether there was one.
+    /// Backfills the first incomplete index by one step. Returns whether there was such an index.
     pub(crate) fn cover_some(&mut self, step_bytes: usize) -> bool {
         let Some(index) = self.indexes.iter_mut().find(|index| index.cursor.is_some()) else {
             return false;
@@ -225,7 +225,7 @@ impl Table {
     }
 }
 
-/// The number of `rows` in one step: up to [`STEP_ITEMS`], and no more once they have `step_bytes`.
+/// The number of `rows` that one step processes: at most [`STEP_ITEMS`], and fewer if their size reaches `step_bytes`.
 fn step_len<'a>(rows: impl Iterator<Item = &'a Row>, step_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |row: &&Row| {

@@ -21,7 +21,8 @@ const STREAMS_MAX: usize = 50;
 /// Streams that exceed their limit are trimmed to this much below it, or to a sixteenth below a small limit. Otherwise
 /// each write would search for the largest stream and rewrite the record of its table.
 const TRIM_MARGIN_BYTES: u64 = 256 << 10;
-/// The most that a command trims beyond what it has added. That takes some milliseconds if the changes are small.
+/// The maximum number of bytes that a command trims beyond what it has added. That takes a few milliseconds if the
+/// changes are small.
 const TRIM_STEP_BYTES: u64 = 1 << 20;
 /// The maximum number of streams that a command trims, which is as many as a transaction can add to.
 const TRIMMED_STREAMS_MAX: usize = 100;
@@ -99,7 +100,7 @@ impl Table {
 
     /// Whether [`Table::trim_streams`] has something to do.
     pub(super) fn has_old_changes(&self, now_ms: u64) -> bool {
-        // Later streams have newer changes.
+        // Only the oldest stream has to be checked, because later streams have newer changes.
         let first = self.streams.first();
         first.is_some_and(|stream| stream.has_old_change(now_ms) || stream.is_over(now_ms))
     }
@@ -150,7 +151,7 @@ impl Tables {
 
     /// Removes old changes if all streams together exceed `bytes_max`, after a command that has added `added_bytes`.
     ///
-    /// The largest streams are trimmed first, so that a busy table does not cost a quiet one its changes.
+    /// The largest streams are trimmed first, so that a busy table does not evict the changes of a quiet one.
     pub(super) fn limit_streams(&mut self, bytes_max: u64, added_bytes: u64) {
         if self.stream_bytes <= bytes_max {
             return;

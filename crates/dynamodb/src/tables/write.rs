@@ -1,7 +1,7 @@
-//! Writes to items. Each write is planned first, and then carried out.
+//! Writes to items. Each write is planned first, and then executed.
 //!
 //! Planning does not change the tables. So a front end can check a condition without a log entry, and a transaction
-//! changes nothing unless all of its writes can be carried out.
+//! changes nothing unless all of its writes can be executed.
 
 use std::slice;
 
@@ -75,7 +75,7 @@ impl Tables {
         Ok(Done::Written(vec![written]))
     }
 
-    /// Carries out the writes of a batch, or none of them.
+    /// Executes the writes of a batch, or none of them.
     pub(super) fn write_all(&mut self, writes: &[ItemWrite], is_full: bool) -> Result<Done, Error> {
         let plans = self.plan_batch(writes)?;
         self.check_growth(writes, &plans, is_full)?;
@@ -157,7 +157,7 @@ impl Tables {
         writes.iter().map(|write| self.plan(write)).collect()
     }
 
-    /// If the memory `is_full`, refuses writes whose items together need more of it than before.
+    /// If `is_full`, refuses writes that together would increase the memory use of their items.
     pub(super) fn check_growth(
         &self,
         writes: &[ItemWrite],
@@ -181,7 +181,7 @@ impl Tables {
         if needed > allowed { Err(Error::out_of_memory()) } else { Ok(()) }
     }
 
-    /// Carries out a plan. The tables must not have changed since it was made.
+    /// Executes a plan. The tables must not have changed since it was made.
     pub(super) fn carry_out(&mut self, write: &ItemWrite, plan: Plan) -> Written {
         if plan.is_change
             && let Some(table) = self.tables.get_mut(&write.table)
@@ -207,7 +207,7 @@ impl Tables {
     /// Plans all of `writes` on the current tables.
     ///
     /// # Errors
-    /// With a reason for each write, when one cannot be carried out.
+    /// With a reason for each write, when one cannot be executed.
     pub(super) fn plan_all(&self, writes: &[ItemWrite]) -> Result<Vec<Plan>, Error> {
         let mut plans = Vec::with_capacity(writes.len());
         let mut bytes = 0;
@@ -227,7 +227,7 @@ impl Tables {
         for plan in plans {
             reasons.push(match plan {
                 Ok(_) => Reason::none(),
-                // The whole request is refused.
+                // A missing table fails the whole request, not just this action.
                 Err(error) if error.kind == ErrorKind::ResourceNotFound => return Err(error),
                 Err(mut error) => {
                     returned_bytes += error.item.as_ref().map_or(0, Vec::len);

@@ -232,7 +232,7 @@ fn bound_of_stored_bytes_is_close_for_writes_and_zero_for_deletions() {
     assert!(Command::is_upkeep(&Command::work().with_envelope(cluster.envelope).encode()));
 }
 
-/// Regression: Terraform waited in vain for the status of the warm throughput.
+/// Regression: Terraform waited forever for the status of the warm throughput.
 #[test]
 fn tables_and_global_indexes_report_their_warm_throughput() {
     let warm = |read: u64, write: u64| json!({"ReadUnitsPerSecond": read, "WriteUnitsPerSecond": write, "Status": "ACTIVE"});

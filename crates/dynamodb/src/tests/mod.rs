@@ -72,7 +72,7 @@ impl Member {
         }
     }
 
-    /// The tables that a restart finds, or a member that receives a snapshot.
+    /// Loads the tables from the records, as after a restart or a snapshot.
     fn load(&self) -> Tables {
         let mut loader = Loader::new(&self.tables.encode_metadata()).unwrap();
         for (slot, record) in &self.records {

@@ -144,7 +144,7 @@ fn iterators_begin_where_they_should() {
     let missing = iterator_request(&mut cluster, &arn, "AFTER_SEQUENCE_NUMBER", &Json::Null);
     cluster.refuse_invalid("GetShardIterator", missing, "SequenceNumber is not specified");
     cluster.refuse_invalid("GetRecords", json!({"ShardIterator": "x"}), "Invalid ShardIterator");
-    // An iterator is refused if its ARN names another table than its id, because permissions are checked for the ARN.
+    // An iterator is refused if its ARN and its id name different tables, because permissions are checked for the ARN.
     let forged = at.as_str().unwrap().replace("table/table/", "table/other/");
     let refusal = cluster.refuse("GetRecords", json!({"ShardIterator": forged}));
     assert_eq!(refusal.0, ErrorKind::ResourceNotFound);

@@ -333,7 +333,7 @@ fn a_batch_is_checked_as_a_whole_and_leaves_nothing_unprocessed() {
     assert_eq!(read, json!({"Responses": {"table": [{"pk": {"S": "a"}}]}, "UnprocessedKeys": {}}));
 }
 
-/// Regression: the batch's other items were still written.
+/// Regression: the other items of the batch were still written.
 #[test]
 fn batch_with_an_item_that_no_index_can_hold_writes_nothing() {
     let mut cluster = with_indexes();
@@ -498,7 +498,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     cluster.now_ms += 3 * 60 * 1000;
     cluster.log(&[Command::work()]);
     assert_eq!(count(&mut cluster, Some(("one", "attempt=2"))), "6");
-    // Assignments can be repeated and are not remembered.
+    // Assignments are idempotent, so they are not remembered.
     let records = cluster.leader.records.len();
     let assign = update("SET n = :n", json!({":n": 1}));
     cluster.attempt("UpdateItem", assign, Some(("x", "attempt=1"))).unwrap();

@@ -236,8 +236,8 @@ impl<'a> ValueRef<'a> {
         1 + elements.chain(entries).max().unwrap_or(0)
     }
 
-    /// Checks a payload that is `depth` levels deep; `None` if it is damaged. The other functions expect a payload that
-    /// passes.
+    /// Validates a payload that is `depth` levels deep; `None` if it is damaged. The other functions expect a valid
+    /// payload.
     pub(crate) fn check(self, depth: usize) -> Option<()> {
         if depth >= DEPTH_MAX {
             return None;

@@ -17,12 +17,12 @@ const NESTED_TOO_DEEPLY: &str = "Nesting Levels have exceeded supported limits: 
 const INVALID: &str = "One or more parameter values were invalid: ";
 
 impl Error {
-    /// A value is nested too deeply.
+    /// The error for a value that is nested too deeply.
     pub(crate) fn nested_too_deeply() -> Error {
         Error::validation(NESTED_TOO_DEEPLY)
     }
 
-    /// A text or a result is not a number that can be stored.
+    /// The error for a text or a result that is not a storable number.
     pub(crate) fn number(error: NumberError, text: &str) -> Error {
         Error::validation(match error {
             NumberError::NotNumeric if text.is_empty() => {
@@ -67,7 +67,7 @@ fn read_kind(json: Json<'_>, depth: usize) -> Result<(Kind, Json<'_>), Error> {
     let object = object(json)?;
     let mut found = object.iter().filter(|(_, value)| !value.is_null());
     let (Some((name, value)), None) = (found.next(), found.next()) else {
-        // A wrong number is reported first.
+        // An invalid number takes priority over the error below.
         object.get("N").map(text).transpose()?.map(number).transpose()?;
         return Err(Error::validation(if object.iter().all(|(_, value)| value.is_null()) {
             "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes"

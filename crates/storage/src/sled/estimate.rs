@@ -21,7 +21,7 @@ use super::usage::disk_bytes;
 /// What any flush may write: the leaf of the sequence number, a frame of metadata, and the manifest.
 const FLUSH_BYTES_MIN: u64 = 256 * 1024;
 
-/// What a leaf or a block of a segment adds to a pair, at most.
+/// The maximum overhead of a pair in a leaf or in a block of a segment.
 const PAIR_OVERHEAD_BYTES: usize = 20;
 
 /// The space for the commits since the last flush.
@@ -33,7 +33,7 @@ pub(super) struct Estimate {
     /// What the flush writes even without commits.
     fixed_bytes: u64,
     leaf_bytes: u64,
-    /// For append-only pairs. They are written at once, not by the flush.
+    /// The space for append-only pairs. They are written when they are applied, not by the flush.
     segment_bytes: u64,
 }
 
@@ -49,17 +49,17 @@ impl Estimate {
         Ok(Estimate { slots: Some(Arc::new(slots)), fixed_bytes, ..Estimate::default() })
     }
 
-    /// All that is yet to be written.
+    /// The space for everything that is yet to be written.
     pub(super) fn bytes(&self) -> u64 {
         FLUSH_BYTES_MIN + self.fixed_bytes + self.commit_bytes()
     }
 
-    /// The part that the commits have caused.
+    /// The part of the estimate that is due to commits.
     pub(super) fn commit_bytes(&self) -> u64 {
         self.leaf_bytes + self.segment_bytes
     }
 
-    /// The append-only pairs have been written.
+    /// Records that the append-only pairs have been written.
     pub(super) fn mark_applied(&mut self) {
         self.segment_bytes = 0;
     }
@@ -87,8 +87,8 @@ impl Estimate {
         estimate
     }
 
-    /// Like [`Estimate::with`], but slower and closer: leaves are compressed, and pairs do not count if the commits
-    /// also remove them. Holds only if all of `commits` are applied together.
+    /// Like [`Estimate::with`], but slower and more accurate: leaves are compressed, and pairs do not count if the
+    /// commits also remove them. Holds only if all of `commits` are applied together.
     pub(super) fn with_net(&self, commits: &[Commit]) -> Estimate {
         let mut writes = BTreeMap::new();
         for (key, value) in commits.iter().flat_map(|commit| &commit.batch.writes) {

@@ -6,7 +6,7 @@
 //! **Invariant:** a slot does not change before it has been read.
 //! - A flush never writes to a slot that the previous flush has left in use; see `slots`.
 //! - After each flush, and before it punches holes, the writer copies the unread slots that have become free to memory.
-//! - sled flushes an unknown number of times when it is closed. So closing or reopening it ends all exports.
+//! - sled flushes an unknown number of times when it is closed. So closing or reopening it aborts all exports.
 //!
 //! Segments only grow, and stay readable through their open files if they are deleted.
 
@@ -44,7 +44,7 @@ pub struct FileBlock {
     pub data: Bytes,
 }
 
-/// Reads the files of a store. A [`FileImport`](super::FileImport) makes an equal store of its blocks.
+/// Reads the files of a store in blocks, from which a [`FileImport`](super::FileImport) builds an identical store.
 pub struct FileExport {
     captured: mpsc::Receiver<io::Result<SharedImage>>,
     image: Option<SharedImage>,
@@ -101,7 +101,7 @@ impl Exports {
     ) {
         let image = Image::capture(dir, seq, segments).map(|image| Arc::new(Mutex::new(Ok(image))));
         self.0.extend(image.iter().map(Arc::downgrade));
-        // The export may have been dropped in the meantime.
+        // Ignore the error: the export may have been dropped in the meantime.
         request.0.send(image).ok();
     }
 
@@ -187,7 +187,7 @@ impl Image {
         Ok(Image { metadata, preserved: VecDeque::new(), slabs, unread_slots, segments })
     }
 
-    /// Blocks in memory come first, to free it.
+    /// Returns the blocks that are held in memory first, to free that memory.
     fn next_block(&mut self) -> io::Result<Option<FileBlock>> {
         if let Some(block) = self.preserved.pop_front().or_else(|| self.metadata.pop_front()) {
             return Ok(Some(block));

@@ -1,8 +1,8 @@
 //! Opens sled and shares it among reader threads.
 //!
 //! A sled handle may move between threads but not be shared, so readers borrow one from a pool. A lock allows the
-//! writer to close and reopen sled while there are readers: they hold it for a single read or one chunk of a scan,
-//! never while a caller's code runs.
+//! writer to close and reopen sled while there are readers: a reader holds the lock for a single read or one chunk of a
+//! scan, never while a caller's code runs.
 //!
 //! The flush interval is set to years. With *no* interval (`None`) sled would flush whenever a handle or an iterator is
 //! dropped, on the thread that drops it. Because only the writer flushes, everything that it does between two flushes

@@ -13,7 +13,7 @@ use super::manifest::invalid_data;
 use super::{SledBackend, SledOptions};
 use crate::StorageError;
 
-/// Files are synced after this many bytes. More at once would block the disk for the write-ahead log.
+/// Files are synced after this many bytes. A larger sync would stall the write-ahead log on the same disk.
 const SYNC_EVERY_BYTES: usize = 8 << 20;
 
 /// A store whose files are being written. After a crash, its directory has to be deleted.

@@ -1,4 +1,4 @@
-//! The `CHECKPOINT` file: a minimum of what sled's files must contain, used to detect damage at open.
+//! The `CHECKPOINT` file: records what sled's files must contain at least, so that damage is detected at open.
 //!
 //! sled has a checksum per leaf. But when a metadata file is missing, truncated or corrupted, it stops reading there
 //! and silently opens an older state, or combines old metadata with newer leaves. So after every flush the writer
@@ -6,9 +6,9 @@
 //! all frames up to these lengths must have valid checksums, and the recovered store must contain that commit.
 //! Anything written after the manifest is not covered: it is the torn tail of a crash, which sled truncates.
 //!
-//! sled's metadata folder contains one `snapshot_<id>` and the logs after it: `log_<id+1>` and so on. A log is a
-//! sequence of frames: 6 bytes length, 2 bytes of the length's CRC-32, the payload, and a CRC-32 of everything
-//! before. A background thread merges full logs into a new snapshot.
+//! sled's metadata directory contains one `snapshot_<id>` and the logs after it: `log_<id+1>` and so on. A log is a
+//! sequence of frames: 6 bytes length, 2 bytes of the length's CRC-32, the payload, and a CRC-32 of everything before.
+//! A background thread merges full logs into a new snapshot.
 //!
 //! ```text
 //! quorate checkpoint 1
@@ -35,7 +35,7 @@ const HEAD: &str = "quorate checkpoint 1";
 /// The length of sled's settings file without the checksum.
 const SETTINGS_BYTES: usize = 60;
 
-/// What surrounds the payload of a frame: its length with a checksum, and the checksum of everything before.
+/// The overhead of a frame: the length with its checksum before the payload, and the frame's checksum after it.
 const FRAME_HEAD_BYTES: usize = 8;
 const FRAME_SUM_BYTES: usize = 4;
 
@@ -45,10 +45,10 @@ const SYNC_THREADS_MAX: usize = 16;
 /// Maximum number of attempts to read the metadata while sled merges its files.
 const READS_MAX: usize = 10;
 
-/// The name and content of a file in sled's metadata folder.
+/// The name and content of a file in sled's metadata directory.
 type MetadataFile = (String, Vec<u8>);
 
-/// The files in sled's metadata folder.
+/// The files in sled's metadata directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MetadataFiles {
     /// Id of the newest snapshot.
@@ -269,7 +269,7 @@ fn log_name(id: u64) -> String {
 fn verify_log(path: &Path, length: u64) -> io::Result<()> {
     let name = path.display();
     let bytes = match fs::read(path) {
-        // sled makes the name of a new log durable only together with its first frame.
+        // An empty log may be missing: sled makes the name of a new log durable only together with its first frame.
         Err(error) if error.kind() == io::ErrorKind::NotFound && length == 0 => return Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(invalid_data(format!("{name} is missing")));
@@ -310,7 +310,8 @@ pub(super) fn remove_torn_settings(database_dir: &Path) -> io::Result<()> {
     let path = database_dir.join(SETTINGS);
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        // After a failed write-back, newer kernels fail the read instead of returning other data.
+        // Treat a read error like torn content: after a failed write-back, newer kernels fail the read instead of
+        // returning other data.
         bytes => bytes.unwrap_or_default(),
     };
     let whole = bytes.split_last_chunk::<4>().is_some_and(|(settings, sum)| {
@@ -319,12 +320,12 @@ pub(super) fn remove_torn_settings(database_dir: &Path) -> io::Result<()> {
     if whole { Ok(()) } else { fs::remove_file(&path) }
 }
 
-/// Prepares sled's metadata folder for recovery. Must be called before every open.
+/// Prepares sled's metadata directory for recovery. Must be called before every open.
 ///
-/// This works around a loss of all data in sled: if it is killed during recovery, after it has removed the old logs and
-/// before it has created a new one, the next recovery writes its new snapshot under the name of the old snapshot and
-/// then removes "the old one". The data is missing from the next open on. An empty log makes sled use another name for
-/// the new snapshot.
+/// This works around a bug in sled that loses all data: if sled is killed during recovery, after it has removed the old
+/// logs and before it has created a new one, the next recovery writes its new snapshot under the name of the old
+/// snapshot and then removes "the old one". The data is missing from the next open on. An empty log makes sled use
+/// another name for the new snapshot.
 pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     let files = MetadataFiles::list(database_dir)?;
     if let (Some(snapshot), true) = (files.snapshot, files.logs.is_empty()) {
@@ -337,12 +338,12 @@ pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes what a killed process left in the page cache durable before anything is built on it, and drops it from the
-/// cache, so that the next reads come from the disk. Must be called before the first read.
+/// Syncs what a killed process left in the page cache before anything builds on it, and evicts it, so that the next
+/// reads come from the disk. Must be called before the first read.
 ///
 /// After a failed write-back the kernel reports the error once and then considers the page clean. A process that opens
 /// the file later reads the page as if it were on disk. On ext4 even data written over it is lost although every flush
-/// succeeds: the blocks below are still marked as unwritten, and that is not checked again until the page has been
+/// succeeds: the underlying blocks are still marked as unwritten, and that is not checked again until the page has been
 /// evicted.
 ///
 /// sled also syncs its files when it opens them: it runs the program `sync`, which flushes every file system of the
@@ -406,7 +407,7 @@ fn sync_file(path: &Path) -> io::Result<()> {
         drop_cache().map_err(|_| error)?;
         file.sync_all()?;
     }
-    // Without lost pages this is optional: not every file system supports it.
+    // If no pages were lost, the eviction is optional: not every file system supports it.
     drop_cache().ok();
     Ok(())
 }

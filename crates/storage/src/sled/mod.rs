@@ -13,7 +13,7 @@
 //! - *An exact prefix after a crash.* Only `writer` flushes, between commits, and a flush is atomic in sled.
 //! - *Bounded memory.* sled never evicts a leaf that was written since it was opened, so `writer` reopens it after
 //!   [`SledOptions::reopen_bytes`] (`handles`).
-//! - *No leaf per record.* sled never merges sparse leaves; `pack` does.
+//! - *Dense leaves.* sled never merges sparse leaves; `pack` does.
 //! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in files of their own (`segments`).
 //! - *A size without free space.* `usage` counts the slots in use, since sled's files are larger than the data.
 //! - *Free space on a full disk.* sled only truncates files; `slots` returns the space within them.
@@ -257,8 +257,8 @@ impl SledBackend {
             let mut pairs = Vec::new();
             let mut bytes = 0;
             let mut next = None;
-            // The range has no upper bound for sled: if no key were left below it, sled's iterator would read all
-            // remaining leaves before it ends.
+            // Give sled no upper bound: if no key were left below the bound, its iterator would read all remaining
+            // leaves before it ends.
             for pair in database.range(start..) {
                 let (key, value) = pair?;
                 if &*key >= end {
@@ -461,7 +461,7 @@ fn claim_space_to_open(
     options: &SledOptions,
 ) -> io::Result<Claim> {
     if volume.measure() < options.low_space_bytes {
-        // This is optional, as in `Writer::punch_holes`.
+        // Punching holes is best effort, as in `Writer::punch_holes`.
         SlotMap::read(database_dir).and_then(|slots| slots.punch(|| ())).ok();
     }
     let bytes = estimate::metadata_bytes(database_dir)?;
@@ -481,8 +481,8 @@ fn open_failed(dir: &Path, error: io::Error) -> StorageError {
     storage_error(format!("open the state in {}", dir.display()), error)
 }
 
-/// Converts an error of `action`: removes the chain of source lines that sled puts in front of the message, and adds
-/// advice if the disk is full.
+/// Converts an error of `action`: removes the chain of source locations that sled puts in front of the message, and
+/// adds advice if the disk is full.
 fn storage_error(action: String, error: io::Error) -> StorageError {
     let text = error.to_string();
     let message = match text.rfind(" -> ") {

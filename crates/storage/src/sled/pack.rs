@@ -4,8 +4,9 @@
 //! written again keeps the leaf of its revision alive, alone. In the end there would be one leaf per live record; each
 //! takes memory, and a restart reads them one by one.
 //!
-//! Removals therefore pay for a sweep. The packer iterates over all keys repeatedly. Where it finds sparse leaves, it
-//! removes a window of records, which makes sled merge the leaves, and inserts them again, which fills new leaves.
+//! Removals therefore drive a sweep, which advances in proportion to their number. The packer iterates over all keys
+//! repeatedly. Where it finds sparse leaves, it removes a window of records, which makes sled merge the leaves, and
+//! inserts them again, which fills new leaves.
 //!
 //! **Invariant:** the intermediate state is never visible. Readers are locked out, and a crash cannot expose it because
 //! only the writer thread flushes, and not during a step.
@@ -24,13 +25,13 @@ const WINDOW_RECORDS: usize = 512;
 /// Maximum number of bytes in such a window.
 pub(super) const WINDOW_BYTES: usize = 512 * 1024;
 
-/// Removals that pay for reading one record: a leaf must lose many records before it is sparse.
+/// The number of removals per record that the sweep reads: a leaf must lose many records before it is sparse.
 const REMOVALS_PER_RECORD: usize = 8;
 
 /// Leaves with fewer records than this on average are packed. A leaf that was just split has twice as many.
 const SPARSE_RECORDS: usize = LEAF_FANOUT / 4;
 
-/// Position of the sweep, and the removals that pay for its next steps.
+/// Position of the sweep, and the removals that count towards its next steps.
 pub(super) struct Packer {
     cursor: Vec<u8>,
     removals: usize,
@@ -47,7 +48,7 @@ impl Packer {
         self.removals += keys;
     }
 
-    /// Whether there were enough removals to pay for a step.
+    /// Whether there were enough removals for a step.
     pub(super) fn is_due(&self) -> bool {
         self.removals >= removals_per_step()
     }
@@ -86,7 +87,7 @@ impl Packer {
     }
 }
 
-/// Removals that pay for one step.
+/// The number of removals per step.
 fn removals_per_step() -> usize {
     fail::fail_point!("pack_often", |_| 50);
     WINDOW_RECORDS * REMOVALS_PER_RECORD

@@ -32,7 +32,7 @@ const GROUP_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// How long the writer waits for more commits after the first one.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// The interval at which a writer without disk space looks for some.
+/// The interval at which a writer that waits for disk space checks again.
 pub(super) const SPACE_POLL: Duration = Duration::from_millis(250);
 
 /// Number of overlay entries that are removed at a time, to keep the lock short for readers.
@@ -41,7 +41,7 @@ const PRUNE_CHUNK: usize = 128;
 /// Approximate memory use of a queued write in addition to its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
 
-/// No commit waits for disk space.
+/// The value of `blocked_bytes` while no commit waits for disk space.
 const NOT_BLOCKED: usize = usize::MAX;
 
 /// A commit on its way to sled.
@@ -52,7 +52,7 @@ pub(super) struct Commit {
     pub(super) batch: Batch,
     /// Its share of the backlog.
     pub(super) size: BatchSize,
-    /// Accounts for its disk space until the writer has claimed that.
+    /// Accounts for the commit's disk space until the writer has claimed the space.
     pub(super) promise: Option<Promise>,
 }
 
@@ -111,7 +111,7 @@ pub(super) enum Work {
     Reclaim(u64),
     /// Flush, and start an export of exactly the commits that are applied.
     Export(ExportRequest),
-    /// Flush and end the thread.
+    /// Flush and exit the thread.
     Stop,
 }
 
@@ -155,7 +155,7 @@ pub(super) struct Queue {
     database_bytes: AtomicUsize,
     put_bytes: AtomicUsize,
     background_bytes: AtomicUsize,
-    /// The bytes of puts of the commit that waits for disk space, or [`NOT_BLOCKED`].
+    /// The size of the puts in the commit that waits for disk space, or [`NOT_BLOCKED`].
     blocked_bytes: AtomicUsize,
     volume: Arc<Volume>,
     failed: AtomicBool,
@@ -214,12 +214,13 @@ impl Queue {
         }
     }
 
-    /// Whether every call fails.
+    /// Whether the store has failed. Every call then returns the error.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// For the writer: `commit` waits for disk space, or none does. Lets callers go on to the commits that free some.
+    /// For the writer: sets the commit that waits for disk space, if any. Wakes paused callers, so that they can
+    /// continue to the commits that free space.
     pub(super) fn set_blocked(&self, commit: Option<&Commit>) {
         let bytes = commit.map_or(NOT_BLOCKED, |commit| commit.size.put_bytes);
         self.blocked_bytes.store(bytes, Ordering::Release);
@@ -323,7 +324,7 @@ impl Queue {
     /// Makes the writer start an export of everything that was pushed before, and nothing else.
     pub(super) fn export(&self, request: ExportRequest) {
         let mut state = self.state.lock();
-        // Otherwise the request is dropped, and the export fails.
+        // After a failure, drop the request, which makes the export fail.
         if state.failure.is_none() {
             let seq = state.last_seq;
             state.exports.push_back((seq, request));
@@ -344,7 +345,7 @@ impl Queue {
         check(&state)
     }
 
-    /// Makes the writer flush everything and end.
+    /// Makes the writer flush everything and exit.
     pub(super) fn stop(&self) {
         self.state.lock().stop = true;
         self.work.notify_one();

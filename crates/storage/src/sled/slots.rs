@@ -1,8 +1,8 @@
 //! Returns the space of free slots to the file system by punching holes.
 //!
 //! sled stores each leaf in a slot of a *slab*, a file of slots of equal size, and never overwrites a leaf: a flush
-//! writes changed leaves to other slots. After a deletion they are smaller and go to other slabs, where the free slots
-//! of the old ones are of no use. sled only truncates slabs at their end. So deletions could fill up a disk.
+//! writes changed leaves to other slots. After a deletion, leaves are smaller and move to other slabs, so they cannot
+//! reuse the slots that they have freed. sled only truncates slabs at their end. So deletions could fill up a disk.
 //!
 //! **Invariant:** a hole is never read. A slot is free if the durable metadata does not refer to it:
 //! - After a crash sled recovers that metadata, or that of a later flush.
@@ -115,7 +115,7 @@ impl SlotMap {
     }
 }
 
-/// The whole blocks between `begin` and `end` from the first one that contains data on: their offset and length.
+/// The offset and length of the whole blocks between `begin` and `end`, starting at the first block that contains data.
 fn blocks_with_data(file: &File, begin: u64, end: u64) -> io::Result<Option<(u64, u64)>> {
     let begin = begin.next_multiple_of(BLOCK_BYTES);
     let end = end - end % BLOCK_BYTES;
@@ -184,9 +184,9 @@ fn read_leaves(database_dir: &Path) -> io::Result<HashMap<u64, Leaf<Vec<u8>>>> {
 
 /// Calls `visit` for each update in `metadata`, with the id of a leaf and, unless it was removed, its new location.
 ///
-/// Each payload is compressed; a decoder continues with the next one. They consist of: object id, collection id,
-/// location, length of the lower bound (8 bytes LE each), and the lower bound. The location is 0 if the leaf was
-/// removed; otherwise its first byte (BE) is the number of the slab plus 1, and the others are the slot.
+/// Each payload is compressed separately, and one decoder reads them in sequence. An update consists of: object id,
+/// collection id, location, length of the lower bound (8 bytes LE each), and the lower bound. The location is 0 if the
+/// leaf was removed; otherwise its first byte (BE) is the number of the slab plus 1, and the others are the slot.
 fn visit_updates(
     metadata: &[u8],
     mut visit: impl FnMut(u64, Option<Leaf<&[u8]>>),

@@ -277,7 +277,7 @@ fn damage_found_during_open_does_not_abort() {
 }
 
 /// While another thread starts a process, that process holds copies of this one's file locks for a moment. Regression:
-/// a reopen at that moment failed. The writer ended, and unflushed commits were lost although the store was closed
+/// a reopen at that moment failed. The writer exited, and unflushed commits were lost although the store was closed
 /// cleanly.
 #[test]
 fn open_waits_for_a_briefly_held_lock() {
@@ -387,7 +387,7 @@ fn free_slots_do_not_count_towards_the_size() {
     let mut random = fastrand::Rng::with_seed(seed());
     let dir = tempfile::tempdir().unwrap();
     let store = SledBackend::open(dir.path(), lazy()).unwrap();
-    // The slots of large leaves are up to half as large again.
+    // The slot of a large leaf is up to 50 % larger than the leaf.
     let is_size_of = |keys: u64, size: u64| {
         let bytes = keys * VALUE_BYTES;
         assert!((bytes..bytes * 5 / 3).contains(&size), "{size} bytes for {keys} keys");

@@ -1,8 +1,8 @@
 //! How much of sled's files is in use.
 //!
 //! A flush writes changed leaves to other slots, and the old ones become free. So the files can be twice as large as
-//! the data although nothing was added, which must not use up a quota. The slots in use are counted again whenever many
-//! leaves have changed; in between, an upper bound of what was written is added.
+//! the data although nothing was added, and that must not count towards a quota. The slots in use are counted again
+//! whenever many leaves have changed; in between, an upper bound of what was written is added.
 
 use std::path::Path;
 use std::{fs, io};
@@ -51,8 +51,8 @@ impl Usage {
             return Ok(());
         }
         self.disk_bytes = disk_bytes(database_dir)?;
-        // Small pairs are compressed together with others, while a large leaf may contain few changes. A slot is larger
-        // than its leaf by up to a quarter, or a half if it is very large.
+        // Use the lower of two bounds: small pairs are compressed together with others, while a large leaf may contain
+        // few changes. A slot is larger than its leaf by up to a quarter, or by a half if it is very large.
         let slot_bytes = flushed.leaf_bytes + flushed.leaf_bytes / 4;
         self.used_bytes += flushed.pair_bytes.min(slot_bytes);
         Ok(())

@@ -49,7 +49,7 @@ const FLUSH_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// disk.
 const REOPEN_PAUSE_FACTOR: u32 = 50;
 
-/// A reopen ends all exports. So while there is one, it waits for this multiple of `reopen_bytes`.
+/// A reopen aborts all exports. So during an export, it is postponed until this multiple of `reopen_bytes`.
 const REOPEN_FACTOR_EXPORTING: usize = 6;
 
 /// The number of flushes until removed data shows in the file sizes, and the maximum number of flushes.
@@ -184,7 +184,7 @@ impl Writer {
                 Work::Export(request) => self.export(request)?,
                 Work::Stop => {
                     self.flush()?;
-                    // Closing flushes again.
+                    // Wait for space first, because closing flushes again.
                     self.wait_for_flush_space()?;
                     return self.close();
                 }
@@ -202,7 +202,7 @@ impl Writer {
             self.estimate.mark_applied();
             self.claim.shrink_to(self.needed_bytes(&self.estimate));
             self.pack().map_err(|error| self.failed("write to", error))?;
-            // One merge for each group keeps up even if the writer is never idle.
+            // Do one merge per group, so that merging keeps up even if the writer is never idle.
             self.merge_and_flush()?;
             commits = rest;
         }
@@ -266,8 +266,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes `keys` from sled. Returns the approximate size of the pairs that are left in the leaves that had to be
-    /// read for this. They are flushed, and stay in memory, like new ones.
+    /// Removes `keys` from sled. Returns the approximate size of the pairs that remain in the leaves that had to be
+    /// read from disk. Like new pairs, these are written by the next flush and stay in memory.
     fn remove<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> io::Result<usize> {
         let mut keys = keys.peekable();
         if keys.peek().is_none() {
@@ -289,12 +289,12 @@ impl Writer {
         }
         self.packer.count_removals(count);
         self.removals += count;
-        // The reads of other threads are counted, too.
+        // Cap the number, because it includes the reads of other threads.
         let leaves = (pack::leaf_reads(database) - reads_before).min(count);
         Ok((leaves * LEAF_FANOUT).saturating_sub(count) * (bytes / count))
     }
 
-    /// Packs leaves as far as that is due and there is space for it.
+    /// Runs the packing steps that are due, as long as there is disk space.
     fn pack(&mut self) -> io::Result<()> {
         while self.packer.is_due() {
             let estimate = self.estimate.clone();
@@ -396,14 +396,14 @@ impl Writer {
 
     /// Starts an export of all commits that are applied.
     fn export(&mut self, request: ExportRequest) -> Result<(), StorageError> {
-        // A reopen now makes one during the export less likely.
+        // Reopen now if that is due, which makes a reopen during the export less likely.
         self.flush_and_reopen()?;
         self.exports.start(request, &self.dir, self.applied_seq, &self.segments.segments());
         Ok(())
     }
 
-    /// Returns the space of free slots to the file system if it is low, or if there may be much. Called when the
-    /// database was opened, and after each flush.
+    /// Returns the space of free slots to the file system if disk space is low, or if many slots may be free. Called
+    /// when the database was opened, and after each flush.
     fn punch_holes(&mut self) -> io::Result<()> {
         let is_low = self.shared.volume.measure() < self.options.low_space_bytes;
         self.estimate = Estimate::default();

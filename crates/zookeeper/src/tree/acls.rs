@@ -37,7 +37,7 @@ pub(super) struct Acls {
     changed: Vec<u32>,
     /// The length of the longest list since the tree was loaded.
     len_max: usize,
-    /// The size of the lists that a node has.
+    /// The total size of the lists that are in use.
     size: Size,
 }
 
@@ -133,7 +133,7 @@ impl Acls {
         shared.record
     }
 
-    /// The lists that may have to be written or removed, in order, and whether a node has them.
+    /// The numbers of the lists that may have to be written or removed, in order, each with whether it is in use.
     pub(super) fn take_changed(&mut self) -> Vec<(u32, bool)> {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();

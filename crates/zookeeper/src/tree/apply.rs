@@ -22,7 +22,7 @@ const ACL_ENTRY_BYTES: usize = 100;
 /// The number of low bits in a zxid, below the Unix time at which the leader's term began. They are enough for a
 /// million changes per millisecond.
 const ZXID_TIME_SHIFT: u32 = 20;
-/// A wall clock beyond the year 2109 is wrong, and does not raise the zxid further.
+/// A wall clock beyond the year 2109 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: i64 = 1 << 42;
 
 /// A session and the connection that it belongs to now.
@@ -118,7 +118,7 @@ impl Tree {
         let mut data_read = 0;
         let mut touched = 0;
         for write in writes {
-            // Release 0.3.0, whose commands have no limit, executes the rest.
+            // Stop early only if the command has a limit: release 0.3.0, whose commands have none, executes the rest.
             let has_touched_enough =
                 touched > TOUCHED_BYTES_MAX && caller.rules.bytes_max.is_some();
             if data_read > DATA_READ_MAX || has_touched_enough {
@@ -178,7 +178,7 @@ impl Tree {
         timeout_ms: i32,
     ) -> Result<Grant, Refusal> {
         let session = self.sessions.get(id).ok_or(Refusal::Expired)?;
-        // Compares all bytes, so that the time does not depend on how many match.
+        // Compare in constant time.
         let difference = session.password.iter().zip(password).fold(0, |all, (a, b)| all | (a ^ b));
         if difference != 0 {
             return Err(Refusal::Expired);

@@ -48,7 +48,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// The lengths of all lists to which a `multi` can add, for [`Pending::truncate`].
+    /// The current lengths of all lists that a `multi` can append to, for [`Pending::truncate`].
     pub(super) fn mark(&self) -> [usize; 4] {
         [self.nodes.len(), self.counters.len(), self.deleted.len(), self.notices.len()]
     }

@@ -72,7 +72,7 @@ impl Tree {
         }
         renewed.sort_unstable();
         renewed.dedup();
-        // The records just written include the time of renewal.
+        // Skip the sessions that were just written: their records include the time of renewal.
         renewed.retain(|id| changed.binary_search(id).is_err() && self.sessions.get(*id).is_some());
         if !renewed.is_empty() {
             let record = record::encode_renewal(self.clock_ms, &renewed);

@@ -12,8 +12,8 @@ use super::undo::Undo;
 /// [`first_paths`] stops once the paths reach this total size.
 const PATHS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The leading items of `paths`, at least one. A name can be a megabyte long, so the paths of a few thousand nodes
-/// below it would take gigabytes.
+/// The first `paths` up to [`PATHS_BYTES_MAX`], and at least one. A name can be a megabyte long, so the paths of a few
+/// thousand nodes below it would take gigabytes.
 pub(super) fn first_paths(paths: impl Iterator<Item = String>) -> Vec<String> {
     let mut bytes = 0;
     let is_within = |path: &String| {
@@ -24,7 +24,7 @@ pub(super) fn first_paths(paths: impl Iterator<Item = String>) -> Vec<String> {
     paths.take_while(is_within).collect()
 }
 
-/// Where a path leads.
+/// The result of a path lookup.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Located {
     pub(super) index: u32,

@@ -129,7 +129,7 @@ impl Tree {
     }
 }
 
-/// More than the number of nodes that one log entry can create.
+/// An upper bound of the number of nodes that one log entry can create.
 const CREATED_AT_ONCE_MAX: u32 = 1 << 24;
 
 /// Rebuilds a tree from its records.
@@ -255,7 +255,7 @@ impl quorate_data_model::Loader for Loader {
     fn finish(mut self) -> Option<(Tree, Vec<Stored>)> {
         self.outdated.extend(self.tree.sessions.take_outdated());
         self.tree.derive()?;
-        // Tombstones are removed after the records that they outdate.
+        // Sort so that tombstones are removed after the records that they supersede.
         self.outdated.sort_unstable();
         Some((self.tree, self.outdated))
     }

@@ -32,7 +32,7 @@ const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 const TTL_BITS: i64 = 0xff << 56;
 
 impl Owner {
-    /// The node is deleted after its last child.
+    /// The node is deleted once its last child is deleted.
     pub(super) const CONTAINER: Owner = Owner(i64::MIN);
 
     /// The node is deleted when it has no children and was not modified for this long. `None` if `ttl_ms` is out of
@@ -90,7 +90,7 @@ impl Node<'_> {
         }
         match self.owner.ttl_ms() {
             Some(ttl_ms) => Some(self.mtime_ms.saturating_add(ttl_ms + 1)),
-            // A container that never had a child may be about to get one.
+            // Keep a container that never had a child: it may be about to get one.
             None => (self.counters().creates > 0).then_some(0),
         }
     }

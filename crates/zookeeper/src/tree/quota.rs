@@ -15,7 +15,7 @@ const STATS: &str = "zookeeper_stats";
 fn value(text: &[u8], key: &str) -> Option<i64> {
     let pairs = std::str::from_utf8(text).ok()?.split([',', ';']);
     let mut values = pairs.filter_map(|pair| pair.strip_prefix(key)?.strip_prefix('='));
-    // For old parsers, clients write another `=` after the bytes.
+    // Ignore the extra `=` that clients write after the bytes for the sake of old parsers.
     values.next()?.split('=').next()?.parse().ok().filter(|value| *value >= 0)
 }
 

@@ -46,7 +46,7 @@ impl Facts {
     pub(super) fn decode(mut from: &[u8]) -> Option<Facts> {
         let from = &mut from;
         Some(Facts {
-            // Storage keys end at 2^63.
+            // Bound the slot, because storage keys cannot hold slots from 2^63 on.
             next_slot: take_number(from).filter(|slot| (1..1 << 62).contains(slot))?,
             zxid: take_signed(from).filter(|zxid| *zxid >= 0)?,
             clock_offset_ms: take_signed(from)?,
@@ -141,9 +141,9 @@ pub(super) fn take_fields<'r>(from: &mut &'r [u8]) -> Option<Node<'r>> {
     })
 }
 
-/// Writes where the record of an object is.
+/// Writes the slot and length of an object's record.
 pub(super) fn put_stored(out: &mut Vec<u8>, record: Option<Stored>) {
-    // Slots begin with 1.
+    // Slots begin with 1, so 0 stands for no record.
     let (slot, len) = record.unwrap_or_default();
     put_number(out, slot.main);
     put_number(out, len.into());
@@ -208,7 +208,7 @@ fn take_session(from: &mut &[u8]) -> Option<Record<'static>> {
     Some(Record::Session(id, session))
 }
 
-/// `ids` are in order.
+/// Encodes the record of a renewal. `ids` must be sorted.
 pub(super) fn encode_renewal(renewed_ms: u64, ids: &[i64]) -> Vec<u8> {
     let mut out = vec![RENEWAL];
     put_number(&mut out, renewed_ms);

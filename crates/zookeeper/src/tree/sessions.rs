@@ -1,4 +1,4 @@
-//! Sessions and when they end.
+//! Sessions and their expiry.
 //!
 //! Heartbeats are frequent, so they do not rewrite the record of each session. The sessions that an entry renews share
 //! one record, which is removed once all of them were renewed again or have ended.
@@ -97,7 +97,7 @@ impl Sessions {
         Some(changed)
     }
 
-    /// When a session ends unless it is renewed. All timeouts restarted at `term_ms`.
+    /// When a session expires unless it is renewed. All timeouts restarted at `term_ms`.
     pub(super) fn end_ms(session: &Session, term_ms: u64) -> u64 {
         if session.is_closing {
             return 0;
@@ -105,7 +105,7 @@ impl Sessions {
         session.end_ms().max(term_ms + u64::from(session.timeout_ms))
     }
 
-    /// Up to `count_max` sessions that have ended at `now_ms`.
+    /// Up to `count_max` sessions that have expired at `now_ms`.
     pub(super) fn due(&self, now_ms: u64, term_ms: u64, count_max: usize) -> Vec<i64> {
         let past = self.ends.iter().take_while(|(end_ms, _)| *end_ms <= now_ms).map(|(_, id)| *id);
         let is_due = |id: &i64| {

@@ -1,10 +1,11 @@
 //! The size of the tree, its limit, and upper bounds of what a command adds to it.
 //!
-//! The size counts nodes with their names and data, ACLs and sessions, about as their records do. A command carries the
-//! limit in [`Rules::bytes_max`](crate::Rules::bytes_max), so all members refuse the same writes. Beyond the limit:
+//! The size counts nodes with their names and data, ACLs and sessions, approximating the size of their records. A
+//! command carries the limit in [`Rules::bytes_max`](crate::Rules::bytes_max), so all members refuse the same writes.
+//! Beyond the limit:
 //!
 //! - A write that does not make the tree larger passes.
-//! - Sessions are opened, or no client could delete anything.
+//! - Sessions can still be opened, or no client could delete anything.
 //! - Locks and elections continue in a reserve, which only small ephemeral nodes, their containers and counters use.
 
 use super::data::Tree;
@@ -13,12 +14,13 @@ use crate::acl::{self, Acl, Id};
 use crate::command::{Caller, Command};
 use crate::request::{Write, flag};
 
-/// What a node counts besides its name and data. No record of a node with a current zxid and time has less.
+/// The size of a node in addition to its name and data. No record of a node with a current zxid and time has less
+/// overhead.
 const NODE_BYTES: u64 = 26;
-/// What a session counts.
+/// The size of a session.
 const SESSION_BYTES: u64 = 40;
 
-/// The reserve above the limit is a sixteenth of it, or this much if that is more.
+/// The reserve above the limit is a sixteenth of the limit, but at least this much.
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
 /// The largest node that may use the reserve, with its name and a new ACL.
 const LOCK_BYTES_MAX: u64 = 1024;
@@ -33,9 +35,9 @@ const COUNTER_GROWTH_BYTES: u64 = 8;
 /// pipeline of short requests, such as `setACL` on large nodes, could copy gigabytes in one log entry.
 pub(super) const TOUCHED_BYTES_MAX: u64 = 4 << 20;
 
-/// More than the fixed fields of any record, together with its key in the storage.
+/// An upper bound of the fixed fields of any record, together with its key in the storage.
 const RECORD_BYTES: u64 = 96;
-/// More than the encoding of a session in the record of a renewal.
+/// An upper bound of the encoded size of a session in the record of a renewal.
 const RENEWAL_BYTES: u64 = 10;
 
 impl Tree {
@@ -91,7 +93,7 @@ impl Tree {
         !fits_reserve
     }
 
-    /// Whether the limit of `caller` forbids to replace the ACL of a node with `list`.
+    /// Whether the limit of `caller` forbids replacing the ACL of a node with `list`.
     pub(super) fn would_exceed_limit(&self, caller: &Caller, index: u32, list: &[Acl]) -> bool {
         let Some(max) = caller.rules.bytes_max else { return false };
         let growth = self.acls.growth(self.node(index).acl, list);

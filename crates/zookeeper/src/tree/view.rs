@@ -32,7 +32,7 @@ pub struct SessionInfo {
     pub timeout_ms: u32,
     /// The number of connections that the session has had.
     pub epoch: i32,
-    /// When it ends on the cluster's clock, unless it is renewed.
+    /// When it expires on the cluster's clock, unless it is renewed.
     pub end_ms: u64,
     /// Whether it has ended and still has ephemeral nodes.
     pub is_closing: bool,

@@ -161,7 +161,7 @@ impl Tree {
         let (parent_path, _) = path::split_deletable(path)?;
         let parent = self.locate(parent_path).ok_or(Code::NoNode)?;
         self.check(caller, parent.index, permission::DELETE)?;
-        // The parent of `//a` is the root, but no node has this path.
+        // This lookup also refuses `//a`: its parent is the root, but no node has this path.
         let at = self.locate(path).ok_or(Code::NoNode)?;
         next_version(self.node(at.index).version, version)?;
         if self.node(at.index).children() > 0 {
@@ -296,7 +296,7 @@ impl Tree {
         for (at, write) in writes.iter().enumerate() {
             let before = self.size_bytes();
             let result = match write {
-                // The decoder refuses them.
+                // Not reached in practice: the decoder refuses these operations in a `multi`.
                 Write::Multi(_) | Write::SetAcl { .. } | Write::RaiseCounters { .. } => {
                     Err(Code::Unimplemented)
                 }
@@ -313,7 +313,7 @@ impl Tree {
                 first_excess.get_or_insert((at, Code::QuotaExceeded));
             }
         }
-        // Later operations may have freed what an earlier one took.
+        // Check the final size, because later operations may have freed what an earlier one added.
         let size_max = caller.rules.bytes_max.unwrap_or(u64::MAX).max(size_at_start);
         if let Some((at, code)) = failure.or(first_excess.filter(|_| self.size_bytes() > size_max))
         {

@@ -117,7 +117,7 @@ fn far_above_the_limit_a_bounded_number_of_locks_is_left() {
     assert_eq!(taken, 1024);
 }
 
-/// Regression: each `setACL` of some dozen bytes copied the data of its node, however many a command had.
+/// Regression: each `setACL` of a few dozen bytes copied the data of its node, however many a command had.
 #[test]
 fn command_ends_after_it_has_rewritten_some_megabytes() {
     let mut member = Member::default();

@@ -436,7 +436,7 @@ fn t19_a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
     let ephemeral = |path| create_with(path, flag::EPHEMERAL);
     member.write_all(&caller, &[create("/a"), ephemeral("/a/1"), ephemeral("/2")]);
     member.write(&other, ephemeral("/3")).unwrap();
-    // A restart of the whole cluster ends no session, however long it took.
+    // A restart of the whole cluster expires no session, however long it took.
     let mut member = member.restarted();
     member.clock_ms = 3_600_000;
     member.entry(&[Command::StartTerm { unix_ms: 0 }]);

@@ -120,7 +120,7 @@ fn requests_and_responses_read_back() {
     }
 }
 
-/// Regression: after a wrong password, Java's clients reconnected forever instead of reporting that.
+/// Regression: after a wrong password, Java clients reconnected forever instead of reporting that.
 #[test]
 fn failed_sasl_requests_are_answered_with_a_null_token() {
     let mut out = Vec::new();

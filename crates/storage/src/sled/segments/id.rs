@@ -14,7 +14,8 @@ pub(crate) const END: &[u8] = &[APPEND_ONLY_PREFIXES[APPEND_ONLY_PREFIXES.len() 
 const PREFIX_SHIFT: u32 = u128::BITS - 2;
 /// The other bits.
 const REST_MASK: u128 = (1 << PREFIX_SHIFT) - 1;
-/// The code of each prefix. Ids are stored in files, so these must not change. Plus one, modulo 4, they are in order.
+/// The code of each prefix. Ids are stored in files, so these must not change. Adding one modulo 4 puts them in key
+/// order.
 const PREFIX_CODES: [u128; APPEND_ONLY_PREFIXES.len()] = [0b11, 0b00, 0b10];
 
 /// Whether pairs with this key are stored in segments.
@@ -58,7 +59,8 @@ impl Id {
         }
     }
 
-    /// The id of `key` if it has one. Otherwise an id at which a scan can start: no key from `key` on has a lower one.
+    /// The id of `key` if it has one. Otherwise a lower bound of the ids of all keys from `key` on, at which a scan can
+    /// start.
     pub(super) fn floor(key: &[u8]) -> Id {
         let (first, rest) = key.split_first().unwrap_or((&0, &[]));
         let Some(at) = APPEND_ONLY_PREFIXES.iter().rposition(|prefix| prefix <= first) else {

@@ -13,7 +13,7 @@ use super::segment::Segment;
 /// A single segment is rewritten only if that returns at least this much.
 const RETURNED_BYTES_MIN: u64 = 128 * 1024;
 
-/// How badly disk space is needed.
+/// How urgently disk space is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
     /// There is plenty.
@@ -34,7 +34,7 @@ pub(crate) struct Merge {
     pub(super) file_bytes: u64,
 }
 
-/// The merge that copies least among those that are due.
+/// Of the merges that are due, the one that copies the fewest bytes.
 pub(super) fn next(segments: &[Segment], segment_bytes: u64, urgency: Urgency) -> Option<Merge> {
     let runs = (0..segments.len()).flat_map(|at| [at..at + 1, at..at + 2]);
     let due = runs.filter_map(|run| {
@@ -48,7 +48,8 @@ pub(super) fn next(segments: &[Segment], segment_bytes: u64, urgency: Urgency) -
             (2, _) => is_closed && live_bytes <= segment_bytes,
             _ if is_closed && live_bytes == 0 => true,
             (_, Urgency::Normal) => false,
-            // The last segment gets removals all the time, and must not be rewritten for each of them.
+            // Use a higher threshold for the last segment: it gets removals all the time, and must not be rewritten for
+            // each.
             (_, Urgency::Short) if !is_closed => dead_bytes >= segment_bytes / 2,
             (_, Urgency::Short) => dead_bytes >= RETURNED_BYTES_MIN.max(file_bytes / 4),
             (_, Urgency::Full) => dead_bytes >= RETURNED_BYTES_MIN.max(file_bytes / 16),

@@ -84,7 +84,7 @@ impl Segments {
     }
 }
 
-/// Logs the first damage that a read has found. Its caller may only report it to a client.
+/// Logs the first damage that a read has found, because the caller of the read might report it only to a client.
 pub(crate) fn log_damage(error: &dyn std::error::Error) {
     tracing::error!(
         %error,

@@ -22,7 +22,7 @@ const BLOCK_BYTES: usize = 64 * 1024;
 const HEAD_BYTES: usize = 8;
 const ID_BYTES: usize = 16;
 
-/// The space that a removed pair takes in the catalog, at most. Its ids are in order, and compress well.
+/// The maximum space that a removed pair takes in the catalog. The ids are sorted and compress well.
 pub(crate) const TOMBSTONE_BYTES: u64 = 4;
 
 /// The name of the file of segment `number`.
@@ -284,7 +284,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// The bytes that the pairs that are not removed would take in another segment, at most.
+    /// An upper bound of the bytes that the live pairs would take in another segment.
     pub(super) fn live_bytes(&self, buffer: &mut Vec<u8>) -> io::Result<u64> {
         let mut bytes = 0;
         let _visited: ControlFlow<()> = self.visit(buffer, &mut |_, value| {

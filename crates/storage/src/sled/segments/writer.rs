@@ -17,7 +17,7 @@ use super::reader::Segments;
 use super::segment::{Block, BlockBuilder, Segment, file_name};
 use crate::sled::database::Database;
 
-/// A file is synced after this many bytes. More at once would block the disk for the write-ahead log.
+/// A file is synced after this many bytes. A larger sync would stall the write-ahead log on the same disk.
 const SYNC_EVERY_BYTES: usize = 512 * 1024;
 
 /// Maximum number of segments, roughly. A larger store gets larger segments, because each takes a file descriptor.
@@ -238,8 +238,8 @@ impl SegmentWriter {
         merge::next(&self.segments.list.read(), segment_bytes, urgency)
     }
 
-    /// Carries out `merge` if `claim` grants the space for it. Returns the number of written bytes; `None` if nothing
-    /// has changed.
+    /// Executes `merge` if `claim` grants the space for it. Returns the number of written bytes; `None` if nothing has
+    /// changed.
     pub(crate) fn merge(
         &mut self,
         merge: &Merge,
@@ -255,7 +255,7 @@ impl SegmentWriter {
         }
         let written = match copied {
             Ok(Some(written)) => written,
-            // The new file is gone, so it does not matter what became of the data that was written to it.
+            // A full disk is not fatal here: the new file was removed, so nothing depends on what was written to it.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.segments.report_damage(&error);
@@ -290,7 +290,8 @@ impl SegmentWriter {
             .collect();
         let mut buffer = Vec::new();
         if !claim(merge.file_bytes) {
-            // The estimate counts pairs, not bytes, so it only saves reading segments that are unlikely to fit.
+            // Check the estimate first. It is based on the number of pairs, not their size, so it serves only to avoid
+            // reading segments that are unlikely to fit.
             if !claim(merge.live_bytes) {
                 return Ok(None);
             }

@@ -12,10 +12,10 @@ use crate::sled::estimate::Estimate;
 use crate::sled::queue::Commit;
 use crate::sled::segments::Urgency;
 
-/// A flush is due once its commits need this part of the free space.
+/// A flush is due once its commits need more than the free space divided by this.
 const FLUSH_PART: u64 = 4;
 
-/// This part of the store's size is added to the reserve: enough to rewrite one segment, or sled's metadata.
+/// The store's size divided by this is added to the reserve: enough to rewrite one segment, or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
 /// With less than this above the reserve, segments are rewritten earlier. The largest command needs about as much.
@@ -83,7 +83,7 @@ impl Writer {
     fn wait_for_room(&mut self, commits: &mut Vec<Commit>) -> Result<usize, StorageError> {
         let first = self.estimate.with_net(&commits[..1]);
         let _pause = self.shared.volume.pause(self.needed_bytes(&first));
-        // An export has to end at its commit, so it cannot be part of what follows.
+        // Take the queued commits, too. This fails pending exports, because an export has to end exactly at its commit.
         commits.extend(self.shared.queue.take_all());
         let mut all = self.estimate.with_net(commits);
         loop {
@@ -113,7 +113,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Does the merge that copies least, if one is due and fits. Returns whether it makes sense to try again.
+    /// Runs the cheapest merge that is due, if it fits. Returns whether it makes sense to try again.
     pub(super) fn merge(&mut self) -> Result<bool, StorageError> {
         let volume = &self.shared.volume;
         let urgency = match volume.available_bytes().checked_sub(volume.reserve_bytes()) {
