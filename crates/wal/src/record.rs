@@ -14,8 +14,6 @@
 //! A later release may add kinds of records without a new format. A release that finds a valid record of an unknown
 //! kind must refuse the log: this is not a torn write.
 
-use super::segment::Identity;
-
 /// Size of a record's header in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
 /// Records start at multiples of this.
@@ -62,6 +60,15 @@ impl Kind {
             _ => None,
         }
     }
+}
+
+/// The owner of a log. Prevents opening the log of another member by mistake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Identity {
+    /// The cluster ID.
+    pub cluster_id: u64,
+    /// The member ID.
+    pub member_id: u64,
 }
 
 /// Distinguishes the records of one segment from all other bytes.

@@ -16,10 +16,10 @@ use super::error::WalError;
 use super::range_checksums::RangeChecksums;
 use super::record::{ALIGN, Kind, RecordHeader};
 use super::segment::{
-    Checkpoint, FORMAT_SALTED, SEGMENT_HEADER_BYTES, Scanner, Segment, SegmentHeader, ValidRecord,
+    Checkpoint, Cursor, FORMAT_SALTED, SEGMENT_HEADER_BYTES, Scanner, Segment, SegmentHeader,
+    ValidRecord,
 };
 use super::segment_index::{IndexPoint, SegmentIndex};
-use super::writer::Cursor;
 use super::{Options, Record, newest_marker};
 
 /// Minimum number of bytes to zero when the tail is truncated. Must cover the header of the torn record.

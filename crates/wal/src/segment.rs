@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::disk::{Disk, DiskFile};
 use super::error::WalError;
-use super::record::{self, NUMBER_MAX, RECORD_HEADER_BYTES, RecordHeader, SegmentKey};
+use super::record::{self, Identity, NUMBER_MAX, RECORD_HEADER_BYTES, RecordHeader, SegmentKey};
 
 /// Size of the header; the first record follows.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 4096;
@@ -34,15 +34,6 @@ const MAGIC: [u8; 8] = *b"QUORAWAL";
 const WORDS_AT: usize = 16;
 const CRC_AT: usize = SEGMENT_HEADER_BYTES - 4;
 const CHUNK_BYTES: usize = 256 * 1024;
-
-/// The owner of a log. Prevents opening the log of another member by mistake.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster ID.
-    pub cluster_id: u64,
-    /// The member ID.
-    pub member_id: u64,
-}
 
 /// The state that results from all records before a segment, without the entries themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -250,6 +241,26 @@ impl Segment {
     /// Wraps an operating system error on this file.
     pub(super) fn io(&self, action: &'static str, error: std::io::Error) -> WalError {
         WalError::io(action, &self.path, error)
+    }
+}
+
+/// The position of the next record.
+pub(super) struct Cursor {
+    pub(super) segment: Arc<Segment>,
+    /// Offset after the last record.
+    pub(super) offset: u64,
+    /// Checksum of the last record, or of the segment's header.
+    pub(super) crc: u32,
+    pub(super) next_lsn: u64,
+    /// Bytes of log in all earlier segments.
+    pub(super) position_base: u64,
+    pub(super) checkpoint: Checkpoint,
+}
+
+impl Cursor {
+    /// Whether at least half of the segment is unused.
+    pub(super) fn is_half_empty(&self) -> bool {
+        self.offset <= self.segment.bytes / 2
     }
 }
 

@@ -15,10 +15,10 @@ use fastrand::Rng;
 
 use super::error::WalError;
 use super::pool::SegmentPool;
-use super::record::{self, Kind, RecordHeader};
+use super::record::{self, Identity, Kind, RecordHeader};
 use super::recovery::Recovered;
 use super::segment::{
-    Checkpoint, FORMAT_SALTED, Identity, SEGMENT_HEADER_BYTES, Segment, SegmentHeader,
+    Checkpoint, Cursor, FORMAT_SALTED, SEGMENT_HEADER_BYTES, Segment, SegmentHeader,
 };
 use super::segment_index::{IndexPoint, SegmentIndex};
 use super::{Batch, FlushStats, Op, Options, Shared, Workers, newest_marker};
@@ -28,26 +28,6 @@ const LOG_WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A larger buffer is freed after the batch that needed it.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
-
-/// The position of the next record.
-pub(super) struct Cursor {
-    pub(super) segment: Arc<Segment>,
-    /// Offset after the last record.
-    pub(super) offset: u64,
-    /// Checksum of the last record, or of the segment's header.
-    pub(super) crc: u32,
-    pub(super) next_lsn: u64,
-    /// Bytes of log in all earlier segments.
-    pub(super) position_base: u64,
-    pub(super) checkpoint: Checkpoint,
-}
-
-impl Cursor {
-    /// Whether at least half of the segment is unused.
-    pub(super) fn is_half_empty(&self) -> bool {
-        self.offset <= self.segment.bytes / 2
-    }
-}
 
 /// The writer thread's state.
 pub(super) struct Writer {
