@@ -6,7 +6,6 @@ use crate::source::{paths_in, product_code};
 
 /// Import cycles that are older than this rule, as paths in their package. The list may only shrink.
 const KNOWN: &[&[&str]] = &[
-    &["sled", "sled/handles", "sled/pack", "sled/writer"],
     &["lease", "renewals"],
     &["watch/hub", "watch/stream"],
     &["net/connection", "net/listen"],

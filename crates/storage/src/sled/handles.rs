@@ -16,7 +16,9 @@ use ::sled::Config;
 use parking_lot::{Mutex, RwLock};
 
 use super::database::{Database, LEAF_FANOUT};
-use super::{SledOptions, manifest, storage_error};
+use super::error::storage_error;
+use super::manifest;
+use super::options::SledOptions;
 use crate::StorageError;
 
 /// zstd level of leaves. Higher levels cost more CPU than the saved disk space is worth.

@@ -25,12 +25,14 @@
 //! **Invariant:** the store opens with every commit up to some sequence number, which is at least the manifest's.
 
 mod database;
+mod error;
 mod estimate;
 mod export;
 mod handles;
 mod import;
 mod layout;
 mod manifest;
+mod options;
 mod overlay;
 mod pack;
 mod queue;
@@ -50,14 +52,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 use std::{fs, io, vec};
 
 use ::sled::InlineArray;
 use bytes::Bytes;
 use quorate_space::{Claim, Volume};
 
-use self::database::Database;
+use self::database::{Database, SEQ_KEY};
+use self::error::storage_error;
 use self::handles::{HandlePool, close_database, open_database};
 use self::layout::{DATABASE, SEGMENTS};
 use self::manifest::Manifest;
@@ -70,10 +72,7 @@ use crate::{Backend, Batch, StorageError};
 
 pub use self::export::{FileBlock, FileExport};
 pub use self::import::FileImport;
-
-/// Key of the sequence number of the last commit, the first key in sled. Keys with the same first byte are internal and
-/// hidden from callers.
-const SEQ_KEY: &[u8] = b"!seq";
+pub use self::options::SledOptions;
 
 /// A scan copies about this many bytes of pairs, then visits them without a lock.
 const SCAN_CHUNK_BYTES: usize = 256 * 1024;
@@ -87,45 +86,6 @@ const SCAN_CHUNKS_AHEAD: usize = 2;
 /// A scan reads every 16th key a second time with `get`. sled counts the reads of an iterator towards its cache only in
 /// batches and forgets them when the iterator is dropped, so a scan alone would never evict anything.
 const SCAN_TOUCH_EVERY: usize = 16;
-
-/// Tuning options of the store.
-#[derive(Debug, Clone)]
-pub struct SledOptions {
-    /// Bytes of leaves that sled keeps in memory after reading them from disk.
-    pub cache_bytes: usize,
-    /// Flush when the oldest unflushed commit reaches this age; later if flushes take long.
-    pub flush_interval: Duration,
-    /// Flush when this many writes are unflushed, which bounds the duration of a flush. The limit is twice as high
-    /// while flushes take long.
-    pub flush_writes_max: usize,
-    /// The same limit in bytes.
-    pub flush_bytes_max: usize,
-    /// Reopen sled after this many written bytes, which it keeps in memory until then. The limit is up to three times
-    /// as high if reopening takes long because the disk is slow.
-    pub reopen_bytes: usize,
-    /// Start a new segment of append-only pairs when the current one has reached this size.
-    pub segment_bytes: u64,
-    /// While less disk space than this is free, look up the leaves that a flush will write, and return free space within
-    /// files to the file system after each flush.
-    pub low_space_bytes: u64,
-    /// The disk space that the store shares with the rest of the member. `None` if it has the disk to itself.
-    pub volume: Option<Arc<Volume>>,
-}
-
-impl Default for SledOptions {
-    fn default() -> Self {
-        SledOptions {
-            cache_bytes: 8 << 20,
-            flush_interval: Duration::from_secs(1),
-            flush_writes_max: 50_000,
-            flush_bytes_max: 8 << 20,
-            reopen_bytes: 16 << 20,
-            segment_bytes: 4 << 20,
-            low_space_bytes: 1 << 30,
-            volume: None,
-        }
-    }
-}
 
 /// An ordered map of bytes in a directory.
 pub struct SledBackend {
@@ -479,21 +439,6 @@ fn claim_space_to_open(
 
 fn open_failed(dir: &Path, error: io::Error) -> StorageError {
     storage_error(format!("open the state in {}", dir.display()), error)
-}
-
-/// Converts an error of `action`: removes the chain of source locations that sled puts in front of the message, and
-/// adds advice if the disk is full.
-fn storage_error(action: String, error: io::Error) -> StorageError {
-    let text = error.to_string();
-    let message = match text.rfind(" -> ") {
-        Some(at) if text.starts_with("sled:") => &text[at + " -> ".len()..],
-        _ => &text,
-    };
-    let advice = match error.kind() {
-        io::ErrorKind::StorageFull => "; free some disk space and start the member again",
-        _ => "",
-    };
-    StorageError::new(action, io::Error::new(error.kind(), format!("{message}{advice}")))
 }
 
 /// Records in the manifest that the database contains every commit up to `seq`.

@@ -15,8 +15,7 @@ use std::io;
 
 use ::sled::{Batch, InlineArray};
 
-use super::SEQ_KEY;
-use super::database::{Database, LEAF_FANOUT};
+use super::database::{Database, LEAF_FANOUT, SEQ_KEY};
 use super::handles::HandlePool;
 
 /// Records that are read, and moved if necessary, in one step. This locks readers out for about 2 ms.

@@ -21,18 +21,19 @@ use std::{io, mem, thread};
 use bytes::Bytes;
 use quorate_space::{Claim, Volume};
 
-use super::database::{Database, LEAF_FANOUT};
+use super::database::{Database, LEAF_FANOUT, SEQ_KEY};
+use super::error::storage_error;
 use super::estimate::Estimate;
 use super::export::{ExportRequest, Exports, TOO_MANY_CHANGES};
 use super::handles::{HandlePool, close_database, open_database};
 use super::layout::DATABASE;
 use super::manifest::Manifest;
+use super::options::SledOptions;
 use super::pack::{self, Packer};
 use super::queue::{Commit, Queue, Work, write_bytes};
 use super::segments::{self, SegmentWriter};
 use super::slots::SlotMap;
 use super::usage::{Flushed, Usage};
-use super::{SEQ_KEY, SledOptions, storage_error};
 use crate::StorageError;
 
 /// Approximate memory use of a leaf entry in addition to its key and value.
