@@ -14,7 +14,6 @@ pub(crate) mod files;
 pub(crate) mod fuzz;
 pub(crate) mod history;
 pub(crate) mod load;
-pub(crate) mod memory;
 pub(crate) mod power_loss;
 pub(crate) mod program;
 pub(crate) mod redis;

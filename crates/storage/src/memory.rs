@@ -25,10 +25,26 @@ impl Memory {
         Memory::default()
     }
 
+    /// An independent store with the same pairs.
+    pub fn copy(&self) -> Memory {
+        Memory::from(self.pairs())
+    }
+
+    /// A copy of all pairs.
+    pub fn pairs(&self) -> BTreeMap<Bytes, Bytes> {
+        self.map.read().clone()
+    }
+
     fn chunk(&self, from: Bound<&[u8]>, end: &[u8]) -> Vec<(Bytes, Bytes)> {
         let map = self.map.read();
         let range = map.range::<[u8], _>((from, Bound::Excluded(end)));
         range.take(SCAN_CHUNK).map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+}
+
+impl From<BTreeMap<Bytes, Bytes>> for Memory {
+    fn from(pairs: BTreeMap<Bytes, Bytes>) -> Memory {
+        Memory { map: RwLock::new(pairs) }
     }
 }
 

@@ -23,13 +23,13 @@ use quorate::pb::quorate::peer::{
     VoterSet, entry,
 };
 use quorate::state::{Options, Position, SnapshotReader, State};
+use quorate::storage::memory::Memory;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::support::conformance::client::{Client, Metadata};
 use crate::support::fuzz::fuzz;
-use crate::support::memory::Map;
 use crate::support::server::{Launch, Place, Server, program_under_test};
 
 /// How long to wait for the response to a call; some calls never get one.
@@ -141,7 +141,7 @@ impl Cluster {
     /// A snapshot stream of a state after the entry `index`.
     fn snapshot(&self, index: u64) -> Vec<Vec<u8>> {
         let mut state =
-            State::open(Arc::new(Map::default()), Options { value_cache_bytes: 0 }).unwrap();
+            State::open(Arc::new(Memory::default()), Options { value_cache_bytes: 0 }).unwrap();
         let stored =
             StoredMembership { log_id: self.log_id(0, 0), membership: Some(self.membership()) };
         let at = |index| Position { index, term: 5, leader: self.ids[1] };

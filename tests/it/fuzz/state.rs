@@ -3,6 +3,7 @@
 //! Every command that can be decoded is applied or refused, identically on two states with different caches, and the
 //! result reopens as the same state. A storage with arbitrary pairs either fails to open, or opens as a working state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,9 +22,9 @@ use quorate::pb::quorate::command::{
 use quorate::state::{
     HashJob, History, HistoryLimits, Options, Position, SnapshotReader, SnapshotWriter, State,
 };
+use quorate::storage::memory::Memory;
 
 use crate::support::fuzz::fuzz;
-use crate::support::memory::Map;
 
 /// Log entries, kept encoded, so that a malformed one does not affect the others.
 #[derive(Clone, PartialEq, Message)]
@@ -136,12 +137,12 @@ fn logs() -> Vec<Vec<u8>> {
     vec![apart.encode_to_vec(), together.encode_to_vec()]
 }
 
-fn open(backend: Arc<Map>, value_cache_bytes: usize) -> State<Map> {
+fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State<Memory> {
     State::open(backend, Options { value_cache_bytes }).unwrap()
 }
 
 /// A textual dump of everything that a state can be queried for.
-fn contents(state: &State<Map>) -> String {
+fn contents(state: &State<Memory>) -> String {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut plan = state.range(&all).unwrap();
     while !plan.is_complete() {
@@ -168,9 +169,9 @@ fn contents(state: &State<Map>) -> String {
     )
 }
 
-fn through_snapshot(state: &State<Map>) -> State<Map> {
+fn through_snapshot(state: &State<Memory>) -> State<Memory> {
     let mut reader = SnapshotReader::new(state);
-    let fresh = Arc::new(Map::default());
+    let fresh = Arc::new(Memory::default());
     let mut writer = SnapshotWriter::new(&*fresh);
     while let Some(chunk) = reader.next_chunk(&**state.backend(), 100).unwrap() {
         writer.write_chunk(chunk).unwrap();
@@ -179,7 +180,7 @@ fn through_snapshot(state: &State<Map>) -> State<Map> {
     open(fresh, 100)
 }
 
-fn read_history(state: &State<Map>) {
+fn read_history(state: &State<Memory>) {
     let Ok(mut history) = History::new(state, state.compact_revision().max(1)) else { return };
     let step = HistoryLimits { events_max: 10, bytes_max: 1000 };
     while history.next() <= history.last() {
@@ -190,7 +191,7 @@ fn read_history(state: &State<Map>) {
 }
 
 /// Applies `log` and returns the results; an error if the member would stop.
-fn apply_all(state: &mut State<Map>, log: &Log) -> Result<String, String> {
+fn apply_all(state: &mut State<Memory>, log: &Log) -> Result<String, String> {
     let mut contents = String::new();
     for bytes in &log.proposals {
         let Ok(proposal) = Proposal::decode(bytes.clone()) else { continue };
@@ -247,27 +248,28 @@ fn fuzz_stored_pairs() {
     let end = state.applied().unwrap().index;
     apply_all(&mut state, &Log::decode(&log[..]).unwrap()).unwrap();
     assert!(state.applied().unwrap().index > end);
-    let pairs = state.backend().pairs.lock().clone();
+    let pairs = state.backend().pairs();
     let pairs = pairs.into_iter().map(|(key, value)| StoredPair { key, value }).collect();
     let samples = [Stored { pairs }.encode_to_vec()];
     fuzz("stored_pairs", "--test it fuzz_stored_pairs", &samples, |input, random| {
         let Ok(stored) = Stored::decode(input) else { return };
-        let map = Arc::new(Map::default());
-        let pairs = stored.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();
+        let pairs = stored.pairs.into_iter().map(|pair| (pair.key, pair.value));
         // Half of the inputs are written as a snapshot, which may refuse them, the others directly to the storage.
         let is_snapshot = random.bool();
-        if is_snapshot {
-            let Ok(()) = SnapshotWriter::new(&*map).write_chunk(pairs) else { return };
+        let map = if is_snapshot {
+            let map = Arc::new(Memory::default());
+            let Ok(()) = SnapshotWriter::new(&*map).write_chunk(pairs.collect()) else { return };
+            map
         } else {
-            map.pairs.lock().extend(pairs);
-        }
+            Arc::new(Memory::from(pairs.collect::<BTreeMap<_, _>>()))
+        };
         let Ok(mut state) = State::open(map, Options { value_cache_bytes: 100 }) else { return };
         use_state(&mut state, random);
     });
 }
 
 /// Uses a state that opened, which must not cause a panic.
-fn use_state(state: &mut State<Map>, random: &mut Rng) {
+fn use_state(state: &mut State<Memory>, random: &mut Rng) {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     if let Ok(mut plan) = state.range(&all) {
         while !plan.is_complete() {
@@ -297,15 +299,14 @@ fn use_state(state: &mut State<Map>, random: &mut Rng) {
 fn storage_with_a_wrong_last_revision_is_refused() {
     let mut state = open(Arc::default(), 0);
     apply_all(&mut state, &Log::decode(&logs()[0][..]).unwrap()).unwrap();
-    let pairs = state.backend().pairs.lock().clone();
+    let pairs = state.backend().pairs();
     for (revision, is_right) in [(-1, false), (0, true), (1, false), (1 << 40, false)] {
-        let map = Map::default();
-        *map.pairs.lock() = pairs.clone();
+        let mut changed = pairs.clone();
         let mut position = pairs[&b"mposition"[..]].to_vec();
         let (_, last) = position.split_last_chunk_mut::<8>().unwrap();
         *last = (state.revision() + revision).to_be_bytes();
-        map.pairs.lock().insert(Bytes::from_static(b"mposition"), position.into());
-        let opened = State::open(Arc::new(map), Options { value_cache_bytes: 0 });
+        changed.insert(Bytes::from_static(b"mposition"), position.into());
+        let opened = State::open(Arc::new(Memory::from(changed)), Options { value_cache_bytes: 0 });
         assert_eq!(opened.is_ok(), is_right, "{revision} more");
     }
 }

@@ -23,8 +23,8 @@ use quorate::state::{
     RangeResult, RecordSizes, RequestError, Response, SizesStep, SnapshotReader, SnapshotWriter,
     State,
 };
+use quorate::storage::memory::Memory;
 
-use crate::support::memory::Map;
 use crate::support::seed;
 use crate::support::store::{Pairs as Store, holds, inside, select};
 
@@ -477,7 +477,7 @@ fn draw_command(random: &mut Rng, model: &Model) -> Command {
 }
 
 /// Applies an entry and returns the result of each command.
-fn apply(state: &mut State<Map>, index: u64, commands: &[Command]) -> Vec<Applied> {
+fn apply(state: &mut State<Memory>, index: u64, commands: &[Command]) -> Vec<Applied> {
     let position = Position { index, term: 1, leader: 1 };
     let applied = state.apply(position, index, commands).unwrap();
     let tell = |applied: &quorate::state::Applied| {
@@ -499,12 +499,12 @@ fn apply(state: &mut State<Map>, index: u64, commands: &[Command]) -> Vec<Applie
     applied.iter().map(tell).collect()
 }
 
-fn open(backend: Arc<Map>, value_cache_bytes: usize) -> State<Map> {
+fn open(backend: Arc<Memory>, value_cache_bytes: usize) -> State<Memory> {
     State::open(backend, Options { value_cache_bytes }).unwrap()
 }
 
 /// Panics unless the record lengths in the index match the storage.
-fn lengths_agree(state: &State<Map>) {
+fn lengths_agree(state: &State<Memory>) {
     let mut export = Export::new(state);
     let mut outline = RecordSizes::default();
     while outline.step(&export, state, 50) == SizesStep::More {}
@@ -515,7 +515,7 @@ fn lengths_agree(state: &State<Map>) {
     assert_eq!(applied, stored);
 }
 
-fn hash(state: &State<Map>, revision: i64) -> HashResult {
+fn hash(state: &State<Memory>, revision: i64) -> HashResult {
     let mut job = HashJob::new(state, revision).unwrap();
     loop {
         if let Some(answer) = job.step(state, 50).unwrap() {
@@ -524,9 +524,9 @@ fn hash(state: &State<Map>, revision: i64) -> HashResult {
     }
 }
 
-fn through_snapshot(state: &mut State<Map>, random: &mut Rng) -> State<Map> {
+fn through_snapshot(state: &mut State<Memory>, random: &mut Rng) -> State<Memory> {
     let mut reader = SnapshotReader::new(state);
-    let fresh = Arc::new(Map::default());
+    let fresh = Arc::new(Memory::default());
     let mut writer = SnapshotWriter::new(&*fresh);
     while let Some(chunk) = reader.next_chunk(&**state.backend(), random.usize(..400)).unwrap() {
         writer.write_chunk(chunk).unwrap();
@@ -543,12 +543,12 @@ fn through_snapshot(state: &mut State<Map>, random: &mut Rng) -> State<Map> {
     copy
 }
 
-fn finish_compaction(state: &mut State<Map>) {
+fn finish_compaction(state: &mut State<Memory>) {
     while state.compact_step(7).unwrap() == CompactStep::More {}
     assert!(!state.compaction_pending());
 }
 
-fn check_leases(state: &State<Map>, model: &Model) {
+fn check_leases(state: &State<Memory>, model: &Model) {
     let ends: BTreeMap<_, _> =
         state.leases().map(|term| (term.id, (term.ttl_seconds, term.expires_at_ms))).collect();
     assert_eq!(ends, model.leases);
@@ -559,7 +559,7 @@ fn check_leases(state: &State<Map>, model: &Model) {
     }
 }
 
-fn check_reads(state: &State<Map>, model: &Model, random: &mut Rng) {
+fn check_reads(state: &State<Memory>, model: &Model, random: &mut Rng) {
     let request = draw_range(random, state.revision());
     let rev = request.revision;
     match state.range(&request) {
@@ -623,6 +623,6 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     // Lease renewals may be stored in different places; a snapshot stores them with their leases.
     let [copy_of_one, copy_of_two] =
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
-    assert_eq!(*copy_of_one.backend().pairs.lock(), *copy_of_two.backend().pairs.lock());
+    assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());
     assert_eq!(hash(&one, 0), hash(&two, 0));
 }
