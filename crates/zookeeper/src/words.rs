@@ -354,11 +354,6 @@ pub fn isro(is_serving: bool, is_read_only: bool) -> &'static str {
     }
 }
 
-/// `crst`, after the statistics of connections were reset.
-pub const CRST: &str = "Connection stats reset.\n";
-/// `srst`, after the statistics of the server were reset.
-pub const SRST: &str = "Server stats reset.\n";
-
 #[cfg(test)]
 mod tests {
     use super::*;
