@@ -91,22 +91,22 @@ fn attributes<'a>(item: Item<'a>) -> impl FnMut(&Step) -> Option<ValueRef<'a>> {
     }
 }
 
-/// Adds to `found` the values at all paths of `projection` and at their prefixes. The paths are relative to `place`,
+/// Adds to `found` the values at all paths of `projection` and at their prefixes. The paths are relative to `prefix`,
 /// and `child` looks up their first step.
 fn find_all<'a>(
     projection: &Projection,
     mut child: impl FnMut(&Step) -> Option<ValueRef<'a>>,
-    place: &mut Vec<Step>,
+    prefix: &mut Vec<Step>,
     found: &mut BTreeMap<Vec<Step>, ValueRef<'a>>,
 ) {
     for (step, rest) in &projection.steps {
         let Some(value) = child(step) else { continue };
-        place.push(step.clone());
-        found.insert(place.clone(), value);
+        prefix.push(step.clone());
+        found.insert(prefix.clone(), value);
         if !rest.steps.is_empty() {
-            find_all(rest, children(value), place, found);
+            find_all(rest, children(value), prefix, found);
         }
-        place.pop();
+        prefix.pop();
     }
 }
 
@@ -124,27 +124,27 @@ pub(crate) fn size(value: ValueRef<'_>) -> Option<u64> {
 }
 
 /// The value of an operand.
-enum Found<'a> {
-    There(ValueRef<'a>),
+enum OperandValue<'a> {
+    Borrowed(ValueRef<'a>),
     Computed(Value),
 }
 
-impl Found<'_> {
+impl OperandValue<'_> {
     fn view(&self) -> ValueRef<'_> {
         match self {
-            Found::There(value) => *value,
-            Found::Computed(value) => value.view(),
+            OperandValue::Borrowed(value) => *value,
+            OperandValue::Computed(value) => value.view(),
         }
     }
 }
 
-fn find<'a>(values: &Values<'a>, operand: &'a Operand) -> Option<Found<'a>> {
+fn find<'a>(values: &Values<'a>, operand: &'a Operand) -> Option<OperandValue<'a>> {
     match operand {
-        Operand::Value(value) => Some(Found::There(value.view())),
-        Operand::Path(path) => values.get(path).map(Found::There),
+        Operand::Value(value) => Some(OperandValue::Borrowed(value.view())),
+        Operand::Path(path) => values.get(path).map(OperandValue::Borrowed),
         Operand::Size(path) => {
             let size = size(values.get(path)?)?;
-            Some(Found::Computed(Value::from(Number::from(size))))
+            Some(OperandValue::Computed(Value::from(Number::from(size))))
         }
     }
 }

@@ -7,7 +7,7 @@ use super::capacity::{Consumed, read_halves};
 use super::fields::{Fields, Report, TableName};
 use super::item::{ItemRequest, Verb};
 use super::key;
-use super::lookup::{Found, Lookup, check_projections};
+use super::lookup::{Lookup, LookupItems, check_projections};
 use super::reply::{ManyWrite, Reply};
 use crate::error::Error;
 use crate::json::{JSON_BYTES_MAX, Object};
@@ -129,8 +129,8 @@ pub(crate) struct BatchGet {
 
 /// What BatchGetItem has found so far.
 #[derive(Debug)]
-pub(crate) struct BatchFound {
-    pub(crate) found: Vec<Found>,
+pub(crate) struct BatchItems {
+    pub(crate) found: Vec<LookupItems>,
     /// The size of the items.
     bytes: usize,
     pub(crate) is_complete: bool,
@@ -177,19 +177,19 @@ impl BatchGet {
         Ok(BatchGet { lookups, parameters, report })
     }
 
-    pub(crate) fn select(&self, tables: &Tables) -> Result<BatchFound, Error> {
+    pub(crate) fn select(&self, tables: &Tables) -> Result<BatchItems, Error> {
         if self.lookups.iter().any(|lookup| tables.table(lookup.table.name()).is_none()) {
             return Err(Error::no_table());
         }
         let found = self.lookups.iter().map(|lookup| lookup.begin(tables));
         let found = found.collect::<Result<_, _>>()?;
-        let mut found = BatchFound { found, bytes: 0, is_complete: false };
+        let mut found = BatchItems { found, bytes: 0, is_complete: false };
         self.select_more(tables, &mut found)?;
         Ok(found)
     }
 
     /// Copies the next items. The batch is complete when it has all items or the maximum size of a response.
-    pub(crate) fn select_more(&self, tables: &Tables, batch: &mut BatchFound) -> Result<(), Error> {
+    pub(crate) fn select_more(&self, tables: &Tables, batch: &mut BatchItems) -> Result<(), Error> {
         let end = batch.bytes + BYTES_AT_ONCE;
         for (lookup, found) in self.lookups.iter().zip(&mut batch.found) {
             let table = found.copies.table(tables, lookup.table.name())?;
@@ -208,7 +208,7 @@ impl BatchGet {
         Ok(())
     }
 
-    pub(crate) fn body(&self, batch: &BatchFound) -> Vec<u8> {
+    pub(crate) fn body(&self, batch: &BatchItems) -> Vec<u8> {
         let mut out = Vec::new();
         let mut body = Object::new(&mut out);
         let mut responses = body.object("Responses");

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::expression::parser::Placeholders;
 use crate::json::Object;
 use crate::tables::Tables;
-use crate::tables::key::{Key, Placed};
+use crate::tables::key::{AsKeyRef, Key};
 use crate::tables::table::Table;
 use crate::tape::Json;
 use crate::value::{Value, read};
@@ -39,7 +39,7 @@ pub(crate) struct Lookup {
 
 /// The items that a [`Lookup`] has copied so far.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LookupItems {
     /// All keys.
     pub(crate) keys: Vec<Key>,
     pub(crate) copies: Copies,
@@ -66,7 +66,7 @@ impl Lookup {
     }
 
     /// Checks the request against its table. Reads no items yet.
-    pub(crate) fn begin(&self, tables: &Tables) -> Result<Found, Error> {
+    pub(crate) fn begin(&self, tables: &Tables) -> Result<LookupItems, Error> {
         let table = tables.table(self.table.name()).ok_or_else(Error::no_table)?;
         let schema = &table.definition.keys;
         key::check_paths(table, &self.selection.paths.iter().collect::<Vec<_>>())?;
@@ -78,15 +78,15 @@ impl Lookup {
             return Err(Error::validation("Provided list of item keys contains duplicates"));
         }
         let paths = self.selection.paths.len();
-        Ok(Found { keys, copies: Copies::new(table, None), sizes: Vec::new(), paths })
+        Ok(LookupItems { keys, copies: Copies::new(table, None), sizes: Vec::new(), paths })
     }
 }
 
-impl Found {
+impl LookupItems {
     /// Copies the item of the next key, and returns its size, or 0 if there is no item. Returns `None` if it is larger
     /// than `bytes_max`.
     pub(crate) fn copy_next(&mut self, table: &Table, bytes_max: usize) -> Option<usize> {
-        let row = table.row(self.keys.get(self.sizes.len())?.place());
+        let row = table.row(self.keys.get(self.sizes.len())?.key_ref());
         let size = row.map(|row| row.item(&table.definition.keys).size());
         if size.is_some_and(|size| size > bytes_max) {
             return None;
@@ -123,14 +123,14 @@ impl GetItem {
         Ok(GetItem { lookup: Lookup::parse(&fields, table, key)?, report })
     }
 
-    pub(crate) fn select(&self, tables: &Tables) -> Result<Found, Error> {
+    pub(crate) fn select(&self, tables: &Tables) -> Result<LookupItems, Error> {
         let mut found = self.lookup.begin(tables)?;
         let table = found.copies.table(tables, self.lookup.table.name())?;
         found.copy_next(table, usize::MAX);
         Ok(found)
     }
 
-    pub(crate) fn body(&self, found: &Found) -> Vec<u8> {
+    pub(crate) fn body(&self, found: &LookupItems) -> Vec<u8> {
         let mut out = Vec::new();
         let mut body = Object::new(&mut out);
         for item in found.copies.items() {

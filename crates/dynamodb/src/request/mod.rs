@@ -25,11 +25,11 @@ mod transact;
 
 use std::sync::Arc;
 
-use batch::{BatchFound, BatchGet, BatchWrite};
+use batch::{BatchGet, BatchItems, BatchWrite};
 pub use changes::{ChangePage, ReadChanges};
 use fields::{Fields, TableName};
 use item::{ItemOperation, Verb};
-use lookup::{Found, GetItem};
+use lookup::{GetItem, LookupItems};
 use page::Page;
 use reply::Reply;
 use search::Search;
@@ -101,10 +101,10 @@ pub struct ReadPage(Copied);
 
 #[derive(Debug)]
 enum Copied {
-    Item(Found),
+    Item(LookupItems),
     Search(Page),
-    Batch(BatchFound),
-    Transaction(Vec<Found>),
+    Batch(BatchItems),
+    Transaction(Vec<LookupItems>),
     /// The whole response.
     Body(Vec<u8>),
 }
@@ -381,8 +381,8 @@ impl ReadPage {
         match &self.0 {
             Copied::Item(found) => found.work(),
             Copied::Search(page) => page.work(),
-            Copied::Batch(batch) => batch.found.iter().map(Found::work).sum(),
-            Copied::Transaction(found) => found.iter().map(Found::work).sum(),
+            Copied::Batch(batch) => batch.found.iter().map(LookupItems::work).sum(),
+            Copied::Transaction(found) => found.iter().map(LookupItems::work).sum(),
             Copied::Body(_) => 0,
         }
     }

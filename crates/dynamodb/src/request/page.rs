@@ -101,13 +101,13 @@ impl Search {
         let mut last = None;
         let mut bytes = 0;
         for _ in 0..ROWS_AT_ONCE {
-            let Some((place, row)) = rows.next() else {
+            let Some((key, row)) = rows.next() else {
                 page.is_complete = true;
                 page.goes_on = false;
                 return;
             };
             self.add(source, page, row);
-            last = Some(place);
+            last = Some(key);
             let is_full = page.table_bytes + page.index_bytes >= PAGE_BYTES_MAX
                 || page.searched_bytes >= SEARCHED_BYTES_MAX;
             page.is_complete = is_full || page.scanned >= self.limit;
@@ -116,8 +116,8 @@ impl Search {
                 break;
             }
         }
-        if let Some(place) = last {
-            page.range.resume(place, self.is_forward);
+        if let Some(key) = last {
+            page.range.resume(key, self.is_forward);
         }
         // Only a Query on the table itself can tell that its range has ended.
         let is_open = self.keys.is_none() || source.index.is_some();

@@ -14,7 +14,7 @@ use crate::tables::definition::SecondaryIndex;
 use crate::tables::index::Index;
 use crate::tables::index::too_long;
 use crate::tables::key::{
-    HASH_BYTES_MAX, Key, KeyAttribute, KeyRange, KeySchema, Place, Placed, RANGE_BYTES_MAX,
+    AsKeyRef, HASH_BYTES_MAX, Key, KeyAttribute, KeyRange, KeyRef, KeySchema, RANGE_BYTES_MAX,
 };
 use crate::tables::row::Row;
 use crate::tables::table::Table;
@@ -199,10 +199,10 @@ impl<'a> Source<'a> {
         range: &'a KeyRange,
         hash: Option<&'a Value>,
         is_forward: bool,
-    ) -> Box<dyn Iterator<Item = (Place<'a>, &'a Row)> + 'a> {
+    ) -> Box<dyn Iterator<Item = (KeyRef<'a>, &'a Row)> + 'a> {
         let table = self.table;
         let Some((index, definition)) = self.index else {
-            let rows = table.scan(range).map(|row| (row.place(), row));
+            let rows = table.scan(range).map(|row| (row.key_ref(), row));
             return if is_forward { Box::new(rows) } else { Box::new(rows.rev()) };
         };
         let has_range = definition.keys.range.is_some();
@@ -214,7 +214,7 @@ impl<'a> Source<'a> {
         };
         let row = move |entry: &'a Key| {
             let row = table.row(entry.item_of_entry(has_range)?).filter(is_inside)?;
-            Some((entry.place(), row))
+            Some((entry.key_ref(), row))
         };
         if is_forward {
             Box::new(entries.filter_map(row))
@@ -285,7 +285,7 @@ impl Search {
                         "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with correct Segment. TotalSegments: {count} Segment: {segment}"
                     )));
                 }
-                range.resume(start.place(), self.is_forward);
+                range.resume(start.key_ref(), self.is_forward);
             }
             return Ok(range);
         };
@@ -297,7 +297,7 @@ impl Search {
         let start = start.map(|value| value.payload).unwrap_or_default();
         let mut range = range(start);
         let is_inside = range.contains(&key);
-        range.resume(key.place(), self.is_forward);
+        range.resume(key.key_ref(), self.is_forward);
         let fault = if source.has_single_items() {
             "The provided exclusive start key is invalid"
         } else {

@@ -6,7 +6,7 @@
 use super::capacity::Consumed;
 use super::fields::{Fields, Report, entry_of};
 use super::item::{ItemRequest, Verb};
-use super::lookup::{Found, Lookup, check_projections};
+use super::lookup::{Lookup, LookupItems, check_projections};
 use super::reply::{ManyWrite, Reply};
 use crate::digest::digest;
 use crate::error::{Error, Reason};
@@ -14,7 +14,7 @@ use crate::expression::parser::check_copied;
 use crate::json::{JSON_BYTES_MAX, Object};
 use crate::tables::Tables;
 use crate::tables::command::{ItemWrite, Token, check_distinct};
-use crate::tables::key::Placed;
+use crate::tables::key::AsKeyRef;
 use crate::tables::write::TRANSACTION_BYTES_MAX;
 use crate::tape::{Elements, Json};
 use crate::value::read;
@@ -98,7 +98,7 @@ impl TransactWrite {
         let writes = all_or_reasons(writes.collect())?;
         check_distinct(&writes)?;
         let reported = pairs.zip(&writes).map(|((request, table), write)| {
-            let row = table.row(write.key.place()).filter(|_| reports_units);
+            let row = table.row(write.key.key_ref()).filter(|_| reports_units);
             ManyWrite {
                 table: request.table.clone(),
                 collection: request.collection(table).filter(|_| self.reports_collection),
@@ -170,7 +170,7 @@ impl TransactGet {
     }
 
     /// Copies all items in one step, so that they are from the same point in time.
-    pub(crate) fn select(&self, tables: &Tables) -> Result<Vec<Found>, Error> {
+    pub(crate) fn select(&self, tables: &Tables) -> Result<Vec<LookupItems>, Error> {
         if self.lookups.iter().any(|lookup| tables.table(lookup.table.name()).is_none()) {
             return Err(Error::no_table());
         }
@@ -192,7 +192,7 @@ impl TransactGet {
         Ok(found)
     }
 
-    pub(crate) fn body(&self, found: &[Found]) -> Result<Vec<u8>, Error> {
+    pub(crate) fn body(&self, found: &[LookupItems]) -> Result<Vec<u8>, Error> {
         let mut out = Vec::new();
         let mut body = Object::new(&mut out);
         let pairs = self.lookups.iter().zip(found);

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::command::{AccessKey, TableUpdate};
 use super::definition::{Billing, Definition, SecondaryIndex, WHOLE_TABLE};
 use super::index::{Index, Rule};
-use super::key::{Key, KeyAttribute, KeySchema, Place, Placed};
+use super::key::{AsKeyRef, Key, KeyAttribute, KeyRef, KeySchema};
 use super::outcome::{Done, Summary};
 use super::records::{ACCESS_KEY, TABLE, gone};
 use super::state::Tables;
@@ -149,10 +149,10 @@ fn update_warm(table: &mut Table, update: &TableUpdate) {
 
 /// The entries of the TTL index, ordered by expiry time, which is in their `hash` field.
 fn expiring(table: &Table, unix_seconds: u64) -> Option<impl Iterator<Item = &Key>> {
-    let oldest = Place { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
+    let oldest = KeyRef { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
     let (index, _) = table.expiry()?;
-    let from = (Bound::Included(&oldest as &dyn Placed), Bound::Unbounded);
-    Some(index.entries.range::<dyn Placed, _>(from))
+    let from = (Bound::Included(&oldest as &dyn AsKeyRef), Bound::Unbounded);
+    Some(index.entries.range::<dyn AsKeyRef, _>(from))
 }
 
 /// The table `name`, to be changed.
@@ -346,7 +346,7 @@ impl Tables {
                 if logged >= EXPIRED_BYTES_MAX || removed >= step_bytes {
                     return Ok(Done::Nothing);
                 }
-                removed += table.row(key.place()).map_or(0, |row| row.attributes().len());
+                removed += table.row(key.key_ref()).map_or(0, |row| row.attributes().len());
                 let len = table.log_change(key, None, cause, &mut self.writer);
                 logged += len;
                 self.stream_bytes += counted_bytes(len);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::definition::{SecondaryIndex, put_option, read_option};
 use super::key::{
-    HASH_BYTES_MAX, Key, KeyRange, KeySchema, Place, Placed, RANGE_BYTES_MAX, between,
+    AsKeyRef, HASH_BYTES_MAX, Key, KeyRange, KeyRef, KeySchema, RANGE_BYTES_MAX, between,
 };
 use super::row::{OVERHEAD, Row};
 use crate::codec::{Reader, put_bytes};
@@ -57,8 +57,8 @@ impl Index {
     }
 
     /// Whether the index covers the item at `key`.
-    pub(crate) fn covers(&self, key: Place<'_>) -> bool {
-        self.cursor.as_ref().is_none_or(|cursor| key <= cursor.place())
+    pub(crate) fn covers(&self, key: KeyRef<'_>) -> bool {
+        self.cursor.as_ref().is_none_or(|cursor| key <= cursor.key_ref())
     }
 
     /// The index entry of an item with this key; `None` if the item is not in the index.
@@ -93,7 +93,9 @@ impl Index {
         range: &'a KeyRange,
     ) -> impl DoubleEndedIterator<Item = &'a Key> {
         let bounds = range.bounds();
-        bounds.into_iter().flat_map(|bounds| self.entries.range::<dyn Placed, _>(between(&bounds)))
+        bounds
+            .into_iter()
+            .flat_map(|bounds| self.entries.range::<dyn AsKeyRef, _>(between(&bounds)))
     }
 
     /// Refuses an item whose attributes are not valid as keys of this index. Absent attributes are allowed.
@@ -160,8 +162,8 @@ impl Index {
             last = Some(row);
         }
         if let Some(row) = last {
-            let place = row.place();
-            self.cursor = Some(Key { bytes: place.bytes.into(), hash: place.hash as u32 });
+            let key = row.key_ref();
+            self.cursor = Some(Key { bytes: key.bytes.into(), hash: key.hash as u32 });
         }
     }
 

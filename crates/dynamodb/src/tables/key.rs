@@ -70,42 +70,42 @@ fn long_hash(value: &[u8]) -> u64 {
 }
 
 /// An element that is sorted by a hash and bytes.
-pub(crate) trait Placed {
-    fn place(&self) -> Place<'_>;
+pub(crate) trait AsKeyRef {
+    fn key_ref(&self) -> KeyRef<'_>;
 }
 
 /// A borrowed key in sort order: that of an element of a sorted set, or a bound of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place<'a> {
+pub(crate) struct KeyRef<'a> {
     pub(crate) hash: u64,
     pub(crate) bytes: &'a [u8],
 }
 
-impl Placed for Place<'_> {
-    fn place(&self) -> Place<'_> {
+impl AsKeyRef for KeyRef<'_> {
+    fn key_ref(&self) -> KeyRef<'_> {
         *self
     }
 }
 
 // These implementations make it possible to search a sorted set without allocating an element.
 
-impl PartialEq for dyn Placed + '_ {
+impl PartialEq for dyn AsKeyRef + '_ {
     fn eq(&self, other: &Self) -> bool {
-        self.place() == other.place()
+        self.key_ref() == other.key_ref()
     }
 }
 
-impl Eq for dyn Placed + '_ {}
+impl Eq for dyn AsKeyRef + '_ {}
 
-impl PartialOrd for dyn Placed + '_ {
+impl PartialOrd for dyn AsKeyRef + '_ {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for dyn Placed + '_ {
+impl Ord for dyn AsKeyRef + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.place().cmp(&other.place())
+        self.key_ref().cmp(&other.key_ref())
     }
 }
 
@@ -116,9 +116,9 @@ pub(crate) struct Key {
     pub(crate) hash: u32,
 }
 
-impl Placed for Key {
-    fn place(&self) -> Place<'_> {
-        Place { hash: self.hash.into(), bytes: &self.bytes }
+impl AsKeyRef for Key {
+    fn key_ref(&self) -> KeyRef<'_> {
+        KeyRef { hash: self.hash.into(), bytes: &self.bytes }
     }
 }
 
@@ -130,12 +130,12 @@ impl PartialOrd for Key {
 
 impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
-        self.place().cmp(&other.place())
+        self.key_ref().cmp(&other.key_ref())
     }
 }
 
-impl<'a> Borrow<dyn Placed + 'a> for Key {
-    fn borrow(&self) -> &(dyn Placed + 'a) {
+impl<'a> Borrow<dyn AsKeyRef + 'a> for Key {
+    fn borrow(&self) -> &(dyn AsKeyRef + 'a) {
         self
     }
 }
@@ -171,11 +171,11 @@ impl Key {
     }
 
     /// The key of the item to which an entry belongs.
-    pub(crate) fn item_of_entry(&self, has_range: bool) -> Option<Place<'_>> {
+    pub(crate) fn item_of_entry(&self, has_range: bool) -> Option<KeyRef<'_>> {
         let rest = self.bytes.get(HASH_REST_LEN..)?;
         let rest = if has_range { behind_escaped(rest)? } else { rest };
         let (hash, _) = split(rest)?;
-        Some(Place { hash: self::hash(hash).into(), bytes: rest })
+        Some(KeyRef { hash: self::hash(hash).into(), bytes: rest })
     }
 }
 
@@ -248,20 +248,20 @@ impl KeyRange {
         }
         let hash = u64::from(self::hash(hash));
         let at = |value: ValueRef<'_>| {
-            let mut place = prefix.clone();
+            let mut bound = prefix.clone();
             if is_index {
-                put_escaped(&mut place, value.payload);
+                put_escaped(&mut bound, value.payload);
             } else {
-                place.extend_from_slice(value.payload);
+                bound.extend_from_slice(value.payload);
             }
-            (hash, place)
+            (hash, bound)
         };
         // The first bound after a sort key. In an index, the terminator sorts before all longer sort keys with this
         // prefix.
         let past = |value: ValueRef<'_>| {
-            let (hash, mut place) = at(value);
-            place.extend(if is_index { &ESCAPED_PAST[..] } else { &[0] });
-            (hash, place)
+            let (hash, mut bound) = at(value);
+            bound.extend(if is_index { &ESCAPED_PAST[..] } else { &[0] });
+            (hash, bound)
         };
         let start = || (hash, prefix.clone());
         let end = || after((hash, prefix.clone()));
@@ -284,31 +284,31 @@ impl KeyRange {
     }
 
     pub(crate) fn contains(&self, key: &Key) -> bool {
-        self.bounds().is_some_and(|(from, to)| from <= key.place() && key.place() < to)
+        self.bounds().is_some_and(|(from, to)| from <= key.key_ref() && key.key_ref() < to)
     }
 
     /// Continues after `key`, or before it if the range is read backwards.
-    pub(crate) fn resume(&mut self, key: Place<'_>, is_forward: bool) {
-        let place = |bytes: Vec<u8>| (key.hash, bytes);
+    pub(crate) fn resume(&mut self, key: KeyRef<'_>, is_forward: bool) {
+        let bound = |bytes: Vec<u8>| (key.hash, bytes);
         if is_forward {
-            self.from = place([key.bytes, &[0]].concat()).max(std::mem::take(&mut self.from));
+            self.from = bound([key.bytes, &[0]].concat()).max(std::mem::take(&mut self.from));
         } else {
-            self.to = place(key.bytes.to_vec()).min(std::mem::take(&mut self.to));
+            self.to = bound(key.bytes.to_vec()).min(std::mem::take(&mut self.to));
         }
     }
 
     /// The range for a sorted set; `None` if it is empty.
-    pub(crate) fn bounds(&self) -> Option<(Place<'_>, Place<'_>)> {
-        let from = Place { hash: self.from.0, bytes: &self.from.1 };
-        let to = Place { hash: self.to.0, bytes: &self.to.1 };
+    pub(crate) fn bounds(&self) -> Option<(KeyRef<'_>, KeyRef<'_>)> {
+        let from = KeyRef { hash: self.from.0, bytes: &self.from.1 };
+        let to = KeyRef { hash: self.to.0, bytes: &self.to.1 };
         (from < to).then_some((from, to))
     }
 }
 
 /// Converts bounds to the form that `BTreeSet::range` takes.
 pub(crate) fn between<'a>(
-    (from, to): &'a (Place<'a>, Place<'a>),
-) -> (Bound<&'a (dyn Placed + 'a)>, Bound<&'a (dyn Placed + 'a)>) {
+    (from, to): &'a (KeyRef<'a>, KeyRef<'a>),
+) -> (Bound<&'a (dyn AsKeyRef + 'a)>, Bound<&'a (dyn AsKeyRef + 'a)>) {
     (Bound::Included(from), Bound::Excluded(to))
 }
 
@@ -368,11 +368,11 @@ mod tests {
                 for (key, is_index) in [(&Key::new(b"hash", Some(&value)), false), (&entry, true)] {
                     let range = KeyRange::partition(b"hash", Some(&test), is_index);
                     let bounds = range.bounds();
-                    let is_inside =
-                        bounds.is_some_and(|(from, to)| from <= key.place() && key.place() < to);
+                    let is_inside = bounds
+                        .is_some_and(|(from, to)| from <= key.key_ref() && key.key_ref() < to);
                     assert_eq!(is_inside, passes, "{value:?} {test:?} {is_index}");
                 }
-                assert_eq!(entry.item_of_entry(true), Some(item.place()));
+                assert_eq!(entry.item_of_entry(true), Some(item.key_ref()));
             }
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_data_model::{Slot, Stored, Writer};
 
 use super::command::AccessKey;
-use super::key::{Key, Placed};
+use super::key::{AsKeyRef, Key};
 use super::records::{
     ACCESS_KEY, CHANGE, ChangeRecord, GONE, ITEM, TABLE, TOKEN, UPDATE, read_item,
 };
@@ -147,8 +147,8 @@ impl Loader {
         if !self.gone.is_empty() {
             let Loader { gone, outdated, .. } = self;
             current.retain(|at| {
-                let place = rows[*at].place();
-                let key = Key { bytes: place.bytes.into(), hash: place.hash as u32 };
+                let key_ref = rows[*at].key_ref();
+                let key = Key { bytes: key_ref.bytes.into(), hash: key_ref.hash as u32 };
                 let stored = rows[*at].stored(table);
                 let is_gone = gone.get(&(table, key)).is_some_and(|slot| *slot > stored.0.main);
                 outdated.extend(is_gone.then_some(stored));
@@ -173,7 +173,7 @@ impl Table {
             self.size += item.size() as u64;
             self.items_memory += row.memory();
             let covering = self.indexes.iter().zip(&mut entries);
-            for (index, entries) in covering.filter(|(index, _)| index.covers(row.place())) {
+            for (index, entries) in covering.filter(|(index, _)| index.covers(row.key_ref())) {
                 entries.extend(index.entry(row.key(), &item));
             }
         }
@@ -195,16 +195,16 @@ fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
 }
 
 /// The positions of `elements` in sorted order. The sort is stable.
-fn sorted_positions<T: Placed + Ord>(elements: &[T]) -> Vec<usize> {
+fn sorted_positions<T: AsKeyRef + Ord>(elements: &[T]) -> Vec<usize> {
     // A prefix stored next to each position decides most comparisons, without an access to the element. It has to be
     // long: in an index, many entries have the same hash, and the first 6 bytes before the item's key are equal, too.
     let prefix = |element: &T| {
-        let place = element.place();
+        let key_ref = element.key_ref();
         let mut bytes = [0; 24];
         let (hash, rest) = bytes.split_at_mut(4);
-        hash.copy_from_slice(&(place.hash as u32).to_be_bytes());
-        let len = place.bytes.len().min(rest.len());
-        rest[..len].copy_from_slice(&place.bytes[..len]);
+        hash.copy_from_slice(&(key_ref.hash as u32).to_be_bytes());
+        let len = key_ref.bytes.len().min(rest.len());
+        rest[..len].copy_from_slice(&key_ref.bytes[..len]);
         let word = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
         (word(0), word(1), word(2))
     };

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use quorate_data_model::{Slot, Stored};
 
-use super::key::{KeySchema, Place, Placed, hash, split};
+use super::key::{AsKeyRef, KeyRef, KeySchema, hash, split};
 use super::records;
 use crate::value::ValueRef;
 use crate::value::item::Item;
@@ -25,15 +25,15 @@ pub(crate) struct Row {
     key_len: u16,
 }
 
-impl Placed for Row {
-    fn place(&self) -> Place<'_> {
-        Place { hash: self.hash.into(), bytes: self.key() }
+impl AsKeyRef for Row {
+    fn key_ref(&self) -> KeyRef<'_> {
+        KeyRef { hash: self.hash.into(), bytes: self.key() }
     }
 }
 
 impl PartialEq for Row {
     fn eq(&self, other: &Row) -> bool {
-        self.place() == other.place()
+        self.key_ref() == other.key_ref()
     }
 }
 
@@ -47,12 +47,12 @@ impl PartialOrd for Row {
 
 impl Ord for Row {
     fn cmp(&self, other: &Row) -> Ordering {
-        self.place().cmp(&other.place())
+        self.key_ref().cmp(&other.key_ref())
     }
 }
 
-impl<'a> Borrow<dyn Placed + 'a> for Row {
-    fn borrow(&self) -> &(dyn Placed + 'a) {
+impl<'a> Borrow<dyn AsKeyRef + 'a> for Row {
+    fn borrow(&self) -> &(dyn AsKeyRef + 'a) {
         self
     }
 }

@@ -1,7 +1,7 @@
 //! An upper bound of the bytes that a command stores, for admission. It affects no result.
 
 use super::command::{Action, Body, Command, EncodedWrite, ItemWrite, read_writes};
-use super::key::{Placed, RANGE_BYTES_MAX};
+use super::key::{AsKeyRef, RANGE_BYTES_MAX};
 use super::row::OVERHEAD;
 use super::state::Tables;
 use super::table::{STEP_ITEMS, Table};
@@ -85,7 +85,7 @@ fn entry_bytes_max(key_len: usize, attributes_len: usize) -> usize {
 
 fn stored_by_write(table: &Table, encoded: &EncodedWrite) -> usize {
     let ItemWrite { key, action, returns, reports_units, .. } = &encoded.write;
-    let old = table.row(key.place()).map_or(0, |row| row.attributes().len());
+    let old = table.row(key.key_ref()).map_or(0, |row| row.attributes().len());
     let key = key.bytes.len();
     let new = match action {
         Action::Check => return 0,

@@ -6,7 +6,7 @@ use quorate_data_model::{Slot, Stored, Writer};
 
 use super::definition::{Definition, SecondaryIndex, put_warm, read_warm};
 use super::index::{Index, Rule};
-use super::key::{Key, KeyRange, Place, Placed, between};
+use super::key::{AsKeyRef, Key, KeyRange, KeyRef, between};
 use super::records;
 use super::row::{self, OVERHEAD, Row};
 use super::stream::Stream;
@@ -104,12 +104,12 @@ impl Table {
         self.rows.len()
     }
 
-    pub(crate) fn row(&self, key: Place<'_>) -> Option<&Row> {
-        self.rows.get(&key as &dyn Placed)
+    pub(crate) fn row(&self, key: KeyRef<'_>) -> Option<&Row> {
+        self.rows.get(&key as &dyn AsKeyRef)
     }
 
     /// The item with this key.
-    pub(crate) fn item(&self, key: Place<'_>) -> Option<Item<'_>> {
+    pub(crate) fn item(&self, key: KeyRef<'_>) -> Option<Item<'_>> {
         self.row(key).map(|row| row.item(&self.definition.keys))
     }
 
@@ -119,7 +119,7 @@ impl Table {
         range: &'a KeyRange,
     ) -> impl DoubleEndedIterator<Item = &'a Row> {
         let bounds = range.bounds();
-        bounds.into_iter().flat_map(|bounds| self.rows.range::<dyn Placed, _>(between(&bounds)))
+        bounds.into_iter().flat_map(|bounds| self.rows.range::<dyn AsKeyRef, _>(between(&bounds)))
     }
 
     /// The secondary index `name`.
@@ -143,7 +143,7 @@ impl Table {
 
     /// Replaces or removes the item at `key`.
     pub(crate) fn replace(&mut self, key: &Key, attributes: Option<&[u8]>, writer: &mut Writer) {
-        let old = self.rows.take(key as &dyn Placed);
+        let old = self.rows.take(key as &dyn AsKeyRef);
         let id = self.id;
         let before = old.as_ref().map(|row| row.stored(id));
         let new = match attributes {
@@ -162,7 +162,7 @@ impl Table {
         let keys = &self.definition.keys;
         let old_item = old.as_ref().map(|row| row.item(keys));
         let new_item = new.as_ref().map(|row| row.item(keys));
-        for index in self.indexes.iter_mut().filter(|index| index.covers(key.place())) {
+        for index in self.indexes.iter_mut().filter(|index| index.covers(key.key_ref())) {
             let entry = |item: &Option<Item<'_>>| index.entry(&key.bytes, item.as_ref()?);
             let old = entry(&old_item);
             let new = entry(&new_item);
@@ -212,9 +212,10 @@ impl Table {
             return false;
         };
         let cursor = index.cursor.clone();
-        let from = cursor.as_ref().map_or(Place { hash: 0, bytes: &[] }, Placed::place);
-        let behind = (std::ops::Bound::Excluded(&from as &dyn Placed), std::ops::Bound::Unbounded);
-        let mut rows = self.rows.range::<dyn Placed, _>(behind);
+        let from = cursor.as_ref().map_or(KeyRef { hash: 0, bytes: &[] }, AsKeyRef::key_ref);
+        let behind =
+            (std::ops::Bound::Excluded(&from as &dyn AsKeyRef), std::ops::Bound::Unbounded);
+        let mut rows = self.rows.range::<dyn AsKeyRef, _>(behind);
         let keys = &self.definition.keys;
         let count = step_len(rows.clone(), step_bytes);
         index.cover(rows.by_ref().take(count), keys);

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use quorate_data_model::{Stored, Writer};
 
 use super::command::TableUpdate;
-use super::key::{Key, Placed};
+use super::key::{AsKeyRef, Key};
 use super::outcome::Done;
 use super::records::ChangeRecord;
 use super::row::Row;
@@ -53,7 +53,7 @@ impl Table {
     ) -> usize {
         let stream = self.streams.last_mut().filter(|stream| stream.definition.is_enabled());
         let Some(stream) = stream else { return 0 };
-        let old = self.rows.get(key as &dyn Placed).map(Row::attributes);
+        let old = self.rows.get(key as &dyn AsKeyRef).map(Row::attributes);
         let event = match (old, new) {
             (None, None) => return 0,
             (None, Some(_)) => Event::Insert,

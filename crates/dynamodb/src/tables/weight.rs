@@ -6,7 +6,7 @@
 use std::slice;
 
 use super::command::{Action, Body, Command, ItemWrite, read_writes};
-use super::key::Placed;
+use super::key::AsKeyRef;
 use super::state::Tables;
 use crate::error::Error;
 
@@ -42,7 +42,7 @@ impl Tables {
         let searched = |write: &ItemWrite| {
             let paths = write.path_count();
             let table = self.tables.get(&write.table).filter(|_| paths > 0);
-            let item = table.and_then(|table| table.item(write.key.place()));
+            let item = table.and_then(|table| table.item(write.key.key_ref()));
             item.map_or(0, |item| paths.saturating_mul(item.others.payload.len() as u64))
         };
         writes.into_iter().map(searched).fold(0, u64::saturating_add)

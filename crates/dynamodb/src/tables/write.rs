@@ -7,7 +7,7 @@ use std::slice;
 
 use super::command::{self, Action, Attempt, ItemWrite, Returns, Token};
 use super::index::Index;
-use super::key::{Key, Placed};
+use super::key::{AsKeyRef, Key};
 use super::outcome::{Done, WriteUnits, Written};
 use super::row;
 use super::state::Tables;
@@ -117,7 +117,7 @@ impl Tables {
         let table = self.tables.get(&write.table).filter(|table| !table.is_dropped);
         let table = table.ok_or_else(Error::no_table)?;
         let keys = &table.definition.keys;
-        let old = table.item(write.key.place());
+        let old = table.item(write.key.key_ref());
         let make = |attributes| row::item(keys, &write.key.bytes, attributes);
         check_put(table, write)?;
         if let Some(condition) = &write.condition
@@ -172,7 +172,7 @@ impl Tables {
         for (write, plan) in writes.iter().zip(plans).filter(|(_, plan)| plan.is_change) {
             let Some(table) = self.tables.get(&write.table) else { continue };
             let memory = |attributes| table.item_memory(&write.key.bytes, attributes);
-            let old = table.row(write.key.place()).map(row::Row::attributes);
+            let old = table.row(write.key.key_ref()).map(row::Row::attributes);
             let new = plan.attributes.as_deref();
             let is_lock = old.is_some() && new.is_some_and(|new| new.len() <= LOCK_BYTES_MAX);
             needed += new.map_or(0, memory);

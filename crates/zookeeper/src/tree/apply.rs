@@ -224,8 +224,8 @@ impl Tree {
     fn end_session(&mut self, id: i64) -> Outcome {
         let Some(session) = self.sessions.get(id) else { return Outcome::Done };
         self.facts.zxid += 1;
-        let places = session.ephemerals.iter().take(EPHEMERALS_AT_ONCE);
-        let paths = first_paths(places.map(|place| self.path_at(place)));
+        let edges = session.ephemerals.iter().take(EPHEMERALS_AT_ONCE);
+        let paths = first_paths(edges.map(|edge| self.path_at(edge)));
         for path in paths {
             if let Some(at) = self.locate(&path) {
                 self.delete_at(at, &path);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_data_model::Stored;
 
 use super::acls::Acls;
-use super::node::{Directory, Node, Place};
+use super::node::{Directory, Edge, Node};
 use super::packed::PackedNode;
 use super::record::{Facts, Tombstone};
 use super::sessions::Sessions;
@@ -38,7 +38,7 @@ pub struct Tree {
 /// The changes of the current entry.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    pub(super) nodes: Vec<(u32, Place)>,
+    pub(super) nodes: Vec<(u32, Edge)>,
     pub(super) counters: Vec<u32>,
     pub(super) sessions: Vec<i64>,
     pub(super) renewed: Vec<i64>,

@@ -4,7 +4,7 @@ use quorate_data_model::{DataModel, Journal, Stored, Writer};
 
 use super::data::Tree;
 use super::load::Loader;
-use super::node::{Node, Place};
+use super::node::{Edge, Node};
 use super::packed::Content;
 use super::record::{self, Facts, Tombstone};
 use crate::notice::Notice;
@@ -29,17 +29,17 @@ impl Tree {
         }
     }
 
-    fn write_nodes(&mut self, mut nodes: Vec<(u32, Place)>, records: &mut Writer) {
-        // An index can occur several times, even for different nodes. Only its last place is written.
+    fn write_nodes(&mut self, mut nodes: Vec<(u32, Edge)>, records: &mut Writer) {
+        // An index can occur several times, even for different nodes. Only its last edge is written.
         nodes.sort_by_key(|(index, _)| *index);
         let mut nodes = nodes.into_iter().peekable();
-        while let Some((index, place)) = nodes.next() {
+        while let Some((index, edge)) = nodes.next() {
             if nodes.peek().is_some_and(|(next, _)| *next == index) {
                 continue;
             }
             if let Some(packed) = self.nodes.get_mut(index) {
                 let node = packed.unpack();
-                let record = record::encode_node(index, &place, &node);
+                let record = record::encode_node(index, &edge, &node);
                 let record = Some(records.write(node.record, record));
                 let content = Content::new(&Node { record, ..node });
                 packed.replace(content);

@@ -4,7 +4,7 @@
 //! reference counts of ACLs, and the index of idle nodes.
 
 use super::data::Tree;
-use super::node::{Counters, Directory, Node, Place, ROOT};
+use super::node::{Counters, Directory, Edge, Node, ROOT};
 use super::packed::{Content, PackedNode};
 use super::record::Tombstone;
 use super::undo::Undo;
@@ -55,15 +55,15 @@ impl Tree {
         let mut at = index;
         while at != ROOT {
             let directory = self.directory(at).expect("it has children or a TTL");
-            names.push(&*directory.place.name);
-            at = directory.place.parent;
+            names.push(&*directory.edge.name);
+            at = directory.edge.parent;
         }
         names.iter().rev().flat_map(|name| ["/", name]).collect()
     }
 
-    /// The path of the node at `place`.
-    pub(super) fn path_at(&self, place: &Place) -> String {
-        self.path_of(place.parent) + "/" + &place.name
+    /// The path of the node that `edge` leads to.
+    pub(super) fn path_at(&self, edge: &Edge) -> String {
+        self.path_of(edge.parent) + "/" + &edge.name
     }
 
     fn note(&mut self, undo: impl FnOnce() -> Undo) {
@@ -76,10 +76,10 @@ impl Tree {
     pub(super) fn roll_back(&mut self) {
         for step in self.undo.take().into_iter().flatten().rev() {
             match step {
-                Undo::Unlink(index, place) => drop(self.unlink(index, &place)),
-                Undo::Link(index, place, node) => self.link(index, place, node),
-                Undo::SetContent(index, place, content) => {
-                    drop(self.replace_content(index, &place, content));
+                Undo::Unlink(index, edge) => drop(self.unlink(index, &edge)),
+                Undo::Link(index, edge, node) => self.link(index, edge, node),
+                Undo::SetContent(index, edge, content) => {
+                    drop(self.replace_content(index, &edge, content));
                 }
                 Undo::SetCounters(index, counters) => drop(self.replace_counters(index, counters)),
             }
@@ -90,38 +90,38 @@ impl Tree {
     pub(super) fn open_directory(&mut self, at: Located, path: &str) {
         if self.directory(at.index).is_none() {
             let name = path.rsplit('/').next().unwrap_or_default();
-            let place = Place { parent: at.parent, name: name.into() };
-            let directory = Directory::new(place, self.node(at.index).czxid);
+            let edge = Edge { parent: at.parent, name: name.into() };
+            let directory = Directory::new(edge, self.node(at.index).czxid);
             self.node_mut(at.index).open_directory(|| directory);
         }
     }
 
     /// Adds a node, and returns its number.
-    pub(super) fn add(&mut self, place: Place, node: PackedNode) -> u32 {
+    pub(super) fn add(&mut self, edge: Edge, node: PackedNode) -> u32 {
         let index = self.nodes.free();
-        self.note(|| Undo::Unlink(index, place.clone()));
-        self.pending.nodes.push((index, place.clone()));
-        self.link(index, place, node);
+        self.note(|| Undo::Unlink(index, edge.clone()));
+        self.pending.nodes.push((index, edge.clone()));
+        self.link(index, edge, node);
         index
     }
 
     /// Deletes a node without children.
-    pub(super) fn delete(&mut self, index: u32, place: Place) {
-        let node = self.unlink(index, &place);
+    pub(super) fn delete(&mut self, index: u32, edge: Edge) {
+        let node = self.unlink(index, &edge);
         if let Some(record) = node.directory().and_then(|directory| directory.record) {
             self.pending.deleted.push((record, Tombstone::Counters(index)));
         }
         if let Some(record) = node.unpack().record {
-            self.pending.deleted.push((record, Tombstone::Node(index, place.clone())));
+            self.pending.deleted.push((record, Tombstone::Node(index, edge.clone())));
         }
-        self.note(|| Undo::Link(index, place, node));
+        self.note(|| Undo::Link(index, edge, node));
     }
 
     /// Replaces what `setData` changes.
-    pub(super) fn set_content(&mut self, index: u32, place: Place, content: Content) {
-        let before = self.replace_content(index, &place, content);
-        self.pending.nodes.push((index, place.clone()));
-        self.note(|| Undo::SetContent(index, place, before));
+    pub(super) fn set_content(&mut self, index: u32, edge: Edge, content: Content) {
+        let before = self.replace_content(index, &edge, content);
+        self.pending.nodes.push((index, edge.clone()));
+        self.note(|| Undo::SetContent(index, edge, before));
     }
 
     pub(super) fn set_counters(&mut self, index: u32, counters: Counters) {
@@ -130,52 +130,52 @@ impl Tree {
         self.note(|| Undo::SetCounters(index, before));
     }
 
-    fn link(&mut self, index: u32, place: Place, mut packed: PackedNode) {
-        self.clear_idle(place.parent);
-        let parent = self.node_mut(place.parent).directory_mut().expect("it was opened");
-        parent.names.insert(&place.name, index);
-        self.name_bytes += place.name.len() as u64;
-        self.set_idle(place.parent);
+    fn link(&mut self, index: u32, edge: Edge, mut packed: PackedNode) {
+        self.clear_idle(edge.parent);
+        let parent = self.node_mut(edge.parent).directory_mut().expect("it was opened");
+        parent.names.insert(&edge.name, index);
+        self.name_bytes += edge.name.len() as u64;
+        self.set_idle(edge.parent);
         let node = packed.unpack();
-        self.count_above(&place, 1, size(&node));
+        self.count_above(&edge, 1, size(&node));
         self.acls.add_node(node.acl);
         let Node { owner, czxid, .. } = node;
         if owner.ttl_ms().is_some() {
             // The leader needs the path of a TTL node when the node is due.
-            packed.open_directory(|| Directory::new(place.clone(), czxid));
+            packed.open_directory(|| Directory::new(edge.clone(), czxid));
         }
         if let Some(session) = owner.session() {
             self.ephemerals += 1;
-            self.sessions.change(session, |session| session.ephemerals.insert(place));
+            self.sessions.change(session, |session| session.ephemerals.insert(edge));
         }
         self.nodes.insert(index, packed);
         self.set_idle(index);
     }
 
-    fn unlink(&mut self, index: u32, place: &Place) -> PackedNode {
+    fn unlink(&mut self, index: u32, edge: &Edge) -> PackedNode {
         self.clear_idle(index);
         let packed = self.nodes.remove(index).expect("it was just looked up");
         let node = packed.unpack();
         if let Some(session) = node.owner.session() {
             self.ephemerals -= 1;
-            self.sessions.change(session, |session| session.ephemerals.remove(place));
+            self.sessions.change(session, |session| session.ephemerals.remove(edge));
         }
         self.acls.remove_node(node.acl);
-        self.count_above(place, -1, -size(&node));
-        self.clear_idle(place.parent);
-        let parent = self.node_mut(place.parent).directory_mut().expect("it has children");
-        parent.names.remove(&place.name);
-        self.name_bytes -= place.name.len() as u64;
-        self.set_idle(place.parent);
+        self.count_above(edge, -1, -size(&node));
+        self.clear_idle(edge.parent);
+        let parent = self.node_mut(edge.parent).directory_mut().expect("it has children");
+        parent.names.remove(&edge.name);
+        self.name_bytes -= edge.name.len() as u64;
+        self.set_idle(edge.parent);
         packed
     }
 
-    fn replace_content(&mut self, index: u32, place: &Place, content: Content) -> Content {
+    fn replace_content(&mut self, index: u32, edge: &Edge, content: Content) -> Content {
         self.clear_idle(index);
         let added = size(&content.unpack()) - size(&self.node(index));
         let before = self.node_mut(index).replace(content);
         if added != 0 && index != ROOT {
-            self.count_above(place, 0, added);
+            self.count_above(edge, 0, added);
         }
         self.set_idle(index);
         before
@@ -189,10 +189,10 @@ impl Tree {
         before
     }
 
-    /// Adds to the usage of all nodes above `place`.
-    fn count_above(&mut self, place: &Place, nodes: i64, bytes: i64) {
-        let mut path_len = 1 + place.name.len();
-        let mut at = place.parent;
+    /// Adds to the usage of all nodes above `edge`.
+    fn count_above(&mut self, edge: &Edge, nodes: i64, bytes: i64) {
+        let mut path_len = 1 + edge.name.len();
+        let mut at = edge.parent;
         loop {
             let directory = self.node_mut(at).directory_mut().expect("it has children");
             directory.below.nodes += nodes;
@@ -200,8 +200,8 @@ impl Tree {
             if at == ROOT {
                 break;
             }
-            path_len += 1 + directory.place.name.len();
-            at = directory.place.parent;
+            path_len += 1 + directory.edge.name.len();
+            at = directory.edge.parent;
         }
         self.path_bytes += nodes * path_len.cast_signed() as i64;
     }

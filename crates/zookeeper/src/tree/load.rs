@@ -8,7 +8,7 @@ use quorate_data_model::{Slot, Stored};
 use super::acls::{Acls, OPEN, READ_ONLY};
 use super::data::Tree;
 use super::node::{
-    CONFIG, Counters, Directory, Node, Place, QUOTA, ROOT, SYSTEM, SYSTEM_NODES, Usage,
+    CONFIG, Counters, Directory, Edge, Node, QUOTA, ROOT, SYSTEM, SYSTEM_NODES, Usage,
 };
 use super::packed::{Content, PackedNode};
 use super::record::{self, Facts, Record, Tombstone};
@@ -17,7 +17,7 @@ use super::slab::Slab;
 use crate::acl::Acl;
 
 /// The nodes that always exist.
-const SYSTEM_PLACES: [(u32, u32, &str); 3] =
+const SYSTEM_EDGES: [(u32, u32, &str); 3] =
     [(SYSTEM, ROOT, "zookeeper"), (QUOTA, SYSTEM, "quota"), (CONFIG, SYSTEM, "config")];
 
 impl Default for Tree {
@@ -52,7 +52,7 @@ impl Tree {
             let node = Node { data: Some(&[]), acl, aversion, ..Node::default() };
             tree.nodes.insert(index, PackedNode::new(&node));
         }
-        for (index, parent, name) in SYSTEM_PLACES {
+        for (index, parent, name) in SYSTEM_EDGES {
             tree.make_directory(parent).names.insert(name, index);
         }
         tree
@@ -65,7 +65,7 @@ impl Tree {
         }
         let node = self.node_mut(index);
         let czxid = node.unpack().czxid;
-        node.open_directory(|| Directory::new(Place { parent: ROOT, name: "".into() }, czxid))
+        node.open_directory(|| Directory::new(Edge { parent: ROOT, name: "".into() }, czxid))
     }
 
     /// Derives everything that has no record. `None` if the nodes do not form a tree, or something is missing.
@@ -80,7 +80,7 @@ impl Tree {
                 self.path_bytes += i64::try_from(path_len).ok()?;
                 self.name_bytes += name.len() as u64;
                 let has_children =
-                    self.derive_node(child, Place { parent: index, name: name.into() })?;
+                    self.derive_node(child, Edge { parent: index, name: name.into() })?;
                 if has_children {
                     open.push((child, path_len));
                 }
@@ -108,8 +108,8 @@ impl Tree {
         (order.len() == self.nodes.len()).then_some(())
     }
 
-    /// Derives the data that depends on a node's place. Returns whether the node has children.
-    fn derive_node(&mut self, index: u32, place: Place) -> Option<bool> {
+    /// Derives the data that depends on a node's parent and name. Returns whether the node has children.
+    fn derive_node(&mut self, index: u32, edge: Edge) -> Option<bool> {
         let packed = self.nodes.get_mut(index)?;
         let node = packed.unpack();
         if node.record.is_none() && index >= SYSTEM_NODES {
@@ -117,13 +117,13 @@ impl Tree {
         }
         if let Some(session) = node.owner.session() {
             self.ephemerals += 1;
-            self.sessions.change(session, |session| session.ephemerals.insert(place))?;
+            self.sessions.change(session, |session| session.ephemerals.insert(edge))?;
             return Some(false);
         }
         if node.owner.ttl_ms().is_some() || node.directory.is_some() {
             let czxid = node.czxid;
-            let new = place.clone();
-            packed.open_directory(|| Directory::new(new, czxid)).place = place;
+            let new = edge.clone();
+            packed.open_directory(|| Directory::new(new, czxid)).edge = edge;
         }
         Some(packed.directory().is_some_and(|directory| directory.names.len() > 0))
     }
@@ -147,16 +147,16 @@ impl Loader {
         u64::from(index) < numbers
     }
 
-    fn take_node(&mut self, index: u32, place: &Place, node: &Node<'_>) -> Option<()> {
-        if !self.is_number(index) || !self.is_number(place.parent) {
+    fn take_node(&mut self, index: u32, edge: &Edge, node: &Node<'_>) -> Option<()> {
+        if !self.is_number(index) || !self.is_number(edge.parent) {
             return None;
         }
         if index != ROOT {
-            let names = &mut self.tree.make_directory(place.parent).names;
-            match names.get(&place.name) {
+            let names = &mut self.tree.make_directory(edge.parent).names;
+            match names.get(&edge.name) {
                 Some(known) if known == index => {}
                 Some(_) => return None,
-                None => names.insert(&place.name, index),
+                None => names.insert(&edge.name, index),
             }
         }
         match self.tree.nodes.get_mut(index) {
@@ -201,13 +201,13 @@ impl Loader {
     fn take_tombstone(&mut self, gone: Tombstone) {
         let tree = &mut self.tree;
         let before = match gone {
-            Tombstone::Node(index, place) => {
-                let parent = tree.nodes.get_mut(place.parent);
+            Tombstone::Node(index, edge) => {
+                let parent = tree.nodes.get_mut(edge.parent);
                 let names = parent.and_then(|parent| Some(&mut parent.directory_mut()?.names));
                 if let Some(names) = names
-                    && names.get(&place.name) == Some(index)
+                    && names.get(&edge.name) == Some(index)
                 {
-                    names.remove(&place.name);
+                    names.remove(&edge.name);
                 }
                 // The node's record may have been removed before the record of its counters.
                 tree.nodes.remove(index).and_then(|node| node.unpack().record)
@@ -237,8 +237,8 @@ impl quorate_data_model::Loader for Loader {
             return None;
         }
         match record::decode(record)? {
-            Record::Node(index, place, node) => {
-                self.take_node(index, &place, &Node { record: Some(stored), ..node })?;
+            Record::Node(index, edge, node) => {
+                self.take_node(index, &edge, &Node { record: Some(stored), ..node })?;
             }
             Record::Counters(index, counters) => self.take_counters(index, counters, stored)?,
             Record::Acl(number, list) => self.take_acl(number, list, stored)?,

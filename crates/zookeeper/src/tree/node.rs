@@ -15,9 +15,9 @@ pub(super) const CONFIG: u32 = 3;
 /// Nodes below this number always exist, and have no record before they are changed.
 pub(super) const SYSTEM_NODES: u32 = 4;
 
-/// The place of a node in the tree: the number of its parent, and its name.
+/// The edge that leads to a node: the number of its parent, and the node's name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct Edge {
     pub(super) parent: u32,
     pub(super) name: Box<str>,
 }
@@ -117,8 +117,8 @@ pub(super) struct Usage {
 /// The part of a node that exists only if it has or had children, or has a TTL.
 #[derive(Debug)]
 pub(super) struct Directory {
-    /// The node's own place.
-    pub(super) place: Place,
+    /// The edge that leads to this node.
+    pub(super) edge: Edge,
     pub(super) names: Names,
     pub(super) counters: Counters,
     /// The record of the counters.
@@ -128,9 +128,9 @@ pub(super) struct Directory {
 
 impl Directory {
     /// For a node without children that was created by `czxid`.
-    pub(super) fn new(place: Place, czxid: i64) -> Directory {
+    pub(super) fn new(edge: Edge, czxid: i64) -> Directory {
         Directory {
-            place,
+            edge,
             names: Names::default(),
             counters: Counters { creates: 0, pzxid: czxid },
             record: None,

@@ -101,7 +101,7 @@ impl PackedNode {
 mod tests {
     use quorate_data_model::Slot;
 
-    use super::super::node::{Owner, Place};
+    use super::super::node::{Edge, Owner};
     use super::*;
 
     #[test]
@@ -138,8 +138,8 @@ mod tests {
         for node in [node, Node { data: None, record: None, ..node }, Node::default()] {
             let mut packed = PackedNode::new(&node);
             assert_eq!(format!("{:?}", packed.unpack()), format!("{node:?}"));
-            let place = Place { parent: 0, name: "a".into() };
-            packed.open_directory(|| Directory::new(place, 9));
+            let edge = Edge { parent: 0, name: "a".into() };
+            packed.open_directory(|| Directory::new(edge, 9));
             assert_eq!(packed.unpack().counters().pzxid, 9);
             assert_eq!(packed.unpack().data, node.data);
         }

@@ -153,7 +153,7 @@ impl Tree {
 
     fn ephemerals_below(&self, session: i64, prefix: &str) -> impl Iterator<Item = String> {
         let prefix = if prefix.trim().is_empty() { "/" } else { prefix };
-        let places = self.sessions.get(session).into_iter().flat_map(|it| &it.ephemerals);
-        places.map(|place| self.path_at(place)).filter(move |path| path.starts_with(prefix))
+        let edges = self.sessions.get(session).into_iter().flat_map(|it| &it.ephemerals);
+        edges.map(|edge| self.path_at(edge)).filter(move |path| path.starts_with(prefix))
     }
 }

@@ -5,7 +5,7 @@
 
 use quorate_data_model::{Slot, Stored};
 
-use super::node::{Counters, Node, Owner, Place};
+use super::node::{Counters, Edge, Node, Owner};
 use super::sessions::Session;
 use crate::acl::Acl;
 use crate::jute::Jute;
@@ -59,7 +59,7 @@ impl Facts {
 /// The last record of a deleted object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Tombstone {
-    Node(u32, Place),
+    Node(u32, Edge),
     Counters(u32),
     Acl(u32),
     Session(i64),
@@ -69,7 +69,7 @@ pub(super) enum Tombstone {
 /// A decoded record.
 #[derive(Debug)]
 pub(super) enum Record<'r> {
-    Node(u32, Place, Node<'r>),
+    Node(u32, Edge, Node<'r>),
     Counters(u32, Counters),
     Acl(u32, Vec<Acl>),
     Session(i64, Session),
@@ -85,18 +85,18 @@ const SESSION: u8 = 4;
 const RENEWAL: u8 = 5;
 const TOMBSTONE: u8 = 6;
 
-pub(super) fn encode_node(index: u32, place: &Place, node: &Node<'_>) -> Vec<u8> {
-    let mut out = Vec::with_capacity(48 + place.name.len() + node.data_len());
+pub(super) fn encode_node(index: u32, edge: &Edge, node: &Node<'_>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(48 + edge.name.len() + node.data_len());
     out.push(NODE);
     put_number(&mut out, index.into());
-    put_place(&mut out, place);
+    put_edge(&mut out, edge);
     put_fields(&mut out, node);
     out.extend_from_slice(node.data.unwrap_or_default());
     out
 }
 
 fn take_node<'r>(from: &mut &'r [u8]) -> Option<Record<'r>> {
-    Some(Record::Node(take_small(from)?, take_place(from)?, take_fields(from)?))
+    Some(Record::Node(take_small(from)?, take_edge(from)?, take_fields(from)?))
 }
 
 /// Writes everything that precedes a node's data.
@@ -234,10 +234,10 @@ fn take_renewal(from: &mut &[u8]) -> Option<Record<'static>> {
 pub(super) fn encode_tombstone(gone: &Tombstone) -> Vec<u8> {
     let mut out = vec![TOMBSTONE];
     match gone {
-        Tombstone::Node(index, place) => {
+        Tombstone::Node(index, edge) => {
             out.push(NODE);
             put_number(&mut out, (*index).into());
-            put_place(&mut out, place);
+            put_edge(&mut out, edge);
         }
         Tombstone::Counters(index) => {
             out.push(COUNTERS);
@@ -258,7 +258,7 @@ pub(super) fn encode_tombstone(gone: &Tombstone) -> Vec<u8> {
 
 fn take_tombstone(from: &mut &[u8]) -> Option<Record<'static>> {
     Some(Record::Tombstone(match u8::read(from)? {
-        NODE => Tombstone::Node(take_small(from)?, take_place(from)?),
+        NODE => Tombstone::Node(take_small(from)?, take_edge(from)?),
         COUNTERS => Tombstone::Counters(take_small(from)?),
         ACL => Tombstone::Acl(take_small(from)?),
         SESSION => Tombstone::Session(take_signed(from)?),
@@ -286,18 +286,18 @@ pub(super) fn decode(mut from: &[u8]) -> Option<Record<'_>> {
     from.is_empty().then_some(record)
 }
 
-fn put_place(out: &mut Vec<u8>, place: &Place) {
-    put_number(out, place.parent.into());
-    put_number(out, place.name.len() as u64);
-    out.extend_from_slice(place.name.as_bytes());
+fn put_edge(out: &mut Vec<u8>, edge: &Edge) {
+    put_number(out, edge.parent.into());
+    put_number(out, edge.name.len() as u64);
+    out.extend_from_slice(edge.name.as_bytes());
 }
 
-fn take_place(from: &mut &[u8]) -> Option<Place> {
+fn take_edge(from: &mut &[u8]) -> Option<Edge> {
     let parent = take_small(from)?;
     let len = take_small(from)?;
     let (name, rest) = from.split_at_checked(len as usize)?;
     *from = rest;
-    Some(Place { parent, name: std::str::from_utf8(name).ok()?.into() })
+    Some(Edge { parent, name: std::str::from_utf8(name).ok()?.into() })
 }
 
 /// Writes a varint.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_data_model::Stored;
 
-use super::node::Place;
+use super::node::Edge;
 use crate::frame::Password;
 
 /// A session.
@@ -23,7 +23,7 @@ pub(super) struct Session {
     pub(super) renewal: u64,
     /// Whether it has ended and still has ephemeral nodes.
     pub(super) is_closing: bool,
-    pub(super) ephemerals: BTreeSet<Place>,
+    pub(super) ephemerals: BTreeSet<Edge>,
     pub(super) record: Option<Stored>,
 }
 

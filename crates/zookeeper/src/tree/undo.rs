@@ -1,17 +1,17 @@
 //! The undo log of a `multi`.
 
-use super::node::{Counters, Place};
+use super::node::{Counters, Edge};
 use super::packed::{Content, PackedNode};
 
 /// The inverse of a change.
 #[derive(Debug)]
 pub(super) enum Undo {
     /// Undoes a creation.
-    Unlink(u32, Place),
+    Unlink(u32, Edge),
     /// Undoes a deletion.
-    Link(u32, Place, PackedNode),
+    Link(u32, Edge, PackedNode),
     /// Undoes `setData`.
-    SetContent(u32, Place, Content),
+    SetContent(u32, Edge, Content),
     /// Undoes the change of the parent's counters by a creation or deletion.
     SetCounters(u32, Counters),
 }

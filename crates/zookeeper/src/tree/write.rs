@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::acls::OPEN;
 use super::data::Tree;
 use super::link::Located;
-use super::node::{Counters, Node, Owner, Place, ROOT};
+use super::node::{Counters, Edge, Node, Owner, ROOT};
 use super::packed::{Content, PackedNode};
 use crate::Code;
 use crate::acl::{self, Acl, AclList, permission};
@@ -145,7 +145,7 @@ impl Tree {
             ..Node::default()
         };
         let index =
-            self.add(Place { parent: parent.index, name: name.into() }, PackedNode::new(&node));
+            self.add(Edge { parent: parent.index, name: name.into() }, PackedNode::new(&node));
         self.set_counters(parent.index, Counters { creates: counters.creates + 1, pzxid: zxid });
         self.notify(EventKind::Created, &path, self.acl_of(index), parent.index);
         let stat = (create.op != op::CREATE).then(|| self.stat(index));
@@ -174,7 +174,7 @@ impl Tree {
     /// Deletes a node without children at the current zxid.
     pub(super) fn delete_at(&mut self, at: Located, path: &str) {
         let acl = self.acl_of(at.index);
-        self.delete(at.index, place(at, path));
+        self.delete(at.index, edge(at, path));
         let counters = Counters { pzxid: self.facts.zxid, ..self.node(at.parent).counters() };
         self.set_counters(at.parent, counters);
         self.notify(EventKind::Deleted, &path.into(), acl, at.parent);
@@ -202,7 +202,7 @@ impl Tree {
             mtime_ms: self.now_ms(),
             ..node
         });
-        self.set_content(at.index, place(at, path), content);
+        self.set_content(at.index, edge(at, path), content);
         self.notify(EventKind::DataChanged, &path.into(), self.acl_of(at.index), at.parent);
         Ok(Response::Stat(self.stat(at.index)))
     }
@@ -236,7 +236,7 @@ impl Tree {
         let mtime_ms = self.now_ms();
         if raises_version {
             let content = Content::new(&Node { version, mzxid: zxid, mtime_ms, ..node });
-            self.set_content(at.index, place(at, path), content);
+            self.set_content(at.index, edge(at, path), content);
             self.notify(EventKind::DataChanged, &path.into(), self.acl_of(at.index), at.parent);
         }
         if raises_creates {
@@ -268,7 +268,7 @@ impl Tree {
         let content = Content::new(&Node { acl: number, aversion, ..node });
         self.node_mut(at.index).replace(content);
         self.acls.remove_node(before);
-        self.pending.nodes.push((at.index, place(at, path)));
+        self.pending.nodes.push((at.index, edge(at, path)));
         Ok(Response::Stat(self.stat(at.index)))
     }
 
@@ -333,8 +333,8 @@ impl Tree {
     }
 }
 
-/// The place of the node that was found at `path`.
-fn place(at: Located, path: &str) -> Place {
+/// The edge that leads to the node that was found at `path`.
+fn edge(at: Located, path: &str) -> Edge {
     let name = if at.index == ROOT { "" } else { path.rsplit('/').next().unwrap_or_default() };
-    Place { parent: at.parent, name: name.into() }
+    Edge { parent: at.parent, name: name.into() }
 }
