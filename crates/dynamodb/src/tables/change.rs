@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::command::{AccessKey, TableUpdate};
 use super::definition::{Billing, Definition, SecondaryIndex, WHOLE_TABLE};
 use super::index::{Index, Rule};
-use super::key::{Key, KeyAttribute, KeySchema, Place, Placed};
+use super::key::{AsKeyRef, Key, KeyAttribute, KeyRef, KeySchema};
 use super::outcome::{Done, Summary};
 use super::records::{ACCESS_KEY, TABLE, gone};
 use super::state::Tables;
@@ -38,7 +38,7 @@ fn limit_exceeded(message: &str) -> Error {
     Error::new(ErrorKind::LimitExceeded, message)
 }
 
-/// A table would have more than [`TAGS_MAX`] tags.
+/// The error for a table that would have more than [`TAGS_MAX`] tags.
 pub(crate) fn too_many_tags() -> Error {
     Error::validation("Number of Tags exceed the current limit for the provided ResourceArn")
 }
@@ -147,12 +147,12 @@ fn update_warm(table: &mut Table, update: &TableUpdate) {
     table.definition.warm = warm;
 }
 
-/// The entries of items with a time to live, the next to expire first. Their `hash` is the time.
+/// The entries of the TTL index, ordered by expiry time, which is in their `hash` field.
 fn expiring(table: &Table, unix_seconds: u64) -> Option<impl Iterator<Item = &Key>> {
-    let oldest = Place { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
+    let oldest = KeyRef { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
     let (index, _) = table.expiry()?;
-    let from = (Bound::Included(&oldest as &dyn Placed), Bound::Unbounded);
-    Some(index.entries.range::<dyn Placed, _>(from))
+    let from = (Bound::Included(&oldest as &dyn AsKeyRef), Bound::Unbounded);
+    Some(index.entries.range::<dyn AsKeyRef, _>(from))
 }
 
 /// The table `name`, to be changed.
@@ -247,7 +247,7 @@ impl Tables {
         Ok(Done::Table(Box::new(summary)))
     }
 
-    /// Frees the memory of indexes later.
+    /// Queues indexes to be freed incrementally.
     fn discard(&mut self, indexes: Vec<Index>) {
         self.garbage.extend(indexes.into_iter().map(|index| index.entries));
     }
@@ -346,7 +346,7 @@ impl Tables {
                 if logged >= EXPIRED_BYTES_MAX || removed >= step_bytes {
                     return Ok(Done::Nothing);
                 }
-                removed += table.row(key.place()).map_or(0, |row| row.attributes().len());
+                removed += table.row(key.key_ref()).map_or(0, |row| row.attributes().len());
                 let len = table.log_change(key, None, cause, &mut self.writer);
                 logged += len;
                 self.stream_bytes += counted_bytes(len);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_data_model::{Slot, Stored, Writer};
 
 use super::command::AccessKey;
-use super::key::{Key, Placed};
+use super::key::{AsKeyRef, Key};
 use super::records::{
     ACCESS_KEY, CHANGE, ChangeRecord, GONE, ITEM, TABLE, TOKEN, UPDATE, read_item,
 };
@@ -17,7 +17,7 @@ use super::stream::Change;
 use super::table::Table;
 use crate::codec::Reader;
 
-/// More than the possible number of records and tables: at a million per second, this takes 146,000 years.
+/// An upper bound of the number of records and tables: at a million per second, reaching it takes 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// Rebuilds [`Tables`].
@@ -124,7 +124,8 @@ impl quorate_data_model::Loader for Loader {
         self.tables.stream_bytes = self.tables.tables.values().map(Table::stream_bytes).sum();
         let live = self.tables.tables.values().filter(|table| !table.is_dropped);
         self.tables.names = live.map(|table| (table.definition.name.clone(), table.id)).collect();
-        // In this order, a record is removed before its tombstone. Without the tombstone, it would count as current.
+        // Sort so that a record is removed before its tombstone. Without the tombstone, the record would count as
+        // current.
         self.outdated.sort_unstable();
         Some((self.tables, self.outdated))
     }
@@ -146,8 +147,8 @@ impl Loader {
         if !self.gone.is_empty() {
             let Loader { gone, outdated, .. } = self;
             current.retain(|at| {
-                let place = rows[*at].place();
-                let key = Key { bytes: place.bytes.into(), hash: place.hash as u32 };
+                let key_ref = rows[*at].key_ref();
+                let key = Key { bytes: key_ref.bytes.into(), hash: key_ref.hash as u32 };
                 let stored = rows[*at].stored(table);
                 let is_gone = gone.get(&(table, key)).is_some_and(|slot| *slot > stored.0.main);
                 outdated.extend(is_gone.then_some(stored));
@@ -172,7 +173,7 @@ impl Table {
             self.size += item.size() as u64;
             self.items_memory += row.memory();
             let covering = self.indexes.iter().zip(&mut entries);
-            for (index, entries) in covering.filter(|(index, _)| index.covers(row.place())) {
+            for (index, entries) in covering.filter(|(index, _)| index.covers(row.key_ref())) {
                 entries.extend(index.entry(row.key(), &item));
             }
         }
@@ -184,7 +185,7 @@ impl Table {
     }
 }
 
-/// The set of the `elements` at `positions`, which are in the order of the elements.
+/// Collects the `elements` at `positions` into a set. `positions` must list them in sorted order.
 fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
     let mut elements: Vec<Option<T>> = elements.into_iter().map(Some).collect();
     let take = |at: &usize| elements[*at].take().expect("positions are distinct");
@@ -193,17 +194,17 @@ fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
     sorted.into_iter().collect()
 }
 
-/// The positions of `elements`, sorted by place. Elements with the same place keep their order.
-fn sorted_positions<T: Placed + Ord>(elements: &[T]) -> Vec<usize> {
+/// The positions of `elements` in sorted order. The sort is stable.
+fn sorted_positions<T: AsKeyRef + Ord>(elements: &[T]) -> Vec<usize> {
     // A prefix stored next to each position decides most comparisons, without an access to the element. It has to be
     // long: in an index, many entries have the same hash, and the first 6 bytes before the item's key are equal, too.
     let prefix = |element: &T| {
-        let place = element.place();
+        let key_ref = element.key_ref();
         let mut bytes = [0; 24];
         let (hash, rest) = bytes.split_at_mut(4);
-        hash.copy_from_slice(&(place.hash as u32).to_be_bytes());
-        let len = place.bytes.len().min(rest.len());
-        rest[..len].copy_from_slice(&place.bytes[..len]);
+        hash.copy_from_slice(&(key_ref.hash as u32).to_be_bytes());
+        let len = key_ref.bytes.len().min(rest.len());
+        rest[..len].copy_from_slice(&key_ref.bytes[..len]);
         let word = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
         (word(0), word(1), word(2))
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_data_model::Stored;
 
 use super::acls::Acls;
-use super::node::{Directory, Node, Place};
+use super::node::{Directory, Edge, Node};
 use super::packed::PackedNode;
 use super::record::{Facts, Tombstone};
 use super::sessions::Sessions;
@@ -38,7 +38,7 @@ pub struct Tree {
 /// The changes of the current entry.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    pub(super) nodes: Vec<(u32, Place)>,
+    pub(super) nodes: Vec<(u32, Edge)>,
     pub(super) counters: Vec<u32>,
     pub(super) sessions: Vec<i64>,
     pub(super) renewed: Vec<i64>,
@@ -48,7 +48,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// The lengths of all lists to which a `multi` can add, for [`Pending::truncate`].
+    /// The current lengths of all lists that a `multi` can append to, for [`Pending::truncate`].
     pub(super) fn mark(&self) -> [usize; 4] {
         [self.nodes.len(), self.counters.len(), self.deleted.len(), self.notices.len()]
     }

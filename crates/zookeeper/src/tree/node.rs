@@ -15,9 +15,9 @@ pub(super) const CONFIG: u32 = 3;
 /// Nodes below this number always exist, and have no record before they are changed.
 pub(super) const SYSTEM_NODES: u32 = 4;
 
-/// The place of a node in the tree: the number of its parent, and its name.
+/// The edge that leads to a node: the number of its parent, and the node's name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct Edge {
     pub(super) parent: u32,
     pub(super) name: Box<str>,
 }
@@ -32,7 +32,7 @@ const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 const TTL_BITS: i64 = 0xff << 56;
 
 impl Owner {
-    /// The node is deleted after its last child.
+    /// The node is deleted once its last child is deleted.
     pub(super) const CONTAINER: Owner = Owner(i64::MIN);
 
     /// The node is deleted when it has no children and was not modified for this long. `None` if `ttl_ms` is out of
@@ -90,7 +90,7 @@ impl Node<'_> {
         }
         match self.owner.ttl_ms() {
             Some(ttl_ms) => Some(self.mtime_ms.saturating_add(ttl_ms + 1)),
-            // A container that never had a child may be about to get one.
+            // Keep a container that never had a child: it may be about to get one.
             None => (self.counters().creates > 0).then_some(0),
         }
     }
@@ -117,8 +117,8 @@ pub(super) struct Usage {
 /// The part of a node that exists only if it has or had children, or has a TTL.
 #[derive(Debug)]
 pub(super) struct Directory {
-    /// The node's own place.
-    pub(super) place: Place,
+    /// The edge that leads to this node.
+    pub(super) edge: Edge,
     pub(super) names: Names,
     pub(super) counters: Counters,
     /// The record of the counters.
@@ -128,9 +128,9 @@ pub(super) struct Directory {
 
 impl Directory {
     /// For a node without children that was created by `czxid`.
-    pub(super) fn new(place: Place, czxid: i64) -> Directory {
+    pub(super) fn new(edge: Edge, czxid: i64) -> Directory {
         Directory {
-            place,
+            edge,
             names: Names::default(),
             counters: Counters { creates: 0, pzxid: czxid },
             record: None,
