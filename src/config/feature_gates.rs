@@ -1,4 +1,4 @@
-//! The feature gates of etcd 3.7 and their effect here.
+//! The feature gates of etcd 3.7 and their effect in Quorate.
 
 /// A feature gate.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +22,7 @@ const fn beta(name: &'static str, inert: Option<&'static str>) -> Gate {
 
 const TTLS: Option<&str> = Some("remaining TTLs always survive a failover");
 
-/// All gates, sorted by name. As in etcd, unknown ones are errors.
+/// All gates, sorted by name. As in etcd, an unknown gate is an error.
 pub(super) const GATES: [Gate; 11] = [
     alpha("AllAlpha", None),
     Gate {
@@ -44,7 +44,7 @@ pub(super) const GATES: [Gate; 11] = [
     alpha("LeaseCheckpointPersist", TTLS),
     alpha("PriorityRequest", Some("leases never wait behind writes")),
     alpha("SetMemberLocalAddr", Some("the operating system selects the address")),
-    alpha("StopGRPCServiceOnDefrag", Some("there is nothing to defragment")),
+    alpha("StopGRPCServiceOnDefrag", Some("defragmentation blocks neither reads nor writes")),
     beta("TxnModeWriteWithSharedBuffer", Some("there is no bbolt file")),
 ];
 

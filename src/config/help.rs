@@ -25,7 +25,7 @@ Usage:
 
 /// The output of `--help`.
 pub(super) fn text() -> String {
-    let mut text = format!("{USAGE}\nThe flags are etcd's.\n");
+    let mut text = format!("{USAGE}\nExcept for --quorate-*, the flags are the same as in etcd.\n");
     for (title, flags) in GROUPS {
         let is_listed =
             |flag: &&Flag| !flag.help.is_empty() && !matches!(flag.support, Support::Inert(_));

@@ -24,15 +24,15 @@ pub(super) struct Flag {
 /// What happens if a flag is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Support {
-    /// It works.
+    /// The flag has its documented effect.
     Works,
-    /// It is accepted but has no effect. A warning gives this reason.
+    /// The flag is accepted but has no effect. A warning gives this reason.
     Inert(&'static str),
-    /// It is accepted, with a warning, as an older name of this flag.
+    /// The flag is an older name of the one given here, and is accepted with a warning.
     RenamedTo(&'static str),
     /// Any value other than the default is refused with this reason, because ignoring the flag would be unsafe.
     Refused(&'static str),
-    /// It is ignored without a warning, as in etcd.
+    /// The flag is ignored without a warning, as in etcd.
     Ignored,
 }
 
@@ -104,7 +104,7 @@ const MEMBER: &[Flag] = &[
     flag("max-txn-ops", Uint, "128", Works, "Maximum number of operations in a transaction."),
     flag("max-request-bytes", Uint, "1572864", Works, "Maximum size of a client request in bytes."),
     flag("max-concurrent-streams", Uint32, "4294967295", Works, "Maximum number of streams per client connection."),
-    flag("grpc-keepalive-min-time", Duration, "5s", Inert("the rate of clients' pings is not limited"), ""),
+    flag("grpc-keepalive-min-time", Duration, "5s", Inert("client pings are not rate-limited"), ""),
     flag("grpc-keepalive-interval", Duration, "2h", Works, "Interval of pings to idle clients; 0 disables them."),
     flag("grpc-keepalive-timeout", Duration, "20s", Works, "Time to wait for the response to a ping."),
     flag("snapshot-catchup-entries", Uint, "5000", Works, "Log entries to keep after a snapshot for slow members."),
@@ -126,39 +126,39 @@ const MEMBER: &[Flag] = &[
 
 #[rustfmt::skip]
 const CLUSTERING: &[Flag] = &[
-    flag("initial-advertise-peer-urls", Urls, "http://localhost:2380", Works, "URLs of this member for the others."),
+    flag("initial-advertise-peer-urls", Urls, "http://localhost:2380", Works, "URLs at which peers reach this member."),
     flag("initial-cluster", Text, "", Works, "Initial members as name=url,… (default: only this member)."),
     flag("initial-cluster-state", OneOf(&["new", "existing"]), "new", Works, "'new', or 'existing' to join a cluster."),
     flag("initial-cluster-token", Text, "etcd-cluster", Works, "Distinguishes clusters with the same URLs."),
     flag("advertise-client-urls", Urls, "http://localhost:2379", Works, "URLs at which clients reach this member."),
     flag("strict-reconfig-check", Bool, "true", Works, "Refuse membership changes that would lose the quorum."),
-    flag("pre-vote", Bool, "true", Works, "Check before an election whether it can be won."),
+    flag("pre-vote", Bool, "true", Works, "Pre-vote is always on, whatever the value."),
     flag("auto-compaction-mode", Text, "periodic", Works, "'periodic' or 'revision'."),
     flag("auto-compaction-retention", Text, "0", Works, "Hours or revisions of history to keep; 0 keeps everything."),
     flag("discovery-token", Text, "", Works, "Identifies the new cluster in the discovery cluster."),
     flag("discovery-endpoints", Text, "", Works, "URLs of a cluster in which the initial members find each other."),
     flag("discovery-srv", Text, "", Works, "Domain with SRV records of the initial members."),
-    flag("discovery-srv-name", Text, "", Works, "Suffix of the service names in these records."),
+    flag("discovery-srv-name", Text, "", Works, "Suffix of the service names in the SRV records."),
     flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Inert("there is no proxy to fall back to"), ""),
     obsolete("discovery", Text, OLD_DISCOVERY),
     obsolete("discovery-proxy", Text, OLD_DISCOVERY),
     flag("discovery-dial-timeout", Duration, "2s", Works, "Timeout for connecting to the discovery cluster."),
-    flag("discovery-request-timeout", Duration, "5s", Works, "Timeout for requests to it."),
+    flag("discovery-request-timeout", Duration, "5s", Works, "Timeout for discovery requests."),
     flag("discovery-keepalive-time", Duration, "2s", POLLS_DISCOVERY, ""),
     flag("discovery-keepalive-timeout", Duration, "6s", POLLS_DISCOVERY, ""),
     flag("discovery-insecure-transport", Bool, "true", Works, "Use HTTP for endpoints without a scheme."),
     flag("discovery-insecure-skip-tls-verify", Bool, "false", Works, "Accept every certificate; for tests only."),
     flag("discovery-cert", Text, "", Works, "Client certificate for the discovery cluster."),
-    flag("discovery-key", Text, "", Works, "Its private key."),
+    flag("discovery-key", Text, "", Works, "Private key for --discovery-cert."),
     flag("discovery-cacert", Text, "", Works, "Trusted CA for the certificates of the discovery cluster."),
     flag("discovery-user", Text, "", Works, "User in the discovery cluster."),
-    flag("discovery-password", Text, "", Works, "Its password."),
+    flag("discovery-password", Text, "", Works, "Password for --discovery-user."),
 ];
 
 #[rustfmt::skip]
 const SECURITY: &[Flag] = &[
     flag("cert-file", Text, "", Works, "Certificate for client connections, in PEM."),
-    flag("key-file", Text, "", Works, "Its private key."),
+    flag("key-file", Text, "", Works, "Private key for --cert-file."),
     flag("trusted-ca-file", Text, "", Works, "Trusted CA for client certificates, which are then required."),
     flag("client-cert-auth", Bool, "false", Works, "Clients must have a certificate; its common name is the user."),
     flag("client-cert-file", Text, "", Inert("a member does not connect to itself"), ""),
@@ -167,16 +167,16 @@ const SECURITY: &[Flag] = &[
     flag("client-cert-allowed-hostname", Text, "", Works, "Allowed host names in client certificates."),
     flag("auto-tls", Bool, "false", Works, "Create a self-signed certificate for clients if none is given."),
     flag("peer-cert-file", Text, "", Works, "Certificate for connections between members, in PEM."),
-    flag("peer-key-file", Text, "", Works, "Its private key."),
-    flag("peer-trusted-ca-file", Text, "", Works, "Trusted CA for members' certificates, which are then required."),
+    flag("peer-key-file", Text, "", Works, "Private key for --peer-cert-file."),
+    flag("peer-trusted-ca-file", Text, "", Works, "Trusted CA for peer certificates, which are then required."),
     flag("peer-client-cert-auth", Bool, "false", Works, "Other members must have a certificate."),
     flag("peer-client-cert-file", Text, "", Works, "Certificate for outgoing connections to members, if different."),
-    flag("peer-client-key-file", Text, "", Works, "Its private key."),
-    flag("peer-crl-file", Text, "", Works, "Revocation list for the certificates of members."),
-    flag("peer-cert-allowed-cn", Text, "", Works, "Allowed common names in the certificates of members."),
-    flag("peer-cert-allowed-hostname", Text, "", Works, "Allowed host names in the certificates of members."),
+    flag("peer-client-key-file", Text, "", Works, "Private key for --peer-client-cert-file."),
+    flag("peer-crl-file", Text, "", Works, "Revocation list for peer certificates."),
+    flag("peer-cert-allowed-cn", Text, "", Works, "Allowed common names in peer certificates."),
+    flag("peer-cert-allowed-hostname", Text, "", Works, "Allowed host names in peer certificates."),
     flag("peer-auto-tls", Bool, "false", Works, "Create a self-signed certificate for members if none is given."),
-    flag("peer-skip-client-san-verification", Bool, "false", Works, "Do not check the addresses of members."),
+    flag("peer-skip-client-san-verification", Bool, "false", Works, "Skip the SAN check of peer certificates."),
     flag("cipher-suites", Text, "", Works, "Cipher suites for TLS 1.2, by Go's names; empty means all secure ones."),
     flag("tls-min-version", Text, "TLS1.2", Works, "TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Works, "TLS1.2 or TLS1.3; empty means the latest."),
@@ -227,7 +227,7 @@ const FEATURES: &[Flag] = &[
     flag("corrupt-check-time", Duration, "0s", Works, "Interval at which the members' data is compared; 0 is never."),
     flag("compact-hash-check-time", Duration, "1m", Works, "Interval at which compaction hashes are compared."),
     flag("compaction-batch-limit", Int, "0", Works, "Revisions to compact between pauses; 0 is automatic."),
-    flag("compaction-sleep-interval", Duration, "0", Works, "Duration of these pauses; 0 is automatic."),
+    flag("compaction-sleep-interval", Duration, "0", Works, "Pause between compaction batches; 0 is automatic."),
     flag("watch-progress-notify-interval", Duration, "10m", Works, "Interval of notifications for idle watches."),
     flag("warning-apply-duration", Duration, "100ms", Works, "Log requests that take longer to apply."),
     flag("max-learners", Int, "1", Works, "Maximum number of learners."),
@@ -262,9 +262,9 @@ const QUORATE: &[Flag] = &[
     flag("quorate-zookeeper-quota-bytes", Int, "0", Works, "Maximum size of all znodes; 0 means --quota-backend-bytes, a negative number no limit."),
     flag("quorate-dynamodb-urls", Text, "", Works, "URLs to listen on for DynamoDB clients, as http://127.0.0.1:8000."),
     flag("quorate-dynamodb-protected-mode", Bool, "true", Works, "Refuse DynamoDB clients on other hosts while authentication is disabled."),
-    flag("quorate-dynamodb-memory-bytes", Uint, "2147483648", Works, "Memory limit for DynamoDB's tables."),
-    flag("quorate-dynamodb-stream-bytes", Uint, "0", Works, "Maximum size of DynamoDB's streams; 0 means that only the disk limits it."),
-    flag("quorate-skip-entry", Text, "", Works, "Get past a log entry that crashes the members; their log has the value."),
+    flag("quorate-dynamodb-memory-bytes", Uint, "2147483648", Works, "Memory limit for DynamoDB tables."),
+    flag("quorate-dynamodb-stream-bytes", Uint, "0", Works, "Maximum size of DynamoDB streams; 0 means that only the disk limits it."),
+    flag("quorate-skip-entry", Text, "", Works, "Skip a command that crashes the members; they log the value to use."),
     flag("quorate-console", Bool, "true", Works, "Serve the web console under /console/."),
     flag("quorate-serving-threads", Uint, "0", Works, "Threads that serve connections; 0 means one per core."),
 ];
@@ -294,7 +294,7 @@ const OBSOLETE: &[Flag] = &[
     obsolete("experimental-distributed-tracing-sampling-rate", Int, RenamedTo("distributed-tracing-sampling-rate")),
     obsolete("experimental-enable-lease-checkpoint", Bool, Inert("remaining TTLs always survive a failover")),
     obsolete("experimental-enable-lease-checkpoint-persist", Bool, Inert("remaining TTLs always survive a failover")),
-    obsolete("experimental-stop-grpc-service-on-defrag", Bool, Inert("there is nothing to defragment")),
+    obsolete("experimental-stop-grpc-service-on-defrag", Bool, Inert("defragmentation blocks neither reads nor writes")),
     obsolete("experimental-txn-mode-write-with-shared-buffer", Bool, NO_BBOLT),
     obsolete("experimental-wait-cluster-ready-timeout", Duration, Inert("clients wait until the member has joined")),
     obsolete("experimental-set-member-localaddr", Bool, Inert("the operating system selects the address")),
