@@ -194,7 +194,7 @@ pub async fn force_new_cluster(
         others,
         last = last.map(|last| last.index),
         "this member now forms a cluster of its own, and the other members are removed. Start it without \
-         --force-new-cluster before you add members, or the next start removes them"
+         --force-new-cluster before you add members, or its next start is refused"
     );
     Ok(())
 }
