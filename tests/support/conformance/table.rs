@@ -1,6 +1,6 @@
 //! The compatibility table of docs/etcd.md, generated from a run against etcd and one against Quorate.
 
-use std::fmt::Write;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -19,7 +19,15 @@ pub(crate) struct Row {
     title: String,
     cases: usize,
     agree: usize,
-    notes: Vec<String>,
+    notes: Vec<Note>,
+}
+
+/// Why a case has different results.
+#[derive(Clone, Debug)]
+struct Note {
+    reason: String,
+    /// The name of the case, or `all cases`.
+    case: String,
 }
 
 impl Row {
@@ -47,7 +55,7 @@ impl Row {
             title: topic.title().to_owned(),
             cases: topic.cases.len(),
             agree: 0,
-            notes: vec![reason.to_owned()],
+            notes: vec![Note { reason: reason.to_owned(), case: "all cases".to_owned() }],
         }
     }
 
@@ -57,14 +65,15 @@ impl Row {
     }
 }
 
-/// The table's note about a case with different results.
-fn note(case: &Case, ours: &Outcome) -> String {
-    match &case.deviation {
+/// The note about a case with different results.
+fn note(case: &Case, ours: &Outcome) -> Note {
+    let reason = match &case.deviation {
         Some(deviation) if deviation.output == ours.output => {
-            format!("{}: {} (on purpose)", case.name(), deviation.reason)
+            format!("Intended: {}", deviation.reason)
         }
-        _ => format!("{}: **not as etcd**", case.name()),
-    }
+        _ => "**Not intended**".to_owned(),
+    };
+    Note { reason, case: case.name().to_owned() }
 }
 
 /// Writes the table of `rows` between the markers of the page at `path`.
@@ -78,27 +87,45 @@ pub(crate) fn write(path: &Path, rows: &[Row]) {
     fs::write(path, text).expect("the page can be written");
 }
 
-/// The table in Markdown.
+/// The table in Markdown, followed by its numbered notes. Cases with the same reason share a note.
 fn render(rows: &[Row]) -> String {
-    let mut text =
-        String::from("| Topic | Cases | Agree | Differ | Notes |\n|---|--:|--:|--:|---|\n");
-    let mut line = |row: &Row, title: &str| {
-        let cases = row.cases;
-        let agree = row.agree;
-        let differ = row.differ();
-        let notes = row.notes.join("; ").replace('|', "\\|");
-        writeln!(text, "| {title} | {cases} | {agree} | {differ} | {notes} |")
-            .expect("a string can be written to");
-    };
+    let mut lines = vec![
+        "| Topic | Cases | Agree | Differ | Notes |".to_owned(),
+        "|---|--:|--:|--:|---|".to_owned(),
+    ];
+    // Each reason with its cases, in the order of first appearance.
+    let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
     for row in rows {
-        line(row, &row.title);
+        let mut numbers = BTreeSet::new();
+        for note in &row.notes {
+            let known = reasons.iter().position(|(reason, _)| *reason == note.reason);
+            let index = known.unwrap_or(reasons.len());
+            if known.is_none() {
+                reasons.push((note.reason.as_str(), Vec::new()));
+            }
+            reasons[index].1.push(note.case.as_str());
+            numbers.insert(index + 1);
+        }
+        let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();
+        lines.push(table_line(row, &numbers.join(", ")));
     }
     let total = Row {
-        title: String::new(),
+        title: "**All**".to_owned(),
         cases: rows.iter().map(|row| row.cases).sum(),
         agree: rows.iter().map(|row| row.agree).sum(),
         notes: Vec::new(),
     };
-    line(&total, "**All**");
-    text
+    lines.push(table_line(&total, ""));
+    lines.push(String::new());
+    for (index, (reason, cases)) in reasons.iter().enumerate() {
+        lines.push(format!("{}. {reason}.", index + 1));
+        lines.extend(cases.iter().map(|case| format!("    - {case}")));
+    }
+    lines.push(String::new());
+    lines.join("\n")
+}
+
+/// One line of the table. `notes` lists the numbers of the row's notes.
+fn table_line(row: &Row, notes: &str) -> String {
+    format!("| {} | {} | {} | {} | {notes} |", row.title, row.cases, row.agree, row.differ())
 }
