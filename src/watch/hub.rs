@@ -11,10 +11,11 @@ use std::task::Waker;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::delivery::Delivery;
 use super::event::{Batch, Events, PastEvents, SharedEvent};
 use super::feed::{Counters, Feed, FeedUpdate};
 use super::group::{Keys, WatcherGroup};
-use super::stream::{CreateError, Created, Delivery, Revisions, WatchRequest};
+use super::request::{CreateError, Created, Revisions, WatchOptions, WatchRequest};
 use crate::state::EventKind;
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
@@ -97,16 +98,6 @@ pub(super) struct Watcher {
     pub(super) is_quiet: bool,
     /// Past events that are collected for the next delivery.
     pub(super) past_events: Option<Box<PastEvents>>,
-}
-
-/// Options of a watch request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct WatchOptions {
-    pub(super) no_put: bool,
-    pub(super) no_delete: bool,
-    pub(super) prev_kv: bool,
-    pub(super) progress_notify: bool,
-    pub(super) fragment: bool,
 }
 
 impl Watcher {

@@ -30,10 +30,12 @@
 //! | `hub` | the watchers of one worker thread |
 //! | `catch_up` | unsynced watchers |
 //! | `stream` | a client's watch stream |
+//! | `request`, `delivery` | what goes into a stream, and what comes out |
 //! | `queue` | the delivery queue of a stream |
 //! | `progress` | progress notifications |
 
 mod catch_up;
+mod delivery;
 mod event;
 mod feed;
 mod group;
@@ -41,14 +43,17 @@ mod hub;
 mod interval;
 mod progress;
 mod queue;
+mod request;
 mod stream;
 
 #[cfg(test)]
 mod tests;
 
 pub use catch_up::{HistoryRead, HistorySource};
+pub use delivery::Delivery;
 pub use event::{Batch, Events, Frame, SharedEvent};
 pub use feed::{Counters, Feed, FeedUpdate, Totals};
 pub use group::Keys;
 pub use hub::Hub;
-pub use stream::{CreateError, Created, Delivery, Revisions, WatchRequest, WatchStream};
+pub use request::{CreateError, Created, Revisions, WatchRequest};
+pub use stream::WatchStream;

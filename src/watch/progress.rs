@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** before progress at a revision is queued, all events up to that revision are in the stream's queue.
 
+use super::delivery::Delivery;
 use super::hub::{Registry, StreamSlot, Watcher};
-use super::stream::Delivery;
 
 /// The watch id of progress notifications for a whole stream, as in etcd.
 const WHOLE_STREAM: i64 = -1;

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 
+use super::delivery::Delivery;
 use super::event::{Events, SharedEvent};
 use super::hub::{QueuedDelivery, Registry, StreamSlot, WatcherRef};
-use super::stream::Delivery;
 
 /// The maximum number of past revisions in a watch response, as in etcd. Others follow in the next one.
 const WATCH_RESPONSE_REVISIONS_MAX: usize = 1000;

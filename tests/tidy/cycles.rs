@@ -10,12 +10,6 @@ const KNOWN: &[&[&str]] = &[
     &["record", "segment"],
     &["sled", "sled/handles", "sled/pack", "sled/writer"],
     &["lease", "renewals"],
-    &["watch/hub", "watch/stream"],
-    &["net/connection", "net/listen"],
-    &["api/http", "api/http/probes"],
-    &["api/grpc/gzip", "api/grpc/message", "api/grpc/requests"],
-    &["api/grpc", "api/grpc/responses"],
-    &["api/etcd", "api/etcd/methods"],
 ];
 
 /// Packages whose files may import each other in cycles. All others may not.

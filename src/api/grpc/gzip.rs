@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
-use super::message::{FLAG_COMPRESSED, FLAG_PLAIN, PREFIX_BYTES};
+use super::prefix::{FLAG_COMPRESSED, FLAG_PLAIN, PREFIX_BYTES};
 use super::status::{Code, Status};
 
 /// Size of the header of a gzip file.

@@ -1,4 +1,6 @@
-//! Messages with their prefix: one byte for the compression flag, four for the length.
+//! Receives, decodes and encodes single messages.
+
+use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -6,7 +8,7 @@ use prost::Message;
 
 use super::call::{Call, Encoding, quoted};
 use super::gzip;
-use super::requests::RequestBody;
+use super::prefix::{FLAG_COMPRESSED, FLAG_PLAIN, PREFIX_BYTES, message_bytes, plain_prefix};
 use super::status::{Code, Status};
 use super::unknown_fields::{DecodeFailure, mask_unknown_fields};
 use crate::member::Error;
@@ -14,16 +16,19 @@ use crate::memory::Charge;
 use crate::pb::describe::Described;
 use crate::state::RequestError;
 
-/// Size of the prefix of every message.
-pub(crate) const PREFIX_BYTES: usize = 5;
-
-/// Compression flag of an uncompressed message.
-pub(super) const FLAG_PLAIN: u8 = 0;
-/// Compression flag of a message compressed with the encoding of the call.
-pub(super) const FLAG_COMPRESSED: u8 = 1;
-
 /// grpc-go's text for a message that is shorter than announced.
 pub(super) const UNEXPECTED_EOF: &str = "unexpected EOF";
+
+/// The body of a request: from hyper, or from a simulated network.
+pub trait RequestBody:
+    http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
+{
+}
+
+impl<B> RequestBody for B where
+    B: http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
+{
+}
 
 /// The request of a unary call or of a server stream.
 #[derive(Debug)]
@@ -159,12 +164,6 @@ pub(crate) fn to_stream_status(status: Status) -> Status {
     Status { code, ..status }
 }
 
-/// The message length from the prefix, if that is complete.
-pub(super) fn message_bytes(buffer: &[u8]) -> Option<usize> {
-    let [_, length @ ..] = buffer.first_chunk::<PREFIX_BYTES>()?;
-    Some(u32::from_be_bytes(*length) as usize)
-}
-
 /// Refuses a request message above the limit, with grpc-go's text.
 pub(crate) fn check_size(announced: usize, bytes_max: usize) -> Result<(), Status> {
     if announced <= bytes_max {
@@ -266,14 +265,6 @@ impl FrameBuilder {
         self.buffer[..PREFIX_BYTES].copy_from_slice(&prefix);
         self.buffer.freeze()
     }
-}
-
-/// The prefix of an uncompressed message.
-///
-/// A length above `u32::MAX` is replaced by `u32::MAX`. The caller refuses such a message before it is sent.
-pub(super) fn plain_prefix(length: usize) -> [u8; PREFIX_BYTES] {
-    let [a, b, c, d] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
-    [FLAG_PLAIN, a, b, c, d]
 }
 
 #[cfg(test)]

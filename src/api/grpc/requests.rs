@@ -4,14 +4,14 @@
 //! that sends faster than it is served is limited by flow control.
 
 use std::convert::Infallible;
-use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Frame;
 use http_body_util::BodyExt;
 
 use super::call::Call;
-use super::message::{self, PREFIX_BYTES, UNEXPECTED_EOF};
+use super::message::{self, RequestBody, UNEXPECTED_EOF};
+use super::prefix::{PREFIX_BYTES, message_bytes};
 use super::status::{Code, Status};
 use crate::memory::{Charge, Consumer};
 
@@ -20,17 +20,6 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 
 /// A stream whose handler is paused reads this much ahead, to find out whether its client continues to send.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
-
-/// The body of a request: from hyper, or from a simulated network.
-pub trait RequestBody:
-    http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
-{
-}
-
-impl<B> RequestBody for B where
-    B: http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
-{
-}
 
 /// The requests of a bidirectional stream.
 #[derive(Debug)]
@@ -118,7 +107,7 @@ pub(crate) fn take_message(
     buffer: &mut BytesMut,
     bytes_max: usize,
 ) -> Result<Option<(u8, Bytes)>, Status> {
-    let Some(announced) = message::message_bytes(buffer) else { return Ok(None) };
+    let Some(announced) = message_bytes(buffer) else { return Ok(None) };
     message::check_size(announced, bytes_max)?;
     if buffer.len() < PREFIX_BYTES + announced {
         return Ok(None);

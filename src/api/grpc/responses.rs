@@ -16,11 +16,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use http_body::Frame;
 use parking_lot::Mutex;
 
-use super::message::{self, PREFIX_BYTES};
+use super::prefix::{PREFIX_BYTES, plain_prefix};
 use super::status::{Code, Status};
-use super::{StreamLimits, gzip, ok_trailers, status_headers};
+use super::{gzip, message, ok_trailers, status_headers};
 use crate::clock;
-use crate::memory::Charge;
+use crate::memory::{Charge, Consumer};
 use crate::metrics::{MethodNumber, Metrics};
 
 /// Size at which the buffer of small messages becomes a chunk.
@@ -31,6 +31,19 @@ const COPIED_BYTES_MAX: usize = 8 * 1024;
 
 /// The memory of an idle stream, with its task.
 const STREAM_BYTES: usize = 4 * 1024;
+
+/// Limits of a stream.
+#[derive(Debug, Clone)]
+pub(crate) struct StreamLimits {
+    /// Largest request message.
+    pub(crate) request_bytes_max: usize,
+    /// Largest response message.
+    pub(crate) response_bytes_max: usize,
+    /// Approximate size of the buffered responses at which the handler has to wait.
+    pub(crate) buffered_bytes_max: usize,
+    /// The connection, which is charged for the buffers.
+    pub(crate) memory: Consumer,
+}
 
 /// The handler's side of a stream. Dropping it ends the stream with [`Code::Cancelled`].
 #[derive(Debug)]
@@ -141,7 +154,7 @@ impl ResponseSender {
         let length = head.len() + parts.clone().map(part_bytes).sum::<usize>();
         let mut buffer = self.buffer.lock();
         message::check_stream_message_size(length, buffer.message_bytes_max)?;
-        let prefix = message::plain_prefix(length);
+        let prefix = plain_prefix(length);
         if buffer.is_gzip {
             let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
             frame.extend_from_slice(&prefix);
@@ -372,7 +385,7 @@ mod tests {
             request_bytes_max: 0,
             response_bytes_max: 2 * COPIED_BYTES_MAX,
             buffered_bytes_max: bytes_max,
-            memory: crate::memory::Consumer::unlimited(),
+            memory: Consumer::unlimited(),
         };
         channel(limits, false, meter)
     }

@@ -72,7 +72,7 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
     // milliseconds.
     let metrics = tasks::spawn_blocking(move || {
         let metrics = reporter.node().peers().metrics();
-        selected(&metrics.render(&gauges(&reporter, metrics)))
+        selected(&metrics.render(&gauges::read(&reporter, metrics)))
     });
     let redis_bytes_max = member.redis_stats().bytes_max;
     Report {

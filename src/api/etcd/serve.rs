@@ -1,0 +1,272 @@
+//! The steps that all calls share: deadline, authentication, receiving the request, checks and metrics.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{Request, Response};
+
+use super::grpc::{
+    Body, Call, Code, MethodMetrics, RequestBody, RequestStream, ResponseQueue, ResponseSender,
+    Status, StreamLimits,
+};
+use super::methods::{self, Method};
+use super::{Api, GRPC_OVERHEAD_BYTES, grpc};
+use crate::member::Error;
+use crate::memory::Charge;
+use crate::metrics::{Kind, MethodNumber};
+use crate::pb::etcdserverpb::RangeRequest;
+use crate::{clock, limits};
+
+/// The size of queued responses at which the handler of a stream pauses.
+const STREAM_RESPONSES_BYTES_MAX: usize = 128 * 1024;
+
+/// The memory of a call besides its messages: its task, and its stream in the connection.
+const CALL_BYTES: usize = 2 * 1024;
+
+impl Api {
+    /// Handles one gRPC call.
+    ///
+    /// Each call is a task, and its future is moved several times, so the size of the future is a large part of the
+    /// cost of a small call.
+    pub fn call<B: RequestBody>(
+        self: Arc<Self>,
+        request: Request<B>,
+    ) -> impl Future<Output = Response<Body>> + Send + use<B> {
+        let (head, body) = request.into_parts();
+        let call = match Call::read(&head, clock::now) {
+            Ok(call) => call,
+            Err(rejection) => return std::future::ready(rejection.response()).left_future(),
+        };
+        let api = self.at_address(&head.extensions);
+        let uri = head.uri;
+        // An `async fn` would store its arguments twice.
+        async move { api.serve(&call, uri.path(), body).await }.right_future()
+    }
+
+    async fn serve<B: RequestBody>(&self, call: &Call, path: &str, body: B) -> Response<Body> {
+        let method = Method::find(path);
+        let number = method.map_or(MethodNumber::OTHER, Method::number);
+        self.metrics.started(number);
+        let started_at = clock::now();
+        let is_unary = method.is_some_and(Method::is_unary);
+        let method = method.ok_or_else(|| methods::unimplemented(path));
+        let mut memory = Charge::holding(&self.memory, CALL_BYTES);
+        let handled = {
+            let handled = pin!(async {
+                let method = method?;
+                let memory = &mut memory;
+                let is_authenticated = call.credentials.are_given() && method.is_bidi();
+                if self.member.is_auth_enabled() || is_authenticated {
+                    self.wait_apply_idle(method).await;
+                    // Boxed, so that calls without authentication do not pay for its size.
+                    let authenticated = async {
+                        let api = self.authenticated(call, method).await?;
+                        api.handle(call, method, body, memory).await
+                    };
+                    return Box::pin(authenticated).await;
+                }
+                self.handle(call, method, body, memory).await
+            });
+            self.deadlines.run_until(call.deadline, handled).await
+        };
+        let handled = handled.unwrap_or_else(|expired| Err(expired.into()));
+        if let Ok(Reply::Unary(_)) | Err(_) = &handled {
+            let took = clock::now().saturating_duration_since(started_at);
+            self.metrics.took(number, handled.is_ok(), took);
+            self.warn_if_slow(path, took);
+        }
+        match handled {
+            Ok(Reply::Unary(message)) => {
+                self.metrics.handled(number, Code::Ok as usize);
+                self.metrics.message_sent(number);
+                self.metrics.bytes_sent(message.len());
+                memory.hold(CALL_BYTES);
+                let response = match call.compresses_slowly(&message) {
+                    true => Box::pin(call.large_response(message)).await,
+                    false => call.response(message),
+                };
+                response.map(|body| body.charged(memory))
+            }
+            Ok(Reply::Stream(queue)) => call.stream_response(queue),
+            Err(status) => {
+                self.metrics.handled(number, status.code as usize);
+                if is_unary {
+                    // As in etcd: an error counts as a message.
+                    self.metrics.message_sent(number);
+                }
+                call.error_response(&status)
+            }
+        }
+    }
+
+    /// Logs a slow call with etcd's message, which operators search for.
+    fn warn_if_slow(&self, path: &str, spent: Duration) {
+        if spent > self.member.options().warning_unary_request_duration {
+            tracing::warn!(method = path, time_spent = ?spent, "request stats");
+        }
+    }
+
+    /// Opens a bidirectional stream. The first two results are for the handler; the queue is for the connection.
+    pub(super) fn open<B: RequestBody>(
+        &self,
+        call: &Call,
+        method: Method,
+        body: B,
+    ) -> Result<(RequestStream<B>, ResponseSender, ResponseQueue), Status> {
+        self.check_learner(method, &Bytes::new())?;
+        let opened = call.open(body, self.stream_limits(), self.method_metrics(method))?;
+        self.check_leader(call, true)?;
+        Ok(opened)
+    }
+
+    /// Opens the response stream of a call with a single request.
+    pub(super) fn stream(&self, call: &Call, method: Method) -> (ResponseSender, ResponseQueue) {
+        call.stream(self.stream_limits(), self.method_metrics(method))
+    }
+
+    fn stream_limits(&self) -> StreamLimits {
+        StreamLimits {
+            request_bytes_max: self.request_limit().bytes_max,
+            response_bytes_max: self.response_bytes_max(),
+            buffered_bytes_max: STREAM_RESPONSES_BYTES_MAX,
+            memory: self.memory.clone(),
+        }
+    }
+
+    fn method_metrics(&self, method: Method) -> MethodMetrics {
+        MethodMetrics { metrics: Arc::clone(&self.metrics), method: method.number() }
+    }
+
+    /// As in etcd, a learner serves only a few methods, because its state can be far behind.
+    fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
+        if !self.member.node().leadership().is_learner {
+            return Ok(());
+        }
+        let is_served = match method {
+            Method::Status | Method::Snapshot => true,
+            Method::Range => grpc::decode::<RangeRequest>(message.clone())?.serializable,
+            _ => false,
+        };
+        if is_served { Ok(()) } else { Err(Error::NotSupportedForLearner.into()) }
+    }
+
+    /// Records the client's version. Fails if the call requires a leader and this member does not follow one.
+    fn check_leader(&self, call: &Call, is_stream: bool) -> Result<(), Status> {
+        self.metrics.count_client(call.version()?, is_stream);
+        if call.needs_leader && !self.member.node().is_serving() {
+            return Err(Error::NoLeader.into());
+        }
+        Ok(())
+    }
+
+    /// Completes when a stream has to end although neither the client nor the handler ends it: its deadline has passed,
+    /// or it requires a leader and this member is out of service.
+    pub(super) fn interrupted(&self, call: &Call) -> impl Future<Output = Status> + Send + use<> {
+        let member = Arc::clone(&self.member);
+        let deadlines = Arc::clone(&self.deadlines);
+        let needs_leader = call.needs_leader;
+        let deadline = call.deadline;
+        async move {
+            tokio::select! {
+                biased;
+                () = member.node().wait_out_of_service(true), if needs_leader => Error::NoLeader.into(),
+                () = deadlines.sleep_until(deadline), if deadline.is_some() => Status::deadline_exceeded(),
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Waits, without blocking this thread's other clients, while the state is locked to apply an expensive entry.
+    pub(super) async fn wait_apply_idle(&self, method: Method) {
+        // These never lock the state synchronously. Writes that waited here could end up behind the next expensive entry.
+        let needs_no_lock = matches!(
+            method,
+            Method::Status
+                | Method::LeaseKeepAlive
+                | Method::Put
+                | Method::DeleteRange
+                | Method::Txn
+        );
+        if !needs_no_lock {
+            self.member.wait_apply_idle().await;
+        }
+    }
+
+    /// Handles a call to `method`. `memory` counts its request and its response.
+    async fn handle<B: RequestBody>(
+        &self,
+        call: &Call,
+        method: Method,
+        body: B,
+        memory: &mut Charge,
+    ) -> Result<Reply, Status> {
+        match method {
+            Method::Watch => return self.watch(call, body).map(Reply::Stream),
+            Method::LeaseKeepAlive => return self.lease_keep_alive(call, body).map(Reply::Stream),
+            _ => {}
+        }
+        let is_stream = method.kind() != Kind::Unary;
+        let received = match self.needs_login() {
+            false => call.receive(body, self.request_bytes_max(method), memory).await,
+            true => Box::pin(self.receive_unauthenticated(call, body, memory)).await,
+        };
+        let message = if is_stream {
+            received.map_err(grpc::to_stream_status)?.single()?
+        } else {
+            received?.message
+        };
+        self.metrics.received(method.number(), message.len());
+        self.wait_apply_idle(method).await;
+        // Permissions may have changed since the first check, because a client can take any time to send its request.
+        self.check_permission(method)?;
+        self.check_learner(method, &message)?;
+        self.check_leader(call, is_stream)?;
+        if is_stream {
+            return self.handle_stream(call, method, message).await.map(Reply::Stream);
+        }
+        let response = self.handle_unary(method, message, memory).await?;
+        grpc::check_response_size(response.len() - grpc::PREFIX_BYTES, self.response_bytes_max())?;
+        Ok(Reply::Unary(response))
+    }
+
+    /// The maximum size of a request message. `CallTables` has the limit of the DynamoDB port.
+    fn request_bytes_max(&self, method: Method) -> usize {
+        let port_bytes_max = match method {
+            Method::CallTables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
+            _ => 0,
+        };
+        self.message_bytes_max.max(port_bytes_max)
+    }
+}
+
+/// The response to a successful call.
+enum Reply {
+    /// One message with its prefix.
+    Unary(Bytes),
+    /// A stream of messages.
+    Stream(ResponseQueue),
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::body::Incoming;
+
+    use super::*;
+
+    fn future_size<F>(_call: impl Fn(Arc<Api>, Request<Incoming>) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// Regression: read-only Txns had enlarged the future of every call to 2,664 bytes, and Range cost 17 % more.
+    #[test]
+    fn future_of_a_call_is_small() {
+        let size = future_size(Api::call::<Incoming>);
+        assert!(
+            size <= 1_600,
+            "the future has {size} bytes and is moved several times: box rare parts"
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads the values for `/metrics` from the member.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::member::Member;
+use crate::metrics::{DynamoDbTables, Gauges, Metrics, RedisKeys, ZooKeeperTree};
+use crate::pb::etcdserverpb::AlarmType;
+
+/// The current values of the gauges. A leader that has lost its majority is not reported as leader, because etcd's
+/// leader steps down then.
+pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
+    let node = member.node();
+    let leadership = node.leadership();
+    let size = member.size();
+    let revisions = member.revisions();
+    let counts = member.counts();
+    let leases = member.lease_counts();
+    let watches = member.watch_totals();
+    metrics.leader_changes.store(node.leader_changes(), Relaxed);
+    let fault_tolerance = node.fault_tolerance();
+    let members = fault_tolerance.iter().flat_map(|fault_tolerance| &fault_tolerance.members);
+    let others = members.filter(|other| other.id != member.identity().member_id.0);
+    let alarms = member.alarms();
+    let count = |kind: AlarmType| {
+        alarms.iter().filter(|alarm| alarm.alarm == i32::from(kind)).count() as u64
+    };
+    Gauges {
+        alarms: [count(AlarmType::Nospace), count(AlarmType::Corrupt)],
+        failures_tolerated: fault_tolerance
+            .as_ref()
+            .map(|fault_tolerance| fault_tolerance.failures_tolerated as u64),
+        entries_behind: others.map(|other| (other.id, other.entries_behind)).collect(),
+        writes: counts.usage.writes(),
+        is_stalled: node.health().is_stalled,
+        has_leader: node.has_leader(),
+        is_disk_full: node.replica().space_low(),
+        is_storage_paused: node.replica().is_storage_paused(),
+        is_storage_damaged: node.replica().is_damaged(),
+        is_leader: leadership.is_leader && node.has_leader(),
+        is_learner: leadership.is_learner,
+        committed: node.committed_index(),
+        applied: node.applied_index(),
+        pending: member.pending_proposals(),
+        db_bytes: size.disk_bytes,
+        db_bytes_in_use: size.disk_bytes,
+        quota_bytes: member.options().quota_bytes.max(0).cast_unsigned(),
+        keys: size.keys.max(0).cast_unsigned(),
+        revision: revisions.current.cast_unsigned(),
+        compact_revision: revisions.compact.max(0).cast_unsigned(),
+        auth_revision: member.auth_status().auth_revision,
+        member_id: member.identity().member_id.0,
+        ranges: counts.ranges.load(Relaxed),
+        puts: counts.puts.load(Relaxed),
+        deletes: counts.deletes.load(Relaxed),
+        txns: counts.txns.load(Relaxed),
+        put_bytes: counts.put_bytes.load(Relaxed),
+        compacted: counts.compacted.load(Relaxed),
+        compaction_last: counts.compaction_last.load(Relaxed),
+        slow_applies: counts.slow_applies.load(Relaxed),
+        proposals_failed: counts.proposals_failed.load(Relaxed),
+        read_indexes_failed: counts.read_indexes_failed.load(Relaxed),
+        leases_granted: leases.granted.load(Relaxed),
+        leases_revoked: leases.revoked.load(Relaxed),
+        leases_renewed: leases.renewed.load(Relaxed),
+        leases_expired: leases.expired.load(Relaxed),
+        watch_streams: watches.streams,
+        redis: redis_keys(member),
+        zookeeper: zookeeper_tree(member, metrics),
+        dynamodb: dynamodb_tables(member, metrics),
+        watchers: watches.watchers,
+        slow_watchers: watches.slow_watchers,
+        watch_events: watches.events,
+        pending_events: watches.pending_events,
+        read_rounds: counts.read_rounds.load(Relaxed),
+        slow_read_rounds: counts.slow_read_rounds.load(Relaxed),
+        reads_in_rounds: counts.reads_in_rounds.load(Relaxed),
+        distributions: counts.histograms.distributions(),
+    }
+}
+
+/// The number and size of Redis's keys.
+fn redis_keys(member: &Member) -> RedisKeys {
+    let redis = member.redis_stats();
+    RedisKeys {
+        count: redis.keys.iter().map(|(keys, _)| *keys as u64).sum(),
+        bytes: redis.bytes,
+        bytes_max: if redis.bytes_max == u64::MAX { 0 } else { redis.bytes_max },
+        expired: redis.expired,
+        evicted: redis.evicted,
+    }
+}
+
+/// The size of ZooKeeper's tree, if its API is enabled.
+fn zookeeper_tree(member: &Member, metrics: &Metrics) -> ZooKeeperTree {
+    if !metrics.zookeeper.is_enabled.load(Relaxed) {
+        return ZooKeeperTree::default();
+    }
+    let figures = member.zookeeper_totals().figures;
+    ZooKeeperTree {
+        nodes: figures.nodes,
+        ephemerals: figures.ephemerals,
+        bytes: figures.memory_bytes,
+        used_bytes: figures.size_bytes,
+        quota_bytes: member.options().zookeeper.bytes_max,
+        sessions: figures.sessions,
+        watches: member.zookeeper_watches() as u64,
+    }
+}
+
+/// The size of DynamoDB's tables, if their API is enabled.
+fn dynamodb_tables(member: &Member, metrics: &Metrics) -> DynamoDbTables {
+    if !metrics.dynamodb.is_enabled.load(Relaxed) {
+        return DynamoDbTables::default();
+    }
+    let totals = member.dynamodb_totals();
+    DynamoDbTables {
+        count: totals.tables as u64,
+        items: totals.items as u64,
+        bytes: totals.memory_bytes as u64,
+        stream_bytes: totals.stream_bytes,
+        stream_bytes_max: member.dynamodb_stream_bytes_max(),
+    }
+}

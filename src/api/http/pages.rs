@@ -1,0 +1,125 @@
+//! Routes a request to its page, and serves `/health`.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde::Serialize;
+
+use super::{
+    Pages, Port, TEXT, error, gauges, not_allowed, not_found, probes, vars, version, with,
+};
+use crate::api::grpc::Body;
+use crate::member::Error;
+use crate::pb::etcdserverpb::AlarmType;
+
+/// The reason of `/health` for a member without a leader, as in etcd.
+const NO_LEADER: &str = "RAFT NO LEADER";
+
+/// The reason of `/health` for a member that does not apply committed entries.
+const STALLED: &str = "APPLY STALLED";
+
+/// Whether there is a page at `path`.
+pub(crate) fn serves(path: &str) -> bool {
+    matches!(path, "/health" | "/version" | "/metrics" | "/debug/vars")
+        || probes::checks_for(path).is_some()
+}
+
+impl Pages {
+    /// Handles a request that is neither gRPC nor for the gateway.
+    pub(crate) async fn handle(&self, port: Port, request: &Request<Incoming>) -> Response<Body> {
+        let is_get = request.method() == Method::GET;
+        match request.uri().path() {
+            // As in etcd: any method.
+            "/metrics" => {
+                let text = self.metrics.render(&gauges::read(&self.member, &self.metrics));
+                with(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
+            }
+            "/health" if is_get => self.health(request).await,
+            "/version" if port == Port::Metrics => not_found(),
+            "/version" if is_get => with(StatusCode::OK, "application/json", version()),
+            "/debug/vars" if port == Port::Metrics => not_found(),
+            "/debug/vars" if is_get => {
+                let text = vars::text(&self.member);
+                with(StatusCode::OK, "application/json; charset=utf-8", text)
+            }
+            "/health" | "/version" | "/debug/vars" => not_allowed(),
+            path => match probes::checks_for(path) {
+                Some(checks) if is_get => probes::handle(Some(self), request, checks).await,
+                Some(_) => not_allowed(),
+                None => not_found(),
+            },
+        }
+    }
+
+    /// A member is healthy if it has a leader, has not stalled, and can serve a linearizable read. As in etcd,
+    /// `?serializable=true` requires none of these, `?exclude=NOSPACE` ignores that alarm and a full disk, and the
+    /// response is JSON, but is served as plain text.
+    async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
+        let has = |parameter: &str| has_parameter(request, parameter);
+        let alarm = self.member.alarms().into_iter().find_map(|alarm| {
+            let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |it| it.as_str_name());
+            (!has(&format!("exclude={name}"))).then(|| format!("ALARM {name}"))
+        });
+        let is_disk_full = self.member.node().replica().space_low();
+        let failed = if alarm.is_some() {
+            alarm
+        } else if self.member.node().replica().is_damaged() {
+            Some("DATA DAMAGED".to_owned())
+        } else if is_disk_full && !has("exclude=NOSPACE") {
+            // etcd has no such reason, because it exits.
+            Some("DISK FULL".to_owned())
+        } else if has("serializable=true") {
+            None
+        } else if !self.member.node().has_leader() {
+            Some(NO_LEADER.to_owned())
+        } else if self.member.node().health().is_stalled {
+            Some(STALLED.to_owned())
+        } else {
+            let read = self.member.read_barrier(&self.worker).await;
+            read.err().map(|error: Error| format!("RANGE ERROR:{error}"))
+        };
+        self.metrics.health_checks[usize::from(failed.is_some())].fetch_add(1, Relaxed);
+        health_page(failed.as_deref())
+    }
+}
+
+/// The pages at `--listen-metrics-urls` while the member starts. As in an etcd that waits for its cluster, `/livez`
+/// succeeds, and there is no leader.
+pub(crate) async fn starting(request: &Request<Incoming>) -> Response<Body> {
+    let is_get = request.method() == Method::GET;
+    match request.uri().path() {
+        "/metrics" => error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting"),
+        "/health" if is_get => {
+            let needs_leader = !has_parameter(request, "serializable=true");
+            health_page(needs_leader.then_some(NO_LEADER))
+        }
+        "/health" => not_allowed(),
+        path => match probes::checks_for(path) {
+            Some(checks) if is_get => probes::handle(None, request, checks).await,
+            Some(_) => not_allowed(),
+            None => not_found(),
+        },
+    }
+}
+
+fn has_parameter(request: &Request<Incoming>, parameter: &str) -> bool {
+    request.uri().query().unwrap_or_default().split('&').any(|pair| pair == parameter)
+}
+
+/// The response of `/health`; `failed` is the reason if the member is not healthy.
+fn health_page(failed: Option<&str>) -> Response<Body> {
+    let health = if failed.is_none() { "true" } else { "false" };
+    let health = Health { health, reason: failed.unwrap_or_default() };
+    let text = serde_json::to_string(&health).expect("two strings are JSON");
+    match failed {
+        None => with(StatusCode::OK, TEXT, text),
+        Some(_) => error(StatusCode::SERVICE_UNAVAILABLE, &text),
+    }
+}
+
+#[derive(Serialize)]
+struct Health<'a> {
+    health: &'a str,
+    reason: &'a str,
+}
