@@ -6,11 +6,11 @@
 mod calls;
 mod certificates;
 mod client;
+mod description;
 mod dynamodb;
 mod histogram;
 mod memory;
 mod method;
-mod own;
 mod peer;
 mod process;
 mod redis;
@@ -61,7 +61,7 @@ pub struct Metrics {
     pub promotions: AtomicU64,
     /// `etcd_server_snapshot_apply_in_progress_total`.
     pub snapshots_applying: AtomicU64,
-    description: OnceLock<own::Description>,
+    description: OnceLock<description::Description>,
     scrapes: AtomicU64,
     features: Vec<Feature>,
     log_batches: AtomicHistogram,
@@ -354,7 +354,7 @@ impl Metrics {
     /// Adds the release, the name and the data directory of this member to `/metrics`.
     pub fn describe_member(&self, name: &str, data_dir: &Path, wal_dir: Option<&Path>) {
         // A process has one member, which is described once.
-        self.description.set(own::Description::new(name, data_dir, wal_dir)).ok();
+        self.description.set(description::Description::new(name, data_dir, wal_dir)).ok();
     }
 
     /// The storage has finished a checkpoint.
@@ -397,7 +397,7 @@ impl Metrics {
         if let Some(description) = self.description.get() {
             description.render(&mut text);
         }
-        own::with_help(&text)
+        description::with_help(&text)
     }
 
     fn render_own(&self, text: &mut String) {

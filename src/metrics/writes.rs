@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::own::escaped;
+use super::description::escaped;
 use super::text::push;
 
 /// The writes of one user through one API that this member has applied.
