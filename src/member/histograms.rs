@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::metrics::{AtomicHistogram, Distribution, doubling};
+use crate::metrics::{AtomicHistogram, Distribution, Family, doubling};
 use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::command::command::Body;
 use crate::state::{Applied, Response};
@@ -83,26 +83,35 @@ impl Histograms {
 
     /// All histograms, for the metrics.
     pub fn distributions(&self) -> Vec<Distribution> {
+        let family = Family::histogram(
+            "etcd_server_apply_duration_seconds",
+            "Time to apply a command in seconds, by operation and success.",
+        );
         let mut all = Vec::new();
         for (operation, outcomes) in OPERATIONS.iter().zip(&self.applies) {
             for (success, spread) in ["false", "true"].iter().zip(outcomes) {
                 let labels = format!("op=\"{operation}\",success=\"{success}\",version=\"v3\"");
-                let name = "etcd_server_apply_duration_seconds";
-                all.push(Distribution { name, labels, unit: 1e9, counted: spread.snapshot() });
+                all.push(Distribution { family, labels, unit: 1e9, counted: spread.snapshot() });
             }
         }
         // As in etcd, operations that never occurred are omitted.
         all.retain(|it| !it.counted.is_empty());
-        let plain = [
-            ("etcd_debugging_lease_ttl_total", &self.ttls),
-            ("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", &self.compactions),
-            (
-                "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-                &self.compaction_steps,
-            ),
-        ];
-        all.extend(plain.map(|(name, spread)| Distribution {
-            name,
+        let ttls = Family::histogram(
+            "etcd_debugging_lease_ttl_total",
+            "TTLs of granted leases in seconds.",
+        );
+        let compactions = Family::histogram(
+            "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+            "Duration of compactions in milliseconds.",
+        );
+        let steps = Family::histogram(
+            "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
+            "How long one step of a compaction locked the state, in milliseconds.",
+        );
+        let plain =
+            [(ttls, &self.ttls), (compactions, &self.compactions), (steps, &self.compaction_steps)];
+        all.extend(plain.map(|(family, spread)| Distribution {
+            family,
             labels: String::new(),
             unit: 1.0,
             counted: spread.snapshot(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::client::{self, Clients};
 use super::method::{Kind, MethodName, labels};
-use super::text::{push, single};
+use super::text::Family;
 use super::times::{self, Times};
 
 /// Calls of unknown methods are counted together.
@@ -139,35 +139,50 @@ impl Calls {
     pub(super) fn render(&self, text: &mut String) {
         client::render(self.sets.iter().map(|calls| &calls.clients), text);
         let received = self.sum(|calls| &calls.received_bytes);
-        single(text, "etcd_network_client_grpc_received_bytes_total", "counter", received);
+        Family::counter(
+            "etcd_network_client_grpc_received_bytes_total",
+            "Bytes of gRPC messages received from clients.",
+        )
+        .single(text, received);
         let sent = self.sum(|calls| &calls.sent_bytes);
-        single(text, "etcd_network_client_grpc_sent_bytes_total", "counter", sent);
+        Family::counter(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Bytes of gRPC messages sent to clients.",
+        )
+        .single(text, sent);
+        let started =
+            Family::counter("grpc_server_started_total", "Calls that have started, by method.");
+        let messages_in = Family::counter(
+            "grpc_server_msg_received_total",
+            "Messages received from clients, by method.",
+        );
+        let messages_out =
+            Family::counter("grpc_server_msg_sent_total", "Messages sent to clients, by method.");
         type Counter = fn(&MethodCalls) -> &AtomicU64;
-        let counters: [(&str, Counter); 3] = [
-            ("grpc_server_started_total", |calls| &calls.started),
-            ("grpc_server_msg_received_total", |calls| &calls.received),
-            ("grpc_server_msg_sent_total", |calls| &calls.sent),
+        let counters: [(Family, Counter); 3] = [
+            (started, |calls| &calls.started),
+            (messages_in, |calls| &calls.received),
+            (messages_out, |calls| &calls.sent),
         ];
-        for (name, counter) in counters {
-            push(text, format_args!("# TYPE {name} counter\n"));
+        for (family, counter) in counters {
+            family.header(text);
             for (at, method) in self.names.iter().chain([&OTHER]).enumerate() {
                 let labels = labels(method);
                 let count = self.sum(|calls| counter(&calls.methods[at]));
-                push(text, format_args!("{name}{{{labels}}} {count}\n"));
+                family.sample(text, labels, count);
             }
         }
-        push(text, format_args!("# TYPE grpc_server_handled_total counter\n"));
+        let handled = Family::counter(
+            "grpc_server_handled_total",
+            "Calls that have finished, by method and status code.",
+        );
+        handled.header(text);
         for (at, method) in self.names.iter().chain([&OTHER]).enumerate() {
             let labels = labels(method);
             // As in etcd, codes without calls are included, so that rates and alerts have a starting point.
             for (number, code) in CODES_BY_NUMBER.iter().enumerate() {
                 let count = self.sum(|calls| &calls.methods[at].handled[number]);
-                push(
-                    text,
-                    format_args!(
-                        "grpc_server_handled_total{{grpc_code=\"{code}\",{labels}}} {count}\n"
-                    ),
-                );
+                handled.sample(text, format_args!("grpc_code=\"{code}\",{labels}"), count);
             }
         }
         let methods: Vec<&MethodName> = self.names.iter().chain([&OTHER]).collect();

@@ -1,11 +1,11 @@
 //! Metrics about TLS certificates.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+use super::text::Family;
 use crate::clock;
 
 /// Expiry times and failures. Nothing is exported without certificates.
@@ -38,20 +38,20 @@ impl Certificates {
             return;
         }
         let now = i64::try_from(clock::unix_ms() / 1000).unwrap_or(i64::MAX);
-        let mut line = |arguments: std::fmt::Arguments<'_>| {
-            writeln!(text, "{arguments}").expect("writing into a string cannot fail");
-        };
-        let name = "quorate_certificate_seconds_left";
-        line(format_args!("# TYPE {name} gauge"));
+        let left = Family::gauge(
+            "quorate_certificate_seconds_left",
+            "Seconds until the certificate of a flag expires.",
+        );
+        left.header(text);
         for (flag, end) in &*expiries {
-            line(format_args!("{name}{{flag=\"{flag}\"}} {}", end - now));
+            left.sample(text, format_args!("flag=\"{flag}\""), end - now);
         }
-        let counters = [
-            ("quorate_certificate_reload_failures_total", &self.reload_failures),
-            ("quorate_tls_handshake_failures_total", &self.handshake_failures),
-        ];
-        for (name, counter) in counters {
-            line(format_args!("# TYPE {name} counter\n{name} {}", counter.load(Relaxed)));
-        }
+        Family::counter(
+            "quorate_certificate_reload_failures_total",
+            "New certificates that could not be loaded.",
+        )
+        .single(text, self.reload_failures.load(Relaxed));
+        Family::counter("quorate_tls_handshake_failures_total", "Refused TLS handshakes.")
+            .single(text, self.handshake_failures.load(Relaxed));
     }
 }

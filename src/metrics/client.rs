@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use super::text::push;
+use super::text::{Family, escaped};
 
 /// The maximum number of versions with counters of their own, because clients can send any version.
 const VERSIONS_MAX: usize = 64;
@@ -71,26 +71,20 @@ pub(super) fn render<'a>(all: impl Iterator<Item = &'a Clients>, text: &mut Stri
             sum[1] += version.unary.load(Relaxed);
         }
     }
-    let name = "etcd_server_client_requests_total";
-    push(text, format_args!("# TYPE {name} counter\n"));
+    let family = Family::counter(
+        "etcd_server_client_requests_total",
+        "Calls, by the API version that the client reports.",
+    );
+    family.header(text);
     for (version, sum) in sums {
         let label = escaped(&version);
         for (kind, count) in ["stream", "unary"].into_iter().zip(sum) {
             if count > 0 {
-                push(
-                    text,
-                    format_args!(
-                        "{name}{{client_api_version=\"{label}\",type=\"{kind}\"}} {count}\n"
-                    ),
-                );
+                let labels = format!("client_api_version=\"{label}\",type=\"{kind}\"");
+                family.sample(text, labels, count);
             }
         }
     }
-}
-
-/// Escapes the value of a label for Prometheus's text format.
-fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
@@ -116,9 +110,9 @@ mod tests {
                  type=\"{kind}\"}} {count}"
             )
         };
-        assert_eq!(lines[1], counted("\\\"\\\\", "unary", 1));
-        assert_eq!(lines[2], counted("3.7", "stream", 2));
-        assert_eq!(lines[3], counted("3.7", "unary", 3));
+        assert_eq!(lines[2], counted("\\\"\\\\", "unary", 1));
+        assert_eq!(lines[3], counted("3.7", "stream", 2));
+        assert_eq!(lines[4], counted("3.7", "unary", 3));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use super::text::single;
+use super::text::Family;
 
 /// Requests of DynamoDB's clients since the member started.
 #[derive(Debug, Default)]
@@ -46,18 +46,35 @@ impl DynamoDbRequests {
         if !self.is_enabled.load(Relaxed) {
             return;
         }
-        let mut counter = |name, value: &AtomicU64| {
-            single(text, name, "counter", value.load(Relaxed));
-        };
-        counter("quorate_dynamodb_requests_total", &self.requests);
-        counter("quorate_dynamodb_refused_total", &self.refused);
-        counter("quorate_dynamodb_failed_total", &self.failed);
-        single(text, "quorate_dynamodb_tables", "gauge", tables.count);
-        single(text, "quorate_dynamodb_items", "gauge", tables.items);
-        single(text, "quorate_dynamodb_memory_bytes", "gauge", tables.bytes);
+        Family::counter("quorate_dynamodb_requests_total", "Requests of DynamoDB clients.")
+            .single(text, self.requests.load(Relaxed));
+        Family::counter(
+            "quorate_dynamodb_refused_total",
+            "Requests of DynamoDB clients that were refused.",
+        )
+        .single(text, self.refused.load(Relaxed));
+        Family::counter(
+            "quorate_dynamodb_failed_total",
+            "Requests of DynamoDB clients that failed in this member.",
+        )
+        .single(text, self.failed.load(Relaxed));
+        Family::gauge("quorate_dynamodb_tables", "DynamoDB tables.").single(text, tables.count);
+        Family::gauge("quorate_dynamodb_items", "Items in DynamoDB tables.")
+            .single(text, tables.items);
+        Family::gauge("quorate_dynamodb_memory_bytes", "Memory of DynamoDB tables in bytes.")
+            .single(text, tables.bytes);
         let bytes_max = self.bytes_max.load(Relaxed);
-        single(text, "quorate_dynamodb_memory_max_bytes", "gauge", bytes_max);
-        single(text, "quorate_dynamodb_stream_bytes", "gauge", tables.stream_bytes);
-        single(text, "quorate_dynamodb_stream_max_bytes", "gauge", tables.stream_bytes_max);
+        Family::gauge(
+            "quorate_dynamodb_memory_max_bytes",
+            "Limit for the memory of DynamoDB tables in bytes.",
+        )
+        .single(text, bytes_max);
+        Family::gauge("quorate_dynamodb_stream_bytes", "Size of DynamoDB streams in bytes.")
+            .single(text, tables.stream_bytes);
+        Family::gauge(
+            "quorate_dynamodb_stream_max_bytes",
+            "Limit for the size of DynamoDB streams in bytes.",
+        )
+        .single(text, tables.stream_bytes_max);
     }
 }

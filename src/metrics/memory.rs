@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use super::text::single;
+use super::text::Family;
 
 /// The memory that the clients of all APIs take, and what its limit has caused since the member started.
 #[derive(Debug, Default)]
@@ -21,11 +21,31 @@ pub struct ClientMemory {
 
 impl ClientMemory {
     pub(super) fn render(&self, text: &mut String) {
-        single(text, "quorate_client_memory_bytes", "gauge", self.bytes.load(Relaxed) as u64);
+        Family::gauge(
+            "quorate_client_memory_bytes",
+            "Memory used by the clients of all APIs, in bytes.",
+        )
+        .single(text, self.bytes.load(Relaxed) as u64);
         let bytes_max = self.bytes_max.load(Relaxed) as u64;
-        single(text, "quorate_client_memory_max_bytes", "gauge", bytes_max);
-        single(text, "quorate_client_memory_waits_total", "counter", self.waits.load(Relaxed));
-        single(text, "quorate_clients_evicted_total", "counter", self.evicted.load(Relaxed));
-        single(text, "quorate_clients_refused_total", "counter", self.refused.load(Relaxed));
+        Family::gauge(
+            "quorate_client_memory_max_bytes",
+            "Limit for the memory of clients in bytes.",
+        )
+        .single(text, bytes_max);
+        Family::counter(
+            "quorate_client_memory_waits_total",
+            "Responses that had to wait for memory.",
+        )
+        .single(text, self.waits.load(Relaxed));
+        Family::counter(
+            "quorate_clients_evicted_total",
+            "Connections that were closed to free memory.",
+        )
+        .single(text, self.evicted.load(Relaxed));
+        Family::counter(
+            "quorate_clients_refused_total",
+            "Connections that were refused because their API had too many.",
+        )
+        .single(text, self.refused.load(Relaxed));
     }
 }

@@ -66,39 +66,39 @@ impl PeerFamilies {
         let buckets = prometheus::exponential_buckets(0.0001, 2.0, 16).expect("positive bounds");
         let round_trips = HistogramOpts::new(
             "etcd_network_peer_round_trip_time_seconds",
-            "Round-Trip-Time histogram between peers",
+            "Round-trip time of heartbeats to a member in seconds, measured by the leader.",
         );
         let round_trips = HistogramVec::new(round_trips.buckets(buckets), &["To"]);
         PeerFamilies {
             sent_bytes: counters(
                 "etcd_network_peer_sent_bytes_total",
-                "The total number of bytes sent to peers.",
+                "Bytes sent to a member.",
                 &["To"],
             ),
             received_bytes: counters(
                 "etcd_network_peer_received_bytes_total",
-                "The total number of bytes received from peers.",
+                "Bytes received from a member.",
                 &["From"],
             ),
             sent_failures: counters(
                 "etcd_network_peer_sent_failures_total",
-                "The total number of send failures from peers.",
+                "Calls to a member that failed.",
                 &["To"],
             ),
             received_failures: counters(
                 "etcd_network_peer_received_failures_total",
-                "The total number of receive failures from peers.",
+                "Streams from a member that failed.",
                 &["From"],
             ),
             round_trips: registered(registry, round_trips.expect("the name is well formed")),
-            known: gauges("etcd_network_known_peers", "The current number of known peers."),
-            active: gauges(
-                "etcd_network_active_peers",
-                "The current number of active peer connections.",
+            known: gauges(
+                "etcd_network_known_peers",
+                "Whether a member belongs to the cluster: 1 or 0.",
             ),
+            active: gauges("etcd_network_active_peers", "Whether a member is reachable: 1 or 0."),
             disconnected: counters(
                 "etcd_network_disconnected_peers_total",
-                "The total number of disconnected peers.",
+                "How often a member became unreachable.",
                 &["Local", "Remote"],
             ),
         }

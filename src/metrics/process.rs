@@ -5,7 +5,7 @@ use std::fs;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use super::text::{push, single};
+use super::text::Family;
 
 /// The fields of `/proc/self/stat` after the process name, which can have spaces.
 struct Stat(Vec<u64>);
@@ -83,34 +83,51 @@ pub(super) fn render(text: &mut String) {
     if let Some(stat) = Stat::read() {
         let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
         let cpu = seconds(stat.field(14) + stat.field(15));
-        let name = "process_cpu_seconds_total";
-        push(text, format_args!("# TYPE {name} counter\n{name} {cpu}\n"));
+        Family::counter(
+            "process_cpu_seconds_total",
+            "CPU time in user and kernel mode, in seconds.",
+        )
+        .single(text, cpu);
         if let Some(boot) = boot_seconds() {
-            let name = "process_start_time_seconds";
             let start = boot as f64 + seconds(stat.field(22));
-            push(text, format_args!("# TYPE {name} gauge\n{name} {start}\n"));
+            Family::gauge(
+                "process_start_time_seconds",
+                "When the process started, in seconds since the Unix epoch.",
+            )
+            .single(text, start);
         }
-        single(text, "process_threads", "gauge", stat.field(20));
-        single(text, "process_virtual_memory_bytes", "gauge", stat.field(23));
+        Family::gauge("process_threads", "Threads of the process.").single(text, stat.field(20));
+        Family::gauge("process_virtual_memory_bytes", "Virtual memory in bytes.")
+            .single(text, stat.field(23));
         let resident = stat.field(24) * page_size() as u64;
-        single(text, "process_resident_memory_bytes", "gauge", resident);
+        Family::gauge("process_resident_memory_bytes", "Resident memory in bytes.")
+            .single(text, resident);
     }
     if let Some((received, sent)) = network_bytes() {
-        single(text, "process_network_receive_bytes_total", "counter", received);
-        single(text, "process_network_transmit_bytes_total", "counter", sent);
+        Family::counter(
+            "process_network_receive_bytes_total",
+            "Bytes received over IP in the network namespace of the process.",
+        )
+        .single(text, received);
+        Family::counter(
+            "process_network_transmit_bytes_total",
+            "Bytes sent over IP in the network namespace of the process.",
+        )
+        .single(text, sent);
     }
     // As in Go, "unlimited" is reported as the highest number.
     let memory_max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
-    single(text, "process_virtual_memory_max_bytes", "gauge", memory_max);
+    Family::gauge("process_virtual_memory_max_bytes", "Limit for virtual memory in bytes.")
+        .single(text, memory_max);
     // etcd also reports open file descriptors under its own names.
     if let Some(open) = open_files() {
         for name in ["process_open_fds", "os_fd_used"] {
-            single(text, name, "gauge", open);
+            Family::gauge(name, "Open file descriptors.").single(text, open);
         }
     }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
         for name in ["process_max_fds", "os_fd_limit"] {
-            single(text, name, "gauge", limit);
+            Family::gauge(name, "Limit for open file descriptors.").single(text, limit);
         }
     }
 }

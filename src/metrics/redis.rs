@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use super::text::single;
+use super::text::Family;
 
 /// Connections and commands of Redis clients since the member started.
 #[derive(Debug, Default)]
@@ -41,14 +41,28 @@ impl RedisClients {
         }
         let connections = self.connections.load(Relaxed);
         let open = connections.saturating_sub(self.closed.load(Relaxed));
-        single(text, "quorate_redis_connections", "gauge", open);
-        single(text, "quorate_redis_connections_total", "counter", connections);
-        single(text, "quorate_redis_refused_total", "counter", self.refused.load(Relaxed));
-        single(text, "quorate_redis_commands_total", "counter", self.commands.load(Relaxed));
-        single(text, "quorate_redis_keys", "gauge", keys.count);
-        single(text, "quorate_redis_keys_bytes", "gauge", keys.bytes);
-        single(text, "quorate_redis_maxmemory_bytes", "gauge", keys.bytes_max);
-        single(text, "quorate_redis_expired_total", "counter", keys.expired);
-        single(text, "quorate_redis_evicted_total", "counter", keys.evicted);
+        Family::gauge("quorate_redis_connections", "Open connections of Redis clients.")
+            .single(text, open);
+        Family::counter(
+            "quorate_redis_connections_total",
+            "Accepted connections of Redis clients.",
+        )
+        .single(text, connections);
+        Family::counter("quorate_redis_refused_total", "Refused connections of Redis clients.")
+            .single(text, self.refused.load(Relaxed));
+        Family::counter("quorate_redis_commands_total", "Commands of Redis clients.")
+            .single(text, self.commands.load(Relaxed));
+        Family::gauge("quorate_redis_keys", "Redis keys.").single(text, keys.count);
+        Family::gauge("quorate_redis_keys_bytes", "Memory of Redis keys in bytes.")
+            .single(text, keys.bytes);
+        Family::gauge(
+            "quorate_redis_maxmemory_bytes",
+            "Limit for the memory of Redis keys in bytes: the setting maxmemory.",
+        )
+        .single(text, keys.bytes_max);
+        Family::counter("quorate_redis_expired_total", "Redis keys that expired.")
+            .single(text, keys.expired);
+        Family::counter("quorate_redis_evicted_total", "Redis keys evicted to free memory.")
+            .single(text, keys.evicted);
     }
 }

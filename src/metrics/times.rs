@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::histogram::{AtomicHistogram, HistogramSnapshot, doubling};
 use super::method::{Kind, MethodName, labels};
-use super::text::push;
+use super::text::Family;
 
 /// Nanoseconds per second, the unit of the metrics.
 const SECOND: f64 = 1e9;
@@ -89,20 +89,28 @@ pub(super) fn render<'a, I: Iterator<Item = &'a Times>>(
             .reduce(|sum, more| sum.merge(&more))
             .filter(|sum: &HistogramSnapshot| !sum.is_empty())
     };
-    let families: [(&str, Part); 2] = [
-        ("etcd_server_request_duration_seconds", |times, at| Some(&times.requests.as_ref()?[at])),
-        ("etcd_server_range_duration_seconds", |times, at| Some(&times.ranges.as_ref()?[at])),
+    let requests = Family::histogram(
+        "etcd_server_request_duration_seconds",
+        "Duration of requests in seconds, by type and success.",
+    );
+    let ranges = Family::histogram(
+        "etcd_server_range_duration_seconds",
+        "Duration of Range requests in seconds, by success.",
+    );
+    let families: [(Family, Part); 2] = [
+        (requests, |times, at| Some(&times.requests.as_ref()?[at])),
+        (ranges, |times, at| Some(&times.ranges.as_ref()?[at])),
     ];
-    for (name, part) in families {
-        push(text, format_args!("# TYPE {name} histogram\n"));
+    for (family, part) in families {
+        family.header(text);
         for (at, method) in methods.iter().enumerate() {
             for (number, success) in ["false", "true"].into_iter().enumerate() {
                 let Some(sum) = sum(at, part, number) else { continue };
                 let mut labels = format!("success=\"{success}\"");
-                if let Some(kind) = request_type(method).filter(|_| name.contains("request")) {
+                if let Some(kind) = request_type(method).filter(|_| family == requests) {
                     labels += &format!(",type=\"{kind}\"");
                 }
-                sum.render(text, name, &labels, SECOND);
+                sum.render(text, family.name, &labels, SECOND);
             }
         }
     }
@@ -110,11 +118,14 @@ pub(super) fn render<'a, I: Iterator<Item = &'a Times>>(
     if methods.iter().enumerate().all(|(at, _)| times(at).all(|times| times.calls.is_none())) {
         return;
     }
-    let name = "grpc_server_handling_seconds";
-    push(text, format_args!("# TYPE {name} histogram\n"));
+    let handling = Family::histogram(
+        "grpc_server_handling_seconds",
+        "Duration of calls in seconds, by method.",
+    );
+    handling.header(text);
     for (at, method) in methods.iter().enumerate() {
         if let Some(sum) = sum(at, calls, 0) {
-            sum.render(text, name, &labels(method), SECOND);
+            sum.render(text, handling.name, &labels(method), SECOND);
         }
     }
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::description::escaped;
-use super::text::push;
+use super::text::{Family, escaped};
 
 /// The writes of one user through one API that this member has applied.
 #[derive(Debug, Clone)]
@@ -21,14 +20,22 @@ pub struct Writes {
 }
 
 pub(super) fn render(all: &[Writes], text: &mut String) {
-    let mut counter = |name: &str, value: fn(&Writes) -> f64| {
-        push(text, format_args!("# TYPE {name} counter\n"));
+    let mut append = |family: Family, value: fn(&Writes) -> f64| {
+        family.header(text);
         for writes in all {
             let (api, user) = (writes.api, escaped(&writes.user));
-            push(text, format_args!("{name}{{api=\"{api}\",user=\"{user}\"}} {}\n", value(writes)));
+            family.sample(text, format_args!("api=\"{api}\",user=\"{user}\""), value(writes));
         }
     };
-    counter("quorate_writes_total", |writes| writes.requests as f64);
-    counter("quorate_write_bytes_total", |writes| writes.bytes as f64);
-    counter("quorate_write_apply_seconds_total", |writes| writes.apply_time.as_secs_f64());
+    let family =
+        Family::counter("quorate_writes_total", "Writes of the whole cluster, by API and user.");
+    append(family, |writes| writes.requests as f64);
+    let family =
+        Family::counter("quorate_write_bytes_total", "Size of writes in the log, by API and user.");
+    append(family, |writes| writes.bytes as f64);
+    let family = Family::counter(
+        "quorate_write_apply_seconds_total",
+        "Time that writes took to apply, by API and user.",
+    );
+    append(family, |writes| writes.apply_time.as_secs_f64());
 }

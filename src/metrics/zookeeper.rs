@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use super::text::single;
+use super::text::Family;
 
 /// Connections and requests of ZooKeeper clients since the member started.
 #[derive(Debug, Default)]
@@ -54,26 +54,41 @@ impl ZooKeeperClients {
         if !self.is_enabled.load(Relaxed) {
             return;
         }
-        let gauges = [
-            ("quorate_zookeeper_connections", self.open()),
-            ("quorate_zookeeper_nodes", tree.nodes),
-            ("quorate_zookeeper_ephemeral_nodes", tree.ephemerals),
-            ("quorate_zookeeper_nodes_bytes", tree.bytes),
-            ("quorate_zookeeper_used_bytes", tree.used_bytes),
-            ("quorate_zookeeper_quota_bytes", tree.quota_bytes),
-            ("quorate_zookeeper_sessions", tree.sessions),
-            ("quorate_zookeeper_watches", tree.watches),
-        ];
-        for (name, value) in gauges {
-            single(text, name, "gauge", value);
-        }
-        let counters = [
-            ("quorate_zookeeper_connections_total", &self.connections),
-            ("quorate_zookeeper_requests_total", &self.received),
-            ("quorate_zookeeper_watch_events_total", &self.events),
-        ];
-        for (name, counter) in counters {
-            single(text, name, "counter", counter.load(Relaxed));
-        }
+        Family::gauge("quorate_zookeeper_connections", "Open connections of ZooKeeper clients.")
+            .single(text, self.open());
+        Family::gauge("quorate_zookeeper_nodes", "ZooKeeper nodes.").single(text, tree.nodes);
+        Family::gauge("quorate_zookeeper_ephemeral_nodes", "Ephemeral ZooKeeper nodes.")
+            .single(text, tree.ephemerals);
+        Family::gauge(
+            "quorate_zookeeper_nodes_bytes",
+            "Memory of ZooKeeper nodes, ACLs and sessions in bytes.",
+        )
+        .single(text, tree.bytes);
+        Family::gauge("quorate_zookeeper_used_bytes", "Size of the ZooKeeper tree in bytes.")
+            .single(text, tree.used_bytes);
+        Family::gauge(
+            "quorate_zookeeper_quota_bytes",
+            "Limit for the size of the ZooKeeper tree in bytes.",
+        )
+        .single(text, tree.quota_bytes);
+        Family::gauge(
+            "quorate_zookeeper_sessions",
+            "Sessions of ZooKeeper clients on all members.",
+        )
+        .single(text, tree.sessions);
+        Family::gauge("quorate_zookeeper_watches", "Watches of this member's ZooKeeper clients.")
+            .single(text, tree.watches);
+        Family::counter(
+            "quorate_zookeeper_connections_total",
+            "Accepted connections of ZooKeeper clients.",
+        )
+        .single(text, self.connections.load(Relaxed));
+        Family::counter("quorate_zookeeper_requests_total", "Requests of ZooKeeper clients.")
+            .single(text, self.received.load(Relaxed));
+        Family::counter(
+            "quorate_zookeeper_watch_events_total",
+            "Watch events sent to ZooKeeper clients.",
+        )
+        .single(text, self.events.load(Relaxed));
     }
 }

@@ -282,6 +282,32 @@ async fn metrics_of_common_dashboards_exist() {
     assert_eq!(metric(at, never).await, 0.0);
     let text = http_get(at, "/metrics").await;
     assert!(text.contains("# TYPE etcd_disk_wal_write_bytes_total gauge\n"));
+    assert_families_are_described(&text);
+}
+
+/// Asserts that each sample belongs to a family with exactly one non-empty `HELP` line and one `TYPE` line.
+fn assert_families_are_described(page: &str) {
+    let names = |prefix: &str| -> Vec<String> {
+        let lines = page.lines().filter_map(|line| line.strip_prefix(prefix));
+        let name = |line: &str| {
+            let (name, text) = line.split_once(' ').unwrap_or((line, ""));
+            assert!(!text.trim().is_empty(), "{prefix}{name} is empty");
+            name.to_owned()
+        };
+        lines.map(name).collect()
+    };
+    let mut families = names("# TYPE ");
+    assert_eq!(names("# HELP "), families);
+    families.sort_unstable();
+    for pair in families.windows(2) {
+        assert_ne!(pair[0], pair[1], "a family is declared twice");
+    }
+    for sample in page.lines().filter(|line| !line.starts_with('#')) {
+        let name = sample.split(['{', ' ']).next().unwrap_or_default();
+        let mut suffixes = families.iter().filter_map(|family| name.strip_prefix(family.as_str()));
+        let is_declared = suffixes.any(|it| matches!(it, "" | "_bucket" | "_sum" | "_count"));
+        assert!(is_declared, "{name} has no family");
+    }
 }
 
 /// As in etcd: a write that could not be committed counts as failed, even if its client gave up first.
