@@ -88,7 +88,7 @@ pub struct Metrics {
     pub redis: Arc<RedisClients>,
     /// Connections of ZooKeeper clients.
     pub zookeeper: Arc<ZooKeeperClients>,
-    /// Requests of DynamoDB's clients.
+    /// Requests of DynamoDB clients.
     pub dynamodb: Arc<DynamoDbRequests>,
 }
 

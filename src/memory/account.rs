@@ -1,4 +1,4 @@
-//! The memory that the clients of a member may take together.
+//! The memory budget that all clients of a member share.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::metrics::{ClientMemory, Process};
 /// Lower limits are raised to this, because they would leave no room for ordinary requests.
 const LIMIT_MIN: usize = 16 * 1024 * 1024;
 
-/// The memory that the clients of a member may take together.
+/// The memory budget that all clients of a member share.
 #[derive(Debug)]
 pub struct Account {
-    /// The largest reservation: a third of the limit. A larger response is *oversized*. It reserves just this much, so
-    /// that it leaves room for smaller responses, but not for a second one of its kind.
+    /// The largest reservation: a third of the limit. A larger response is *oversized*. It reserves only this much,
+    /// which leaves room for smaller responses but not for a second oversized one.
     pub(super) reservation_bytes_max: usize,
     /// The memory that the process may use.
     process_bytes_max: usize,

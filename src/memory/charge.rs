@@ -1,4 +1,4 @@
-//! A part of a consumer's memory.
+//! Charges: guards that count memory for a consumer until they are dropped.
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -9,13 +9,13 @@ use super::ledger::{Stage, Turn};
 /// Requests and responses up to this size are never refused and never wait for memory.
 pub const SMALL_BYTES_MAX: usize = 64 * 1024;
 
-/// A response cannot get its memory, however long it waits: it is too large, or its consumer was evicted.
+/// Waiting cannot get a response its memory: it is too large, or its consumer was evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the response does not fit into the memory of this member; request less at a time")]
 pub struct OutOfMemory;
 
-/// Memory that counts for a consumer until this is dropped: what the owner [holds](Charge::hold), and the
-/// [reservation](Charge::reserve) for its response.
+/// A guard that counts memory for a consumer until it is dropped. It has two parts: [held](Charge::hold) memory, and
+/// the [reservation](Charge::reserve) for a response.
 #[derive(Debug)]
 pub struct Charge {
     consumer: Consumer,
@@ -23,9 +23,9 @@ pub struct Charge {
     /// The part of the response that has no reservation, and counts as held.
     unreserved: usize,
     reserved: usize,
-    /// The part of `reserved` that only waits for the client to read it.
+    /// The part of `reserved` that belongs to a complete response, which the client has not read yet.
     unsent: usize,
-    /// The size that [`Charge::try_reserve`] has refused last; `usize::MAX` if waiting does not help.
+    /// The size that [`Charge::try_reserve`] last refused; `usize::MAX` if waiting does not help.
     refused: usize,
 }
 
@@ -60,7 +60,7 @@ impl Charge {
         self.consumer.change_held(std::mem::replace(&mut self.held, bytes), bytes);
     }
 
-    /// Holds `bytes` more, for something that can be refused. Returns false instead of evicting this consumer.
+    /// Holds `bytes` more for a request that can be refused. Returns false instead of evicting this consumer.
     #[must_use]
     pub fn try_hold_more(&mut self, bytes: usize) -> bool {
         let ledger = &self.consumer.account().ledger;
@@ -97,15 +97,16 @@ impl Charge {
         false
     }
 
-    /// Measured once for each oversized response, because the response itself then takes the memory that was left.
+    /// The size limit of the current oversized response. It is measured once and cached, because building the response
+    /// uses up the free memory that it is derived from.
     fn oversized_bytes_max(&self) -> usize {
         let account = self.consumer.account();
         let mut ledger = account.ledger.lock();
         *ledger.oversized_bytes_max.get_or_insert_with(|| account.oversized_bytes_max())
     }
 
-    /// Waits until twice the size is reserved that [`Charge::try_reserve`] has refused, so that a response of unknown
-    /// size needs few attempts.
+    /// Waits for a reservation of twice the size that [`Charge::try_reserve`] last refused. Doubling lets a response of
+    /// unknown size fit after few attempts.
     ///
     /// # Errors
     /// See [`OutOfMemory`].
@@ -137,7 +138,7 @@ impl Charge {
         granted.await.map_err(|_| OutOfMemory)
     }
 
-    /// Records that the response is complete, and that `bytes` of it wait for the client. What cannot be reserved is
+    /// Records that the response is complete, and that `bytes` of it are unsent. Bytes that cannot be reserved count as
     /// held.
     pub fn fill(&mut self, bytes: usize) {
         let bytes_max = self.consumer.account().reservation_bytes_max;
@@ -151,7 +152,7 @@ impl Charge {
         }
     }
 
-    /// Like [`Charge::fill`], after a response that `other` has reserved was appended to this one.
+    /// Takes over the reservation of `other`, whose response was appended to this one, then calls [`Charge::fill`].
     pub fn append(&mut self, mut other: Charge, bytes: usize) {
         other.hold(0);
         other.set_unreserved(0);
@@ -159,13 +160,13 @@ impl Charge {
         self.fill(bytes);
     }
 
-    /// Makes `response` own this charge, until its last part has been sent.
+    /// Attaches this charge to `response`, so that it is released when the last part has been sent.
     pub fn attach(mut self, response: Bytes) -> Bytes {
         self.fill(response.len());
         self.attach_shared(response)
     }
 
-    /// Makes `bytes` own this charge as it is. For memory that several consumers share.
+    /// Attaches this charge to `bytes` without changing its size. For memory that several consumers share.
     pub fn attach_shared(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Charged { bytes, _charge: self })
     }
@@ -199,7 +200,7 @@ impl Drop for Charge {
     }
 }
 
-/// A queued reservation. Makes waiting cancel safe.
+/// A queued reservation. Makes waiting cancel-safe.
 struct Waiting<'a> {
     charge: &'a mut Charge,
     turn: Turn,

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use super::account::Account;
 use super::ledger::{ClientKind, Ledger, Signals};
 
-/// A consumer reports what it holds once that has changed by this much.
+/// A consumer updates the ledger only when its held memory has changed by this much.
 const REPORTED_BYTES_MIN: usize = 16 * 1024;
 
-/// A connection as a consumer of memory. It counts until its last clone and its last charge are dropped.
+/// A connection as a consumer of memory. It stays in the account until its last clone and its last charge are dropped.
 #[derive(Debug, Clone)]
 pub struct Consumer(Arc<Inner>);
 
@@ -32,7 +32,7 @@ impl Consumer {
         Some(Consumer::new(Arc::clone(account), id, signals))
     }
 
-    /// A consumer without a limit, for calls that come from no connection.
+    /// A consumer without a limit, for calls that have no connection.
     pub fn unlimited() -> Consumer {
         let signals = Arc::<Signals>::default();
         let mut ledger = Ledger::new(usize::MAX, 0, Arc::default());
@@ -59,12 +59,12 @@ impl Consumer {
         }
     }
 
-    /// Records that the client's socket has taken `bytes`.
+    /// Records that `bytes` were written to the client's socket.
     pub fn sent(&self, bytes: usize) {
         self.0.signals.sent.fetch_add(bytes, Relaxed);
     }
 
-    /// The size of responses up to which a connection should buffer further ones.
+    /// A connection should stop producing responses once it has buffered this many bytes.
     pub fn buffered_bytes_max(&self) -> usize {
         self.0.account.reservation_bytes_max
     }

@@ -1,5 +1,5 @@
-//! What each consumer takes, and the decisions that follow from it: which connections are admitted, which responses
-//! wait, and which consumers are evicted.
+//! Tracks the memory of each consumer, and decides which connections are admitted, which responses wait, and which
+//! consumers are evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::clock;
 use crate::metrics::ClientMemory;
 
-/// A consumer that holds less than this is never evicted for it.
+/// A consumer that uses less than this is never evicted because of its size.
 const SPARED_BYTES_MAX: usize = 16 * 1024;
 
 /// The interval of [`Ledger::check_readers`].
@@ -34,13 +34,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The API of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientKind {
-    /// etcd's API and the pages on its ports.
+    /// The etcd API and the pages on its ports.
     Etcd,
-    /// Redis's API.
+    /// The Redis API.
     Redis,
-    /// ZooKeeper's API and its admin server.
+    /// The ZooKeeper API and its admin server.
     ZooKeeper,
-    /// DynamoDB's API.
+    /// The DynamoDB API.
     DynamoDb,
     /// The port for metrics and health checks.
     Metrics,
@@ -56,7 +56,7 @@ impl ClientKind {
     }
 }
 
-/// What a consumer and the ledger exchange without the lock.
+/// State that a consumer and the ledger share without the lock.
 #[derive(Debug, Default)]
 pub(super) struct Signals {
     pub(super) is_evicted: AtomicBool,
@@ -71,13 +71,14 @@ struct Entry {
     kind: ClientKind,
     from: SocketAddr,
     signals: Arc<Signals>,
-    /// Without the memory of the connection itself.
+    /// Held memory, excluding that of the idle connection.
     held: usize,
-    /// Includes the reservations that it waits for.
+    /// Reserved memory, including reservations that are not granted yet.
     reserved: usize,
-    /// The part of `reserved` that only waits for the client to read it.
+    /// The part of `reserved` that belongs to complete responses, which the client has not read yet.
     unsent: usize,
-    /// The number of checks in a row that found unsent responses and a slow client, or one that had read nothing.
+    /// The number of consecutive checks in which the client read its responses too slowly, and in which it read
+    /// nothing.
     slow_checks: u32,
     silent_checks: u32,
 }
@@ -91,14 +92,15 @@ impl Entry {
 /// The state of a response that needs a reservation.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Stage {
-    /// It can wait, and does so once reservations take half of the limit.
+    /// The response is not built yet. It waits if reservations would exceed half of the limit.
     Building,
-    /// It exists already, and may be larger than expected. Reservations may take three quarters of the limit for it.
+    /// The response is built, and may be larger than expected. For it, reservations may grow to three quarters of the
+    /// limit.
     Complete,
 }
 
-/// The position of a waiting reservation: what its consumer would have reserved with it, and a serial number. So the
-/// smallest consumer goes first.
+/// The sort key of a waiting reservation: the consumer's total reservation including this one, then a serial number.
+/// The smallest consumer therefore goes first.
 pub(super) type Turn = (usize, u64);
 
 #[derive(Debug)]
@@ -115,7 +117,7 @@ pub(super) struct Ledger {
     descriptors: usize,
     entries: BTreeMap<u64, Entry>,
     last_number: u64,
-    /// By [`ClientKind`].
+    /// The number of connections, indexed by [`ClientKind`].
     connections: [usize; 5],
     /// The part of `held` that these connections take while they are idle.
     connection_bytes: usize,
@@ -124,7 +126,7 @@ pub(super) struct Ledger {
     evicted: usize,
     reserved: usize,
     waiters: BTreeMap<Turn, Waiter>,
-    /// The maximum size of the response that has the largest possible reservation, once it is known.
+    /// The size limit of the current oversized response, once it has been measured.
     pub(super) oversized_bytes_max: Option<usize>,
     warned_at: Option<Instant>,
     metrics: Arc<ClientMemory>,
@@ -143,7 +145,7 @@ impl Ledger {
         from: SocketAddr,
         signals: Arc<Signals>,
     ) -> Option<u64> {
-        if !self.has_place_for(kind) {
+        if !self.has_room_for(kind) {
             self.metrics.refused.fetch_add(1, Relaxed);
             if self.may_warn() {
                 tracing::warn!(
@@ -172,10 +174,11 @@ impl Ledger {
         self.last_number
     }
 
-    /// Each API can always use an eighth of the memory and of the file descriptors for connections, so that none can
-    /// lock out another. Beyond that, all connections share two thirds of the memory. The APIs other than etcd's share
-    /// five eighths of the descriptors, and one of them gets at most half.
-    fn has_place_for(&self, kind: ClientKind) -> bool {
+    /// Whether another connection of `kind` is admitted. Each API can always use an eighth of the memory and of the
+    /// file descriptors for connections, so that none can lock out another. Beyond that, all connections share two
+    /// thirds of the memory. The APIs other than etcd share five eighths of the descriptors, and each of them gets at
+    /// most half of all descriptors.
+    fn has_room_for(&self, kind: ClientKind) -> bool {
         let own = self.connections[kind as usize];
         let all: usize = self.connections.iter().sum();
         let has_memory = own * kind.connection_bytes() < self.limit / 8
@@ -215,8 +218,8 @@ impl Ledger {
         self.settle();
     }
 
-    /// Whether a consumer that can do without `more` bytes may hold them. If they do not fit, it may only if a larger
-    /// consumer can be evicted instead, and earlier evictions have freed their memory.
+    /// Whether a consumer may hold `more` bytes for a request that can be refused. Above the limit, this requires that
+    /// a larger consumer can be evicted instead, and that earlier evictions have freed their memory.
     pub(super) fn may_hold(&mut self, id: u64, more: usize) -> bool {
         if self.used() + more <= self.limit {
             return true;
@@ -229,7 +232,7 @@ impl Ledger {
         self.held + self.reserved
     }
 
-    /// Frees a little more than necessary, because finding the largest consumers takes linear time.
+    /// Evicts the largest consumers. Frees a little more than necessary, because finding them takes linear time.
     fn evict_largest(&mut self) {
         let mut used = self.used();
         let mut candidates = Vec::new();
@@ -242,7 +245,7 @@ impl Ledger {
         }
         candidates.sort_unstable();
         for (Reverse(bytes), id) in candidates {
-            // Small consumers are spared as long as the limit itself is kept.
+            // Evict small consumers only to get below the limit, not for the extra margin.
             let margin = if bytes > 4 * SPARED_BYTES_MAX { self.limit / 64 } else { 0 };
             if used <= self.limit - margin {
                 return;
@@ -277,8 +280,8 @@ impl Ledger {
         is_due
     }
 
-    /// Whether `more` bytes can be added to a reservation of `own` bytes. The only reservation is always granted, because
-    /// held memory may never be freed.
+    /// Whether `more` bytes can be added to a reservation of `own` bytes. If there is no other reservation, it is
+    /// always granted, because held memory may never be freed.
     fn fits(&self, own: usize, more: usize, stage: Stage) -> bool {
         let share = match stage {
             Stage::Building => self.limit / 2,
@@ -299,7 +302,7 @@ impl Ledger {
         true
     }
 
-    /// Changes how much of a consumer's reservation waits for its client.
+    /// Changes the part of a consumer's reservation that its client has not read yet.
     pub(super) fn set_unsent(&mut self, id: u64, before: usize, after: usize) {
         let entry = self.entry(id);
         entry.unsent = entry.unsent - before + after;
@@ -340,8 +343,8 @@ impl Ledger {
         self.metrics.bytes.store(self.used(), Relaxed);
     }
 
-    /// Evicts consumers that do not read their responses: after a long time in any case, and the largest ones soon if
-    /// other responses wait for their memory.
+    /// Evicts consumers that do not read their responses. Silent ones are evicted after [`SILENT_CHECKS_MAX`] checks.
+    /// If other responses wait for memory, slow ones are evicted after [`SLOW_CHECKS_MAX`] checks, largest first.
     pub(super) fn check_readers(&mut self) {
         if self.reserved == 0 {
             return;

@@ -16,7 +16,7 @@ pub(super) fn memory_bytes() -> usize {
     lowest.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }
 
-/// The lowest memory limit of the process's cgroups, of version 1 or 2. `read` returns the content of a file.
+/// The lowest memory limit of the process's cgroups (v1 or v2). `read` returns the content of a file.
 fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let mounts = read(Path::new("/proc/self/mountinfo"))?;
@@ -38,7 +38,7 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         // A container may see only its own part of the hierarchy, which begins at `root`.
         let dir = mount_point.join(group.strip_prefix(root).unwrap_or(Path::new("")));
         let dirs = dir.ancestors().take_while(|dir| dir.starts_with(mount_point));
-        // Version 2 has the word `max` if there is no limit.
+        // Without a limit, cgroup v2 has the word `max`, which fails to parse.
         dirs.filter_map(|dir| read(&dir.join(file))?.trim().parse::<u64>().ok()).min()
     };
     mounts.lines().filter_map(limit_in).min()

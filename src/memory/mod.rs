@@ -1,8 +1,8 @@
-//! The account of the memory that a member's clients take: connections, requests, responses, watches and subscriptions
+//! Accounting for the memory that a member's clients use: connections, requests, responses, watches and subscriptions
 //! of all APIs. The state has limits of its own.
 //!
-//! Each connection is a [`Consumer`] of the member's [`Account`]. Whatever takes memory for it owns a [`Charge`], which
-//! counts that memory in one of two ways:
+//! Each connection is a [`Consumer`] of the member's [`Account`]. Everything that allocates memory for a connection
+//! owns a [`Charge`], which counts that memory in one of two ways:
 //!
 //! | | what | when memory is short |
 //! |---|---|---|

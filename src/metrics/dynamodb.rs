@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use super::text::Family;
 
-/// Requests of DynamoDB's clients since the member started.
+/// Requests of DynamoDB clients since the member started.
 #[derive(Debug, Default)]
 pub struct DynamoDbRequests {
     /// Whether the API is enabled.
@@ -16,7 +16,7 @@ pub struct DynamoDbRequests {
     failed: AtomicU64,
 }
 
-/// The number and size of DynamoDB's tables.
+/// The number and size of DynamoDB tables.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DynamoDbTables {
     /// Tables.
@@ -27,7 +27,7 @@ pub struct DynamoDbTables {
     pub bytes: u64,
     /// The size of all streams.
     pub stream_bytes: u64,
-    /// This member's limit for it.
+    /// This member's limit for `stream_bytes`.
     pub stream_bytes_max: u64,
 }
 

@@ -31,7 +31,7 @@ pub struct Gauges {
     pub entries_behind: Vec<(u64, u64)>,
     /// The writes of each API and user.
     pub writes: Vec<Writes>,
-    /// Whether this member does not apply committed entries.
+    /// Whether applying committed entries has stalled.
     pub is_stalled: bool,
     /// Whether there is a leader.
     pub has_leader: bool,
@@ -53,7 +53,7 @@ pub struct Gauges {
     pub pending: u64,
     /// The size of the storage on disk.
     pub db_bytes: u64,
-    /// The part of it with live data.
+    /// The part of `db_bytes` with live data.
     pub db_bytes_in_use: u64,
     /// `--quota-backend-bytes`.
     pub quota_bytes: u64,
@@ -79,7 +79,7 @@ pub struct Gauges {
     pub put_bytes: u64,
     /// Records that were deleted by compactions.
     pub compacted: u64,
-    /// The end of the last compaction, in seconds since the Unix epoch.
+    /// When the last compaction finished, in seconds since the Unix epoch.
     pub compaction_last: u64,
     /// Log entries that took long to apply.
     pub slow_applies: u64,
@@ -91,17 +91,17 @@ pub struct Gauges {
     pub leases_granted: u64,
     /// Leases revoked or expired.
     pub leases_revoked: u64,
-    /// Keep-alives that this member answered as the leader.
+    /// Keep-alives that this member handled as the leader.
     pub leases_renewed: u64,
     /// Leases that this member expired as the leader.
     pub leases_expired: u64,
     /// Open watch streams.
     pub watch_streams: u64,
-    /// The number and size of Redis's keys.
+    /// The number and size of Redis keys.
     pub redis: RedisKeys,
-    /// The size of ZooKeeper's tree.
+    /// The size of the ZooKeeper tree.
     pub zookeeper: ZooKeeperTree,
-    /// The number and size of DynamoDB's tables.
+    /// The number and size of DynamoDB tables.
     pub dynamodb: DynamoDbTables,
     /// Watchers.
     pub watchers: u64,

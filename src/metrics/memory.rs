@@ -4,16 +4,16 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::text::Family;
 
-/// The memory that the clients of all APIs take, and what its limit has caused since the member started.
+/// The memory that the clients of all APIs use, and the waits, evictions and refusals since the member started.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
     /// The memory in use.
     pub bytes: AtomicUsize,
-    /// Its limit.
+    /// The limit for `bytes`.
     pub bytes_max: AtomicUsize,
     /// Responses that had to wait for memory.
     pub waits: AtomicU64,
-    /// Connections that were closed.
+    /// Connections that were closed to free memory.
     pub evicted: AtomicU64,
     /// Connections that were refused because their API had too many.
     pub refused: AtomicU64,

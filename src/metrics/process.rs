@@ -44,7 +44,7 @@ fn network_bytes() -> Option<(u64, u64)> {
 
 /// The number of open file descriptors.
 pub fn open_files() -> Option<u64> {
-    // Without the descriptor of this directory.
+    // Subtract the descriptor that reads this directory.
     Some(fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1) as u64)
 }
 

@@ -19,7 +19,7 @@ pub struct RedisClients {
     pub commands: AtomicU64,
 }
 
-/// The number and size of Redis's keys.
+/// The number and size of Redis keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RedisKeys {
     /// The number of keys in all databases.

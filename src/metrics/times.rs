@@ -1,5 +1,5 @@
-//! Durations of calls: as in etcd, by request type; and with `--metrics=extensive` by method, from the first to the
-//! last byte.
+//! Durations of calls. As in etcd, they are measured by request type. With `--metrics=extensive`, they are also
+//! measured by method, from the first to the last byte.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ pub struct Writes {
     pub api: &'static str,
     /// The user; empty for clients without a login.
     pub user: String,
-    /// Their number.
+    /// The number of writes.
     pub requests: u64,
     /// Their size in the log.
     pub bytes: u64,

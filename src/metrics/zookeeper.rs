@@ -25,7 +25,7 @@ pub struct ZooKeeperClients {
     pub latency_ms_max: AtomicU64,
 }
 
-/// The size of ZooKeeper's tree.
+/// The size of the ZooKeeper tree.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ZooKeeperTree {
     /// Nodes.

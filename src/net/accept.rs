@@ -1,5 +1,5 @@
-//! Accepts connections, and assigns those of clients to the worker threads in turn. Connections with TLS pass through
-//! [`super::handshake`] first.
+//! Accepts connections, and assigns client connections to the worker threads round-robin. Connections with TLS pass
+//! through [`super::handshake`] first.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -25,8 +25,8 @@ const DESCRIPTORS_RESERVED: u64 = 256;
 /// The same for peer connections. It is lower, so that clients cannot use up the descriptors that peers need.
 const DESCRIPTORS_RESERVED_FROM_PEERS: u64 = DESCRIPTORS_RESERVED / 2;
 
-/// The maximum size of the data that the system buffers for a client that does not read. By default it takes up to 4 MiB,
-/// which count towards the memory limit of a container.
+/// `TCP_NOTSENT_LOWAT`: the most that the kernel buffers for a client that does not read. The default is up to 4 MiB,
+/// which counts towards the memory limit of a container.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
 
 /// An accepted client connection on its way to a worker thread.
@@ -45,7 +45,7 @@ fn descriptor_limit(reserved: u64) -> u64 {
     limit - reserved.min(limit / 4)
 }
 
-/// Accepts client connections and assigns them to the worker threads in turn.
+/// Accepts client connections and assigns them to the worker threads round-robin.
 ///
 /// The last file descriptors are reserved: if none were left, the storage or the log would fail and stop the member.
 pub(crate) struct Dispatcher {

@@ -19,8 +19,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Length of the accept queue, as far as `net.core.somaxconn` allows. The standard library's length of 128 is too short
-/// if many clients connect at once, for example after a restart: some connections are then established on the client's
-/// side only, and time out after a minute.
+/// if many clients connect at once, for example after a restart: some connections then appear established only to the
+/// client, and time out after a minute.
 const BACKLOG: i32 = 4096;
 
 /// The delay after a failed accept.
@@ -36,8 +36,8 @@ pub(crate) enum Bound {
     Unix(Arc<SocketFile>, StdUnixListener),
 }
 
-/// Removes the file of a Unix socket on drop, which happens before its listener closes. Later, the file could already
-/// belong to another listener.
+/// Removes the file of a Unix socket on drop. This must happen before the listener closes: afterwards, the file could
+/// already belong to another listener.
 #[derive(Debug)]
 pub(crate) struct SocketFile(PathBuf);
 
@@ -187,10 +187,10 @@ fn bind_address(address: &SocketAddr, reuses_port: bool) -> io::Result<StdTcpLis
     Ok(StdTcpListener::from(socket))
 }
 
-/// Binds a Unix socket at `path`. Replaces the socket of a process that has ended, but no other file.
+/// Binds a Unix socket at `path`. Replaces the socket of a process that has exited, but no other file.
 pub(crate) fn bind_unix(path: &Path) -> io::Result<Bound> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
-    // Other errors, such as a missing permission, do not prove that the process has ended.
+    // Other errors, such as a missing permission, do not prove that the process has exited.
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     if is_socket && UnixStream::connect(path).is_err_and(is_refused) {
         fs::remove_file(path)?;
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn replaces_only_unused_unix_sockets() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("member.sock");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("member.sock");
         let first = bind_unix(&path).unwrap();
         assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(first);

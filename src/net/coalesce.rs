@@ -32,7 +32,7 @@ const COALESCED_BYTES_MAX: usize = 64 * 1024;
 const COALESCED_COPY_BYTES_MAX: usize = 4 * 1024;
 
 thread_local! {
-    /// The buffer of the connection being polled. It is shared, so that idle connections hold no memory.
+    /// A buffer that the connection being polled borrows. It is shared, so that idle connections hold no memory.
     static SPARE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -51,7 +51,7 @@ struct Inner<S> {
     error: Option<io::Error>,
     /// Whether a flush writes to the stream at once; see [`CorkedStream::uncork`].
     is_uncorked: bool,
-    /// Learns how much is written.
+    /// Is told how many bytes are written.
     consumer: Option<Consumer>,
 }
 
@@ -75,12 +75,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CorkedStream<S> {
         CorkedStream(Arc::new(Mutex::new(inner)))
     }
 
-    /// From now on `consumer` learns how much its client reads.
+    /// Reports all further writes to `consumer`, which tracks how fast its client reads.
     pub(crate) fn report_to(&self, consumer: Consumer) {
         self.0.lock().consumer = Some(consumer);
     }
 
-    /// From now on a flush writes to the stream. Needed once the stream is used outside of [`CorkedStream::poll_with`].
+    /// Makes every further flush write to the stream. Needed once the stream is used outside of
+    /// [`CorkedStream::poll_with`].
     pub(crate) fn uncork(&self) {
         self.0.lock().is_uncorked = true;
     }

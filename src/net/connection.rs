@@ -56,13 +56,13 @@ const CLIENT_RESETS_MAX: usize = 1024;
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
 
 /// The maximum number of header fields of an HTTP/1 request. Go's server limits only their total size, which hyper
-/// limits to some 400 KiB. hyper's default is 100 fields. It reserves 64 bytes for each possible field while it parses a
-/// request, but does not touch them.
+/// limits to about 400 KiB. hyper's default is 100 fields. While hyper parses a request, it reserves 64 bytes for each
+/// possible field, but does not touch the unused ones.
 const HEADERS_MAX: usize = 8000;
 
 /// The services of one worker thread, shared by its connections.
 pub(crate) struct Services {
-    /// Each connection has a copy that charges its memory.
+    /// Each connection gets a copy, which charges its calls to that connection.
     api: Api,
     has_gateway: bool,
     has_console: bool,
@@ -296,7 +296,7 @@ async fn sends_protocol(stream: &TcpStream) -> bool {
         if clock::now() > *deadline.get_or_insert_with(|| clock::now() + PREFACE_TIMEOUT) {
             return false;
         }
-        // Peeking does not consume the bytes, so an immediate retry would spin.
+        // Sleep: peeking does not consume the bytes, so an immediate retry would spin.
         tokio::time::sleep(PREFACE_POLL).await;
     }
 }
@@ -347,8 +347,8 @@ async fn serve(
         if let Some(user) = &user {
             request.extensions_mut().insert(user.clone());
         }
-        // Access rules and limits need the client's address. gRPC calls without authentication do not, and should not
-        // pay for it.
+        // Attach the client's address, which access rules and limits need. gRPC calls without authentication do not
+        // need it, and skip the cost.
         let is_plain = port == Port::DynamoDb || request.version() != Version::HTTP_2;
         if is_plain || services.pages.member.is_auth_enabled() {
             request.extensions_mut().insert(from);
@@ -420,7 +420,7 @@ mod tests {
         assert_eq!(streams_max("--max-concurrent-streams=4294967295"), None);
     }
 
-    /// Regression: a stopping member did not wait for connections of Redis and ZooKeeper that were still sending.
+    /// Regression: a stopping member did not wait for Redis and ZooKeeper connections that were still sending.
     #[tokio::test]
     async fn connections_delay_the_exit_until_they_end() {
         let (stop, stopped) = watch::channel(false);
@@ -433,8 +433,8 @@ mod tests {
         assert!(stop.is_closed());
     }
 
-    /// Serves `stream` like a client's connection. Only the service differs: it receives what is sent to `/upload`, and
-    /// no other body.
+    /// Serves `stream` like a client's connection. Only the service differs: it reads the body of requests to
+    /// `/upload`, and ignores all other bodies.
     async fn serve_pages(stream: DuplexStream) {
         let config = Config::from_env([""; 0], [("", ""); 0], |_| unreachable!("no --config-file"));
         let builder = for_connection(&builder(&config.unwrap().config));

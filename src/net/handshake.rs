@@ -97,7 +97,7 @@ impl TlsAcceptor {
     ) {
         let Ok(stream) = stream.into_std() else { return };
         let thread = &self.threads[usize::from(from.port()) % self.threads.len()];
-        // The threads end only with the process.
+        // Cannot fail: the threads run until the process exits.
         drop(thread.send(PendingHandshake { stream, from, policy: policy.clone(), on_accept }));
     }
 }
@@ -164,7 +164,7 @@ async fn accept(
 ) -> io::Result<(DetachedSocket, Option<CommonName>)> {
     let stream = TcpStream::from_std(stream)?;
     if policy.allows_plaintext {
-        // A client without TLS may be silent for longer than a handshake takes.
+        // Release the permit while waiting: a plaintext client may be silent for longer than a handshake takes.
         drop(permit);
         let begun = silent::wait(starts_with_tls(&stream)).await;
         if !begun.ok_or(io::ErrorKind::UnexpectedEof)?? {
@@ -251,8 +251,8 @@ mod tests {
 
     #[tokio::test]
     async fn handshakes_of_clients_and_peers_have_separate_limits() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = format!("--data-dir={}", folder.path().display());
+        let directory = tempfile::tempdir().unwrap();
+        let data = format!("--data-dir={}", directory.path().display());
         let flags = ["--auto-tls", "--peer-auto-tls", &data].map(str::to_owned);
         let config = Config::from_env(flags, [("", ""); 0], |_| unreachable!("no --config-file"));
         let metrics = Arc::new(Metrics::default());
@@ -294,13 +294,13 @@ mod tests {
         let _client = repeat(&clients).await;
         accepts.recv().await.expect("a closed connection frees its permit");
 
-        // Regression: silent clients of Redis and ZooKeeper were disconnected after eleven minutes.
+        // Regression: silent Redis and ZooKeeper clients were disconnected after eleven minutes.
         let other = ListenerPolicy { preface: b"", ..peers };
         let stream = connect(&acceptor, &other, &accepted).await;
         let _silent = tls::connect(Arc::clone(&calls), "127.0.0.1:1", stream).await.unwrap();
         accepts.recv().await.expect("a silent client is left to its protocol");
 
-        // Regression: idle clients of a port with and without TLS took the permits for eleven minutes.
+        // Regression: idle clients of a port that accepts both TLS and plaintext held the permits for eleven minutes.
         let mixed = ListenerPolicy { allows_plaintext: true, ..clients };
         let _idle = connect(&acceptor, &mixed, &accepted).await;
         let _client = repeat(&mixed).await;

@@ -42,7 +42,7 @@ pub(crate) struct Listeners {
     pub(crate) redis: Vec<Listener>,
     /// Ports of `--quorate-zookeeper-urls`.
     pub(crate) zookeeper: Vec<Listener>,
-    /// The port of ZooKeeper's admin server.
+    /// The port of the ZooKeeper admin server.
     pub(crate) zookeeper_admin: Vec<Listener>,
     /// Ports of `--quorate-dynamodb-urls`.
     pub(crate) dynamodb: Vec<Listener>,
@@ -126,7 +126,7 @@ impl Listener {
     }
 }
 
-/// Gives the member its own Redis addresses.
+/// Tells the member which Redis addresses and master names to advertise.
 pub(crate) fn set_redis_endpoints(member: &Member, config: &Config, bound: &[Listener]) {
     let names = config.redis.master_name.split(',').map(|name| name.trim().to_owned());
     member.set_redis_endpoints(redis_endpoints(config, bound), names.collect());
@@ -160,7 +160,7 @@ impl Listeners {
             rejection_message: "rejected connection on client endpoint",
             handshakes: Arc::new(Semaphore::new(TLS_HANDSHAKES_MAX)),
         });
-        // Redis and ZooKeeper have rules of their own for silent clients.
+        // Wait for no preface: Redis and ZooKeeper have their own timeouts for silent clients.
         let others =
             clients.as_ref().map(|policy| ListenerPolicy { preface: b"", ..policy.clone() });
         let peers = tls.peers.as_ref().map(|tls_config| ListenerPolicy {
@@ -185,7 +185,7 @@ impl Listeners {
         };
         let Listeners { redis, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
         for listener in [redis, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten() {
-            // Pausing would release a port that the OS has assigned. No client knows such a port yet.
+            // Do not pause a port that the OS has assigned: that would release it, and no client knows it yet.
             if listener.url.port() != 0 {
                 // If this fails, clients can connect early and have to wait.
                 drop(listener.bound.pause());
@@ -242,7 +242,7 @@ fn addresses(url: &Url) -> io::Result<Vec<SocketAddr>> {
 mod tests {
     use super::*;
 
-    /// Regression: for a name that resolves to `::1` first, only that was bound, and etcdctl's default address
+    /// Regression: for a name that resolves to `::1` first, only that address was bound, and etcdctl's default address
     /// 127.0.0.1 was refused.
     #[test]
     fn prefers_addresses_like_go() {

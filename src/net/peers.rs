@@ -29,7 +29,7 @@ use crate::{limits, tasks};
 /// The member, set once it has started.
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
 
-/// Serves the peer ports on the current runtime, which is that of the raft thread: RPCs of other members, the pages
+/// Serves the peer ports on the current runtime, which runs on the raft thread: RPCs of other members, the pages
 /// `/members` and `/version`, and the report for the consoles of other members.
 pub(crate) fn serve(
     listeners: Vec<Listener>,

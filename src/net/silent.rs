@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 /// The maximum number of silent connections, which take a few kilobytes each.
 const SILENT_MAX: u64 = 10_000;
 
-/// The silent connections of the whole process, because the file descriptor limit is per process. Other members send
-/// immediately, so the oldest connection is hardly ever one of theirs.
+/// The silent connections of the whole process, because the file descriptor limit is per process. Peers send
+/// immediately, so the oldest connection is hardly ever a peer connection.
 static SILENT: LazyLock<SilentConnections> = LazyLock::new(|| {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     SilentConnections::new((descriptors / 4).clamp(1, SILENT_MAX) as usize)
@@ -29,11 +29,12 @@ struct SilentConnections {
 #[derive(Default)]
 struct Waiting {
     last_number: u64,
-    /// By age. A connection is closed when its sender is dropped.
+    /// Oldest first. A connection is closed when its sender is dropped.
     connections: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// Waits until a client has `begun` to send. `None` if its connection has to be closed first.
+/// Waits for `begun`, which completes when the client sends its first bytes. `None` if the connection is displaced by
+/// newer ones first, and has to be closed.
 pub(super) async fn wait<T>(begun: impl Future<Output = T>) -> Option<T> {
     SILENT.wait(begun).await
 }
@@ -45,7 +46,7 @@ impl SilentConnections {
 
     async fn wait<T>(&self, begun: impl Future<Output = T>) -> Option<T> {
         let (sender, displaced) = oneshot::channel();
-        let _place = self.add(sender);
+        let _slot = self.add(sender);
         tokio::select! {
             biased;
             begun = begun => Some(begun),
@@ -53,7 +54,7 @@ impl SilentConnections {
         }
     }
 
-    fn add(&self, sender: oneshot::Sender<()>) -> Place<'_> {
+    fn add(&self, sender: oneshot::Sender<()>) -> Slot<'_> {
         let mut waiting = self.waiting.lock();
         waiting.last_number += 1;
         let number = waiting.last_number;
@@ -61,17 +62,17 @@ impl SilentConnections {
         if waiting.connections.len() > self.connections_max {
             waiting.connections.pop_first();
         }
-        Place { silent: self, number }
+        Slot { silent: self, number }
     }
 }
 
 /// The slot of a silent connection. Dropping it frees the slot.
-struct Place<'a> {
+struct Slot<'a> {
     silent: &'a SilentConnections,
     number: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Slot<'_> {
     fn drop(&mut self) {
         self.silent.waiting.lock().connections.remove(&self.number);
     }
@@ -99,7 +100,7 @@ mod tests {
         assert_eq!(first.await, None);
         drop(second);
         assert!(fourth.as_mut().now_or_never().is_none());
-        assert!(third.as_mut().now_or_never().is_none(), "the second has left its place");
+        assert!(third.as_mut().now_or_never().is_none(), "the second has freed its slot");
         drop((third, fourth));
         assert!(silent.waiting.lock().connections.is_empty());
     }

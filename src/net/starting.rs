@@ -67,7 +67,7 @@ fn start(
                 }
                 tokio::time::sleep(LAST_REQUESTS_PAUSE).await;
             };
-            // Connections that are still open end with the runtime.
+            // Dropping the runtime closes the connections that are still open.
             tokio::select! {
                 () = accepting => {}
                 () = respond_all(arrivals) => {}

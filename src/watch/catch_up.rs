@@ -1,8 +1,8 @@
 //! Lets unsynced watchers catch up. Past events come from the window of recent events, or from the storage on a
 //! blocking thread.
 //!
-//! One loop per hub serves them together, a bounded group of watchers and a bounded chunk of events at a time. A stream
-//! whose queue is full is skipped until its client has read some of it.
+//! One loop per hub serves these watchers together, a bounded group of watchers and a bounded chunk of events at a
+//! time. A stream whose queue is full is skipped until its client has read some of it.
 
 use std::sync::Arc;
 
@@ -202,7 +202,8 @@ impl Inner {
             }
             HistoryRead::Chunk { events, next, compact } => {
                 assert!(next > plan.from, "a chunk must advance its watchers");
-                // This member had not applied the compaction yet when these watchers were created.
+                // Cancel new watchers that start below the compact revision. This member had not applied the compaction
+                // yet when they were created.
                 let (refused, slots): (Vec<u32>, Vec<u32>) = slots
                     .into_iter()
                     .partition(|slot| registry.watcher(*slot).starts_below(compact));

@@ -192,7 +192,7 @@ pub(super) struct PastEvents {
     revisions: usize,
     /// The last of these revisions.
     last: i64,
-    /// The batch is delivered once the watcher has read up to this revision.
+    /// The events are delivered once the watcher has read up to this revision.
     until: i64,
 }
 
@@ -203,8 +203,8 @@ impl PastEvents {
         self.revisions >= revisions_max && self.last < main
     }
 
-    /// Adds an event, or only counts its revision if the watcher filters it out. Returns its memory use. The first call
-    /// sets `until`.
+    /// Adds an event, or only counts its revision if the watcher filters it out. Returns the added bytes. The first
+    /// call sets `until`.
     pub(super) fn add(&mut self, event: SharedEvent, is_wanted: bool, until: i64) -> usize {
         let main = event.event().revision.main;
         if self.revisions == 0 {

@@ -6,7 +6,7 @@
 //! in between.
 //!
 //! If a worker thread is too busy to process its updates, their number stays bounded: above a limit, updates are
-//! skipped and the hub gets a single notification of the gap. Its watchers then catch up, from the window if that still
+//! skipped and the hub gets a single notification of the gap. Its watchers then catch up, from the window if it still
 //! has the events.
 
 use std::collections::VecDeque;

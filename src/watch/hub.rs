@@ -83,7 +83,7 @@ pub(super) struct Watcher {
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
-    /// The watcher has received all events below this revision. While it is synced, also those below the hub's `next`.
+    /// The watcher has received all events below this revision. A synced watcher also has those below the hub's `next`.
     pub(super) next: i64,
     /// The store's next revision when the watcher was created. The watcher starts to catch up when the hub has received
     /// all events below it, so that past events arrive together, as they do in etcd.
@@ -506,7 +506,7 @@ impl Registry {
         }
     }
 
-    /// The watcher could not receive `event`, and catches up from there.
+    /// Makes a watcher that could not receive `event` catch up from that event.
     fn fall_behind_at_event(&mut self, slot: u32, event: &SharedEvent) {
         let lacks_prev = self.watcher(slot).lacks_prev(event);
         self.watcher_mut(slot).needs_storage = lacks_prev;

@@ -4,8 +4,8 @@
 //! collected until the response is full, or until the watcher has reached the position that the hub had when the
 //! collection started.
 //!
-//! **Invariant:** collected events count towards the size of the queue, so a blocked stream must have none: they could
-//! keep it blocked forever.
+//! **Invariant:** collected events count towards the size of the queue, so a blocked stream must have no collected
+//! events: they could keep it blocked forever.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -147,8 +147,8 @@ impl Registry {
         }
     }
 
-    /// The approximate memory of a stream: its watchers, and its share of the queued events. The first and the last
-    /// delivery stand for all.
+    /// The approximate memory of a stream: its watchers, and its share of the queued events. The share is estimated
+    /// from the first and the last delivery.
     pub(super) fn memory_bytes(&self, at: StreamSlot) -> usize {
         let stream = self.stream(at);
         let ends = stream.queue.front().into_iter().chain(stream.queue.back());

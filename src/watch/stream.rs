@@ -48,8 +48,8 @@ impl WatchStream {
         })
     }
 
-    /// Requests one [`Delivery::Progress`] for the whole stream, sent once all its watchers have received everything
-    /// up to `revision`. The request is dropped if the stream has no watchers, or one that starts at a later
+    /// Requests one [`Delivery::Progress`] for the whole stream, sent once all its watchers have received everything up
+    /// to `revision`. The request is dropped if the stream has no watchers, or if one of them starts at a later
     /// revision.
     pub fn request_progress(&self, revision: i64) {
         self.hub.with(|inner| inner.registry.request_progress(self.at, revision));
@@ -65,7 +65,7 @@ impl WatchStream {
         self.hub.with(|inner| inner.registry.memory_bytes(self.at))
     }
 
-    /// Makes `memory` follow [`WatchStream::memory_bytes`] while no deliveries are taken. Never completes.
+    /// Keeps `memory` equal to [`WatchStream::memory_bytes`] while the caller takes no deliveries. Never completes.
     pub async fn charge_while_paused(&self, memory: &mut Charge) -> Infallible {
         poll_fn(|context| {
             self.hub.with(|inner| inner.registry.set_waker(self.at, context.waker()));
@@ -75,7 +75,7 @@ impl WatchStream {
         .await
     }
 
-    /// Waits for the next delivery. Cancel safe.
+    /// Waits for the next delivery. Cancel-safe.
     pub async fn next(&self) -> Delivery {
         poll_fn(|context| self.poll_next(context)).await
     }

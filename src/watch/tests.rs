@@ -246,7 +246,7 @@ fn full_stream_falls_behind_alone_and_loses_nothing() {
     }
 }
 
-/// Bytes with a holder that shows whether they are still in memory.
+/// Bytes with a reference count that shows whether they are still in memory.
 struct Tracked {
     bytes: Vec<u8>,
     _holder: Arc<()>,

@@ -1,7 +1,7 @@
 //! Access rules for unsigned requests and for web pages.
 //!
 //! If authentication is enabled, each request needs a valid signature, which a web page can create only if the user
-//! gives it a secret key. So AWS's rule applies: pages of any origin can use the API, unless `--cors` lists the allowed
+//! gives it a secret key. So, as at AWS, pages of any origin can use the API, unless `--cors` lists the allowed
 //! origins.
 //!
 //! If authentication is disabled, clients on other machines are refused in protected mode. A browser on this machine
@@ -18,7 +18,7 @@ use quorate_dynamodb::{Error, ErrorKind};
 use crate::api::grpc::{Body, CommonName};
 use crate::config::{Config, Url};
 
-/// How long browsers may keep the response to a preflight request, as at AWS.
+/// How long browsers may cache the response to a preflight request, as at AWS.
 const MAX_AGE_SECONDS: u32 = 172_800;
 
 /// The rules for clients without a signature, and for web pages.
@@ -124,7 +124,7 @@ mod tests {
             rules(Some(Arc::from([Url::parse("https://page.example:443").unwrap()])), true);
         assert!(secure.check(&head(near, Some("https://page.example")), false).is_ok());
         assert!(secure.check(&head(near, Some("http://page.example")), false).is_err());
-        // With users, signatures protect the tables.
+        // With authentication, signatures protect the tables.
         let any = Ok(Some(HeaderValue::from_static("*")));
         assert_eq!(closed.check(&head(far, Some(page)), true), any);
         assert_eq!(open.check(&head(far, Some("http://other.example")), true), Ok(None));

@@ -26,7 +26,7 @@ impl From<ReceiveError> for BodyError {
     }
 }
 
-/// Receives a complete body. `memory` holds it.
+/// Receives a complete body. It is charged to `memory`.
 pub(super) async fn receive(body: Incoming, memory: &mut Charge) -> Result<Bytes, BodyError> {
     let bytes_max = limits::DYNAMODB_REQUEST_BYTES_MAX;
     let announced = body.size_hint().lower();

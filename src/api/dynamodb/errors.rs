@@ -1,4 +1,4 @@
-//! AWS's errors for failures of this member.
+//! Converts the errors of this member to AWS errors.
 
 use quorate_dynamodb::{Error, ErrorKind};
 
@@ -17,7 +17,7 @@ pub(super) fn to_aws_error(error: DynamoDbError) -> Error {
     }
 }
 
-/// SDKs repeat a request after `Throttling` and after `InternalServer`, but not after the others.
+/// SDKs retry a request after `Throttling` and after `InternalServer`, but not after the others.
 pub(super) fn from_member(error: &MemberError) -> Error {
     let (kind, result) = match error {
         MemberError::NoLeader

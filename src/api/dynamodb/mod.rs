@@ -1,4 +1,4 @@
-//! DynamoDB's protocol: JSON over HTTP with signed requests.
+//! The DynamoDB protocol: JSON over HTTP with signed requests.
 //!
 //! ```text
 //! request ──▶ access: may this client call? ──▶ body ──▶ signature: which user? ──▶ parameters ──▶ member ──▶ response
@@ -45,13 +45,13 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const REQUEST_ID_LEN: usize = 52;
 /// The prefixes of `X-Amz-Target`: for tables and for streams. No operation has the same name in both.
 const TARGET_PREFIXES: [&str; 2] = ["DynamoDB_20120810.", "DynamoDBStreams_20120810."];
-/// The headers with the id of a call. AWS's SDKs for PHP and Android use the second.
+/// The headers with the id of a call. The AWS SDKs for PHP and Android use the second.
 const INVOCATION_HEADERS: [&str; 2] = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
-/// The headers with the number of an attempt. Older SDKs use the second, those for PHP and Android the third.
+/// The headers with the number of an attempt. Older SDKs use the second; the SDKs for PHP and Android use the third.
 const ATTEMPT_HEADERS: [&str; 3] = ["amz-sdk-request", "amz-sdk-retry", "aws-sdk-retry"];
 /// The region in ARNs if the request has none.
 const REGION: &str = "us-east-1";
-/// The content types of requests; the first is that of AWS's SDKs.
+/// The content types of requests; the AWS SDKs send the first.
 const JSON_TYPES: [&str; 2] = ["application/x-amz-json-1.0", "application/json"];
 /// The maximum size of a body that is received before any part of its signature is checked.
 const UNVERIFIED_BYTES_MAX: u64 = 64 * 1024;
@@ -83,8 +83,8 @@ impl DynamoDbApi {
         }
     }
 
-    /// Handles a request. `is_secure` says whether the connection is encrypted. `memory` counts the request
-    /// and its response.
+    /// Handles a request. `is_secure` says whether the connection is encrypted. The request and its response are
+    /// charged to `memory`.
     pub(crate) async fn handle(
         &self,
         is_secure: bool,
@@ -149,7 +149,7 @@ impl DynamoDbApi {
         self.response(head, Err(refusal))
     }
 
-    /// Checks what can be checked of a signature without the body: its access key and its date.
+    /// Checks the parts of a signature that do not need the body: the access key and the date.
     async fn check_signer(&self, head: &Parts) -> Result<(), Error> {
         let headers = headers(head);
         let signed = signed_request(head, &headers);
@@ -171,7 +171,7 @@ impl DynamoDbApi {
         let (client, secret) = match self.member.is_auth_enabled() {
             true => self.signer(head).await.map(|(client, secret)| (client, Some(secret)))?,
             false => {
-                // Authentication may have been disabled since the request began.
+                // Check again: authentication may have been disabled since the request began.
                 self.access.check(head, false)?;
                 (self.client.clone(), None)
             }
@@ -186,8 +186,8 @@ impl DynamoDbApi {
         self.member.dynamodb(&client, &request, memory).await.map_err(to_aws_error)
     }
 
-    /// The client as the user whose access key the request names, and the secret of that key. The caller must verify the
-    /// signature.
+    /// Looks up the access key of the request. Returns a client that acts as the key's user, and the key's secret. The
+    /// caller must verify the signature.
     async fn signer(&self, head: &Parts) -> Result<(Client, String), Error> {
         let headers = headers(head);
         let signed = signed_request(head, &headers);
@@ -231,8 +231,8 @@ fn signed_request<'a>(head: &'a Parts, headers: &'a [(&'a str, &'a str)]) -> Sig
     }
 }
 
-/// Verifies the signature of a request with `secret`, if there is one, and parses the request. Both take time in
-/// proportion to `body`, which is dropped because the parsed request takes less memory.
+/// Verifies the signature of a request with `secret`, if there is one, and parses the request. Both steps are linear in
+/// the size of `body`. It is dropped afterwards, because the parsed request takes less memory.
 fn parse(
     head: &Parts,
     body: Bytes,

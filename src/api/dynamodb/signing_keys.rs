@@ -23,7 +23,7 @@ struct Derived {
 pub(super) struct SigningKeys(Mutex<HashMap<String, Derived>>);
 
 impl SigningKeys {
-    /// Verifies that the holder of `secret`, which belongs to the access key of `signature`, has signed `request`.
+    /// Verifies that `request` was signed with `secret`, the secret of the access key in `signature`.
     ///
     /// # Errors
     /// If the signature is not valid.

@@ -105,8 +105,8 @@ impl Api {
         }
     }
 
-    /// Authenticates a call of the JSON gateway before its body is received, like other calls. Returns the maximum size
-    /// of its messages.
+    /// Authenticates a call of the JSON gateway before its body is received, as for gRPC calls. Returns the maximum
+    /// size of its messages.
     pub(super) async fn admit(&self, head: &Parts) -> Result<RequestLimit, Status> {
         let Some(method) = Method::find(head.uri.path()) else { return Ok(self.request_limit()) };
         if !self.member.is_auth_enabled() {
@@ -127,7 +127,7 @@ impl Api {
         Ok(self.member.permits(&self.client, access)?)
     }
 
-    /// Authenticates the client by its token or certificate, as of now.
+    /// Authenticates the client by its token or certificate, against the current users.
     pub(super) async fn current_client(&self) -> Result<Client, Status> {
         let token = self.credentials.token();
         let common_name = self.credentials.common_name();

@@ -49,7 +49,7 @@ impl Api {
         self.add(AddMember { peer_urls, is_learner: false, replaces: id }).await
     }
 
-    /// How many failures the cluster tolerates, and the progress of each member. Only the leader can answer.
+    /// How many failures the cluster tolerates, and the progress of each member. Fails on any member but the leader.
     pub(super) fn fault_tolerance(&self, message: Bytes) -> Result<Bytes, Status> {
         let OutlookRequest {} = grpc::decode(message)?;
         let fault_tolerance = self.member.node().fault_tolerance().ok_or(Error::NotLeader)?;
@@ -76,7 +76,7 @@ impl Api {
         Ok(grpc::encode(&MemberAddResponse { header, member, members }))
     }
 
-    /// Removes a member. It then stops by itself.
+    /// Removes a member. The removed member exits by itself.
     pub(super) async fn member_remove(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberRemoveRequest { id } = grpc::decode(message)?;
         let members = self.member.change_members(Change::Remove(id)).await?.members;

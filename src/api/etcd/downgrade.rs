@@ -1,4 +1,4 @@
-//! Downgrade: pins the cluster's feature level, so that all members can go back to an older release.
+//! Downgrade: pins the cluster's feature level, so that all members can be rolled back to an older release.
 //!
 //! The API is etcd's: the target has to be one minor version below the current one. The effect differs: while a
 //! downgrade is enabled, the feature level does not rise ([`crate::level`]), and every member can be replaced by an

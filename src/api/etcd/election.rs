@@ -23,7 +23,7 @@ const NOT_LEADER: &str = "election: not leader";
 /// etcd's error for an election without candidates.
 const NO_LEADER: &str = "election: no leader";
 
-/// The leader of an election, as read.
+/// The result of reading the leader of an election.
 pub(super) struct CurrentLeader {
     /// The store's revision when it was read.
     pub(super) revision: i64,

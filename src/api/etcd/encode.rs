@@ -1,8 +1,8 @@
 //! Encodes responses of the KV service directly into the frame.
 //!
-//! The state returns key-value pairs in encoded form, so a response is a header and a copy. Field numbers are those of
-//! `proto/etcd/rpc.proto`. If the state has omitted pairs because the response would be too large, the result is
-//! an error with the full size.
+//! The state returns key-value pairs in encoded form, so encoding a response only writes a header and copies the pairs.
+//! Field numbers are those of `proto/etcd/rpc.proto`. If the state has omitted pairs because the response would be too
+//! large, the result is an error with the full size.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;

@@ -26,7 +26,7 @@ impl From<Error> for Status {
             | Error::Stopped => Code::Unavailable,
             Error::TimeoutNoLeader => Code::DeadlineExceeded,
             Error::Members(ChangeRefusal::NotFound) => Code::NotFound,
-            // As in etcd: declared with another code, but Unknown on the wire.
+            // etcd declares this error with another code, but sends it as Unknown.
             Error::Members(ChangeRefusal::NotEnoughStarted) => Code::Unknown,
             Error::NotLeader
             | Error::BadLeaderTransferee
@@ -34,7 +34,7 @@ impl From<Error> for Status {
             // clientv3 tries the next endpoint only for this code and text.
             | Error::NotSupportedForLearner
             | Error::Members(_) => Code::FailedPrecondition,
-            // As in etcd: declared with other codes, or with none, but Unknown on the wire.
+            // etcd declares these errors with other codes or with none, but sends them as Unknown.
             Error::TooManyRequests | Error::TimeoutLeaderTransfer | Error::Password(_) => {
                 Code::Unknown
             }

@@ -11,7 +11,7 @@ use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::pb::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
-use crate::pb::quorate::command::command::Body as Command;
+use crate::pb::quorate::command::command::Body;
 use crate::state::{AuthError, Caller, Credential, RequestError, SizeLimit, check, txn};
 use crate::tasks;
 
@@ -22,13 +22,13 @@ impl Api {
     pub(super) async fn put(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: PutRequest = grpc::decode(message)?;
         check::put(&request)?;
-        self.write(Command::Put(request)).await
+        self.write(Body::Put(request)).await
     }
 
     pub(super) async fn delete_range(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: DeleteRangeRequest = grpc::decode(message)?;
         check::delete_range(&request)?;
-        self.write(Command::DeleteRange(request)).await
+        self.write(Body::DeleteRange(request)).await
     }
 
     pub(super) async fn compact(&self, message: Bytes) -> Result<Bytes, Status> {
@@ -36,7 +36,7 @@ impl Api {
         check::compact(&request)?;
         let revision = request.revision;
         let physical = request.physical;
-        let result = self.write(Command::Compact(request)).await?;
+        let result = self.write(Body::Compact(request)).await?;
         if physical {
             self.member.compaction_finished(revision).await;
         }
@@ -51,7 +51,7 @@ impl Api {
         }
         check::txn(&request, self.member.options().txn_ops_max)?;
         if !txn::is_read_only(&request) {
-            return self.write(Command::Txn(request)).await;
+            return self.write(Body::Txn(request)).await;
         }
         let bytes_max = self.response_bytes_max();
         // Boxed, because its future is large and would enlarge the future of every call.
@@ -62,7 +62,7 @@ impl Api {
         encode::txn(&self.member.header(revision), &result, bytes_max)
     }
 
-    pub(super) async fn write(&self, command: Command) -> Result<Bytes, Status> {
+    pub(super) async fn write(&self, command: Body) -> Result<Bytes, Status> {
         let applied = self.member.propose(&self.client, command).await?;
         let response = applied.outcome?;
         let header = self.member.header(applied.revision);
@@ -88,7 +88,7 @@ impl Api {
         else {
             return Ok(());
         };
-        // 0 while authentication is disabled.
+        // The version is 0 while authentication is disabled.
         let own = self.member.permissions_version();
         match own == 0 || own == *revision {
             true => Ok(()),
@@ -113,7 +113,7 @@ impl Api {
         let api = self.clone();
         let interrupted = self.interrupted(call);
         tasks::spawn("range-stream", async move {
-            // A dropped branch loses nothing, because the call ends.
+            // Cancel-safe: either branch ends the call.
             let sent = tokio::select! {
                 biased;
                 sent = api.send_parts(request, &responses) => sent,

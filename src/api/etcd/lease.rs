@@ -18,7 +18,7 @@ use crate::pb::etcdserverpb::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, ResponseHeader,
 };
-use crate::pb::quorate::command::command::Body as Command;
+use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer;
 use crate::tasks;
 
@@ -39,7 +39,7 @@ impl Api {
 
     pub(super) async fn lease_revoke(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: LeaseRevokeRequest = grpc::decode(message)?;
-        self.write(Command::LeaseRevoke(request)).await
+        self.write(Body::LeaseRevoke(request)).await
     }
 
     pub(super) async fn lease_time_to_live(&self, message: Bytes) -> Result<Bytes, Status> {
@@ -105,8 +105,8 @@ enum StreamEvent {
 }
 
 impl KeepAliveStream {
-    /// Serves the stream until the client ends its side or disconnects, or a request fails. Earlier requests are
-    /// answered first.
+    /// Serves the stream until the client half-closes or disconnects, or a request fails. The responses to earlier
+    /// requests are sent before the final status.
     async fn serve<B: RequestBody>(
         mut self,
         mut requests: RequestStream<B>,
@@ -222,7 +222,7 @@ impl KeepAliveStream {
     }
 }
 
-/// The next request. Never completes unless the stream `reads`.
+/// The next request. Never completes if `reads` is false.
 async fn next_request<B: RequestBody>(
     requests: &mut RequestStream<B>,
     reads: bool,

@@ -15,7 +15,7 @@
 //! key with the token, and write only if they are equal.
 //!
 //! The revision in the header of Lock's response also increases from holder to holder. But it is the revision at which
-//! the lock was acquired, not that of the key, so a Txn cannot compare it with anything.
+//! the lock was acquired, not the key's create revision, so a Txn cannot compare it with anything.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ use super::grpc::Status;
 use super::wait_queue::{WaitQueue, to_client_status};
 use super::{Api, grpc};
 use crate::pb::etcdserverpb::DeleteRangeRequest;
-use crate::pb::quorate::command::command::Body as Command;
+use crate::pb::quorate::command::command::Body;
 use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::state::check;
 
@@ -49,7 +49,7 @@ impl Api {
         let UnlockRequest { key } = grpc::decode(message)?;
         let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
         check::delete_range(&request).map_err(|refusal| to_client_status(refusal.into()))?;
-        let applied = self.member.propose(&self.client, Command::DeleteRange(request)).await;
+        let applied = self.member.propose(&self.client, Body::DeleteRange(request)).await;
         let applied = applied.map_err(to_client_status)?;
         applied.outcome.map_err(|refusal| to_client_status(refusal.into()))?;
         let header = Some(self.member.header(applied.revision));

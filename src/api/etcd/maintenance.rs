@@ -16,12 +16,12 @@ use crate::pb::etcdserverpb::{
     HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
-use crate::pb::quorate::command::command::Body as Command;
+use crate::pb::quorate::command::command::Body;
 use crate::release;
 use crate::state::{Access, HashResult, Response};
 use crate::tasks;
 
-/// A client that reads nothing of its snapshot for this long is disconnected, because a snapshot blocks compaction.
+/// A client that stops reading its snapshot for this long is disconnected, because a snapshot blocks compaction.
 const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `ServingStatus.SERVING` of grpc.health.v1.
@@ -161,7 +161,7 @@ impl Api {
             let alarms = self.member.alarms().into_iter().filter(is_wanted).collect();
             (alarms, self.member.revision())
         } else {
-            let applied = self.member.propose(&self.client, Command::Alarm(request)).await?;
+            let applied = self.member.propose(&self.client, Body::Alarm(request)).await?;
             match applied.outcome? {
                 Response::Alarm(alarms) => (alarms, applied.revision),
                 _ => unreachable!("the result is a list of alarms"),
@@ -182,7 +182,7 @@ impl Api {
         let api = self.clone();
         let interrupted = self.interrupted(call);
         tasks::spawn("snapshot-file", async move {
-            // A dropped branch loses nothing, because the call ends.
+            // Cancel-safe: either branch ends the call.
             let sent = tokio::select! {
                 biased;
                 sent = api.send_file(file, &responses) => sent,

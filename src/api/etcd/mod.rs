@@ -6,7 +6,7 @@
 //! - `serve`: the steps that all calls share.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
 //!   `observe` belongs to `election`, `downgrade` to `maintenance`; `wait_queue` is shared by `lock` and `election`.
-//!   For `quoratectl`: `tables` (access keys and tables of DynamoDB's API) and `rate_limits`.
+//!   For `quoratectl`: `tables` (DynamoDB access keys and tables) and `rate_limits`.
 //! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
@@ -68,7 +68,7 @@ impl Api {
         Api { member, client, credentials, metrics, deadlines, message_bytes_max, memory }
     }
 
-    /// The API for one connection.
+    /// A copy of the API that charges its calls to the connection `memory`.
     pub(crate) fn charging(&self, memory: &Consumer) -> Api {
         Api { memory: memory.clone(), ..self.clone() }
     }

@@ -1,8 +1,8 @@
 //! Observe of the Election service: a stream of leaders and the values that they proclaim.
 //!
 //! The stream sends the current leader, then each new value of its key until the key is deleted, then the next leader.
-//! As in etcd, a leader may be skipped if it resigned before it was read, and the stream ends without an error if the
-//! leader cannot be read, because there is no quorum or the user lacks the permission.
+//! As in etcd, a leader may be skipped if it resigned before it was read, and the stream ends without an error if a
+//! lost quorum or a missing permission prevents reading the leader.
 
 use bytes::Bytes;
 use prost::Message;
@@ -43,7 +43,7 @@ struct Observer {
 impl Observer {
     /// Sends leaders until the client disconnects or the member cannot read the leader.
     async fn run(mut self, interrupted: impl Future<Output = Status>) {
-        // A dropped branch loses nothing, because the call ends.
+        // Cancel-safe: either branch ends the call.
         let status = tokio::select! {
             biased;
             status = self.observe() => status,
@@ -114,7 +114,7 @@ impl Observer {
             return Ok(());
         }
         self.last_sent = now;
-        // Permissions may have changed since the leader was read.
+        // Check the permission again: it may have changed since the leader was read.
         let access = Access::Read(self.queue.range());
         self.api.member.wait_apply_idle().await;
         self.api.member.permits(&self.api.client, access).map_err(|_| Disconnected)?;

@@ -94,7 +94,7 @@ impl Api {
             Err(status) => {
                 self.metrics.handled(number, status.code as usize);
                 if is_unary {
-                    // As in etcd: an error counts as a message.
+                    // As in etcd: an error counts as a sent message.
                     self.metrics.message_sent(number);
                 }
                 call.error_response(&status)
@@ -162,8 +162,8 @@ impl Api {
         Ok(())
     }
 
-    /// Completes when a stream has to end although neither the client nor the handler ends it: its deadline has passed,
-    /// or it requires a leader and this member is out of service.
+    /// Completes when a stream must be aborted: its deadline has passed, or it requires a leader and this member is out
+    /// of service.
     pub(super) fn interrupted(&self, call: &Call) -> impl Future<Output = Status> + Send + use<> {
         let member = Arc::clone(&self.member);
         let deadlines = Arc::clone(&self.deadlines);
@@ -181,7 +181,8 @@ impl Api {
 
     /// Waits, without blocking this thread's other clients, while the state is locked to apply an expensive entry.
     pub(super) async fn wait_apply_idle(&self, method: Method) {
-        // These never lock the state synchronously. Writes that waited here could end up behind the next expensive entry.
+        // These methods do not wait, because they never lock the state synchronously. A write that waited here could be
+        // queued behind the next expensive entry.
         let needs_no_lock = matches!(
             method,
             Method::Status
@@ -195,7 +196,7 @@ impl Api {
         }
     }
 
-    /// Handles a call to `method`. `memory` counts its request and its response.
+    /// Handles a call to `method`. Its request and response are charged to `memory`.
     async fn handle<B: RequestBody>(
         &self,
         call: &Call,
@@ -220,7 +221,7 @@ impl Api {
         };
         self.metrics.received(method.number(), message.len());
         self.wait_apply_idle(method).await;
-        // Permissions may have changed since the first check, because a client can take any time to send its request.
+        // Check again: permissions may have changed, because a client can take any time to send its request.
         self.check_permission(method)?;
         self.check_learner(method, &message)?;
         self.check_leader(call, is_stream)?;

@@ -1,4 +1,4 @@
-//! Access keys and tables of DynamoDB's API, for `quoratectl`.
+//! DynamoDB access keys and tables, for `quoratectl`.
 
 use bytes::Bytes;
 use quorate_dynamodb::{Call, ErrorKind, Request};
@@ -41,7 +41,7 @@ impl Api {
         Ok(grpc::encode(&DeleteAccessKeyResponse { header }))
     }
 
-    /// Executes a request of DynamoDB's API.
+    /// Executes a request of the DynamoDB API.
     pub(super) async fn call_tables(
         &self,
         message: Bytes,

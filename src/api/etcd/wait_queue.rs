@@ -5,15 +5,15 @@
 //! services.
 //!
 //! A waiter watches only the key created before its own. When that is deleted, it reads the queue again, because the
-//! deleted entry may not have been the first one. The end of an entry therefore wakes a single waiter, regardless of
-//! the queue's length.
+//! deleted entry may not have been the first one. Deleting an entry therefore wakes a single waiter, regardless of the
+//! queue's length.
 //!
 //! ```text
 //!   name/a  (rev 5, first) ◀── name/c (rev 6) ◀── name/b (rev 9)      each watches its predecessor
 //! ```
 //!
-//! **Invariant:** a call that ends before its turn because the client has disconnected deletes its own entry, but never
-//! an entry created later under the same key.
+//! **Invariant:** if a client disconnects while it waits, its call deletes its own entry, but never an entry that was
+//! created later under the same key.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use crate::pb::etcdserverpb::{
     RequestOp, TxnRequest,
 };
 use crate::pb::mvccpb::KeyValue;
-use crate::pb::quorate::command::command::Body as Command;
+use crate::pb::quorate::command::command::Body;
 use crate::state::{Access, Caller, KeyRange, OpResult, Response, TxnResult, check};
 use crate::tasks;
 use crate::watch::{Keys, WatchRequest};
@@ -82,7 +82,7 @@ impl WaitQueue {
 pub(super) struct QueueEntry {
     api: Api,
     pub(super) key: Bytes,
-    /// Increases with every entry in the cluster: the fencing token.
+    /// The fencing token: it increases with every entry in the cluster.
     pub(super) create_revision: i64,
     deletes_on_drop: bool,
     follows_new_key: bool,
@@ -102,8 +102,8 @@ impl QueueEntry {
         self.follows_new_key = true;
     }
 
-    /// Keeps the key. It is deleted explicitly or with its lease. A waiter that was denied its turn leaves the queue
-    /// nevertheless, or it would block all others.
+    /// Keeps the key until it is deleted explicitly or with its lease. The key of a waiter that has lost its permission
+    /// is still deleted, or it would block all other waiters.
     pub(super) fn keep(mut self) {
         self.deletes_on_drop &= self.is_denied;
     }
@@ -111,7 +111,7 @@ impl QueueEntry {
 
 impl Drop for QueueEntry {
     fn drop(&mut self) {
-        // Without a runtime the process is exiting. The lease will delete the key.
+        // Without a runtime, the process is exiting; the key is then deleted when its lease expires.
         if self.deletes_on_drop && tokio::runtime::Handle::try_current().is_ok() {
             let api = self.api.clone();
             let key = std::mem::take(&mut self.key);
@@ -124,9 +124,9 @@ impl Drop for QueueEntry {
 async fn delete_entry(api: Api, key: Bytes, create_revision: i64) {
     for _ in 0..LOCK_CLEANUP_ATTEMPTS_MAX {
         let request = if_created(key.clone(), create_revision, delete(key.clone()));
-        // With the member's own permissions: a client that has lost its permission must not block others.
+        // Use the member's own permissions: a client that has lost its permission must not block others.
         let member = api.client.with_caller(Caller::Member);
-        match api.member.propose(&member, Command::Txn(request)).await {
+        match api.member.propose(&member, Body::Txn(request)).await {
             Ok(_) | Err(Error::Stopped | Error::Storage(_) | Error::Request(_)) => return,
             Err(_) => tokio::time::sleep(LOCK_CLEANUP_RETRY).await,
         }
@@ -138,7 +138,7 @@ pub(super) struct Joined {
     pub(super) entry: QueueEntry,
     /// A revision at which the entry was in the queue.
     pub(super) revision: i64,
-    /// The existing key of an earlier call with the same lease.
+    /// The key, if an earlier call with the same lease has created it.
     pub(super) found: Option<KeyValue>,
 }
 
@@ -170,8 +170,8 @@ impl Api {
         self.member.permits(&self.client, access).map_err(to_client_status)?;
         let api = self.clone();
         let joining = api.join_at(queue.key(lease), lease, value);
-        // In a separate task, which completes even if the client disconnects. Its result is then dropped, which deletes
-        // the entry if it is new.
+        // Join in a separate task, which completes even if the client disconnects. Its result is then dropped, which
+        // deletes the entry if it is new.
         let joined = tasks::spawn("join-queue", joining).await;
         joined.map_err(|disconnected| Status::new(Code::Unavailable, disconnected.to_string()))?
     }
@@ -213,16 +213,16 @@ impl Api {
             self.member.wait_apply_idle().await;
             match self.member.queue_position(queue.range(), &entry.key, entry.create_revision) {
                 QueuePosition::First(revision) if !needs_barrier => {
-                    // The client may have lost its access while it waited. As for a watcher, a JWT that is merely older
-                    // than the last change of permissions is accepted.
+                    // Check the permission again: the client may have lost it while waiting. As for a watcher, a JWT
+                    // that is merely older than the last change of permissions is accepted.
                     let permitted =
                         self.member.permits(&self.client, Access::Watched(queue.range()));
                     entry.is_denied = permitted.is_err();
                     return permitted.map(|()| revision).map_err(to_client_status);
                 }
                 QueuePosition::First(_) => {
-                    // As in etcd, a linearizable read confirms the position: this member may lag, and the turn may
-                    // already have ended.
+                    // As in etcd, a linearizable read confirms the position: this member may lag, and the entry may
+                    // already be deleted.
                     self.member
                         .read_barrier(self.client.worker())
                         .await
@@ -230,7 +230,8 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Only now: an entry from an earlier call may hold the lock, and must then outlive this call.
+                    // Enable the deletion only now that the entry is known to wait. An entry from an earlier call may
+                    // hold the lock, and must then outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;
@@ -263,7 +264,7 @@ impl Api {
     pub(super) async fn write_txn(&self, request: TxnRequest) -> Result<(TxnResult, i64), Status> {
         let check = check::txn(&request, usize::MAX);
         check.map_err(|refusal| to_client_status(refusal.into()))?;
-        let applied = self.member.propose(&self.client, Command::Txn(request)).await;
+        let applied = self.member.propose(&self.client, Body::Txn(request)).await;
         let applied = applied.map_err(to_client_status)?;
         match applied.outcome {
             Ok(Response::Operation(OpResult::Txn(result))) => Ok((result, applied.revision)),

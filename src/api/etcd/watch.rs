@@ -1,4 +1,4 @@
-//! The Watch service. Each stream has a task between the client's requests and the member's deliveries.
+//! The Watch service. Each stream has a task that handles the client's requests and sends the member's deliveries.
 //!
 //! While a client does not read, its task takes no deliveries. The stream's queue then fills up and its watchers become
 //! unsynced. Other streams are not affected.
@@ -63,7 +63,7 @@ struct WatchHandler {
     header: Header,
     /// Buffer for the start of a response.
     prefix: Vec<u8>,
-    /// Holds the watchers and their queue.
+    /// The charge for the watchers and their queue.
     memory: Charge,
 }
 
@@ -91,7 +91,7 @@ impl WatchHandler {
     ) -> Result<Infallible, Status> {
         let mut interrupted = pin!(interrupted);
         let mut progress_ticks = progress_ticks(self.api.member.options().watch_progress_interval);
-        // As in etcd: events are sent even after the client has ended its side.
+        // As in etcd: events are sent even after the client has half-closed the stream.
         let mut is_open = true;
         loop {
             tokio::select! {
@@ -110,7 +110,7 @@ impl WatchHandler {
                 continue;
             }
             self.memory.hold(self.stream.memory_bytes());
-            // All branches are cancel safe. Handling a request first does not delay deliveries, because those that are
+            // All branches are cancel-safe. Handling a request first does not delay deliveries, because those that are
             // waiting were sent above.
             tokio::select! {
                 biased;
@@ -123,7 +123,7 @@ impl WatchHandler {
         }
     }
 
-    /// Handles a request, or the end of the client's side. Returns whether that side is still open.
+    /// Handles a request, or the client's half-close. Returns whether the client can still send.
     async fn handle_request(
         &mut self,
         request: Option<Result<Bytes, Status>>,
@@ -205,11 +205,11 @@ impl WatchHandler {
     /// them. In etcd, existing watchers keep running.
     ///
     /// # Errors
-    /// If only the stream's token is missing or outdated. The stream then ends with `Unavailable`, so that the client
-    /// logs in again and resumes its watchers. A cancellation would end them for good, and clientv3 reports no error.
+    /// The stream's token is missing or outdated. The stream then ends with `Unavailable`, so that the client logs in
+    /// again and resumes its watchers. Canceled watchers would never be resumed, and clientv3 would report no error.
     fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
         self.permissions_version = self.api.member.permissions_version();
-        // Authentication may have been enabled after the stream was opened.
+        // Authenticate again: authentication may have been enabled after the stream was opened.
         if let Some(Ok(client)) = self.api.current_client().now_or_never()
             && *client.caller() != Caller::Anonymous
         {

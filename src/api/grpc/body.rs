@@ -41,7 +41,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// Counts a complete body with `memory` until it has been sent. Streams count their own memory.
+    /// Charges a complete body to `memory` until it has been sent. Streams have charges of their own.
     pub(crate) fn charged(self, memory: Charge) -> Body {
         match self {
             Body::Full(Some(content)) => Body::Full(Some(memory.attach(content))),

@@ -1,7 +1,7 @@
 //! Receives the bodies of plain HTTP requests, which have to be complete before they can be decoded. Unlike a gRPC
 //! message, such a body does not begin with its size.
 //!
-//! Slow and stalled clients must not use up the memory for other requests, so the time that a body takes is limited.
+//! Slow and stalled clients must not use up the memory for other requests, so receiving a body has a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time within which a client has to send more of a body.
 const BODY_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a body is not received.
+/// Why a body could not be received.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReceiveError {
     /// The client is too slow.
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: eight uploads that never ended took all memory for bodies for a minute.
+    /// Regression: eight stalled uploads used up the memory for request bodies for a minute.
     #[tokio::test(start_paused = true)]
     async fn stalled_bodies_end_soon() {
         type Part = Result<Frame<Bytes>, Infallible>;

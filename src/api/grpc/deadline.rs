@@ -2,13 +2,13 @@
 //!
 //! Most calls complete long before their deadline, so a deadline must cost next to nothing. A deadline is registered
 //! with the worker thread only if the call is still pending after its first poll. One task sleeps until the earliest
-//! deadline, and stays scheduled even if that call completes. Calls therefore create no timers of their own in the
+//! deadline; its timer is not reset if that call completes. Calls therefore create no timers of their own in the
 //! runtime, each of which could require a system call to wake the thread.
 //!
 //! grpc-go resets the stream of a late call. Here the call ends with a status instead, which every client reports as
 //! `DeadlineExceeded`, even if it does not check the time itself.
 //!
-//! **Invariant:** a handler whose deadline has passed is dropped. Its effects are the same as if the client had
+//! **Invariant:** a handler whose deadline has passed is dropped. The effect is the same as if the client had
 //! disconnected.
 
 use std::collections::BTreeMap;

@@ -65,7 +65,7 @@ impl ReceivedMessage {
 }
 
 impl Call {
-    /// Reads the request, of at most `bytes_max` bytes. `memory` holds it.
+    /// Reads the request, of at most `bytes_max` bytes. It is charged to `memory`.
     pub(crate) async fn receive<B: RequestBody>(
         &self,
         mut body: B,
@@ -301,7 +301,7 @@ mod tests {
         assert_eq!(status.code, Code::ResourceExhausted);
     }
 
-    /// Regression: a response of 4 GiB or more terminated the member.
+    /// Regression: a response of 4 GiB or more crashed the member.
     #[test]
     fn refuses_too_large_response_like_grpc_go() {
         assert_eq!(check_response_size(10, 10), Ok(()));

@@ -1,14 +1,14 @@
 //! A minimal gRPC server on hyper's HTTP/2.
 //!
 //! Framing is most of the cost of a small request, so there is no middleware, boxed future or interceptor: one frame
-//! in, one frame and the trailers out. Codes and texts of framing errors are grpc-go's, because etcd's users see them.
+//! in, one frame and the trailers out. Codes and texts of framing errors are grpc-go's, because etcd users see them.
 //!
 //! - `call`: the headers of a call. `body`: its response.
 //! - `message`: receiving, decoding and encoding messages. `prefix`: their length prefix. `gzip`: their compression.
 //! - `requests`, `responses`: both directions of a stream.
 //! - `deadline`: `grpc-timeout`. `status`: codes and texts.
 //! - `unknown_fields`: messages that Go's parser accepts and prost rejects.
-//! - `body_receiver`: bodies of requests that are not gRPC, for the JSON gateway and DynamoDB's API.
+//! - `body_receiver`: bodies of requests that are not gRPC, for the JSON gateway and the DynamoDB API.
 //! - `offload`: conversions that are too large for the worker thread.
 //! - this file: the status in headers and trailers.
 

@@ -6,7 +6,7 @@ use tokio::sync::Semaphore;
 
 use crate::tasks;
 
-/// Less than this is converted on the worker thread, in at most a few milliseconds.
+/// Inputs up to this size are converted on the worker thread, in at most a few milliseconds.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum number of concurrent conversions per worker thread. Further ones wait, because a conversion takes a core,
@@ -33,7 +33,7 @@ pub(crate) async fn offload<T: Send + 'static>(
     converted.await.expect("a panic ends the process")
 }
 
-/// Whether [`offload`] runs the conversion of `bytes` bytes at once.
+/// Whether [`offload`] converts `bytes` bytes on the current thread.
 pub(crate) fn is_inline(bytes: usize) -> bool {
     bytes <= INLINE_BYTES_MAX
 }

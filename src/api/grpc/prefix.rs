@@ -8,7 +8,7 @@ pub(super) const FLAG_PLAIN: u8 = 0;
 /// Compression flag of a message compressed with the encoding of the call.
 pub(super) const FLAG_COMPRESSED: u8 = 1;
 
-/// The message length from the prefix, if that is complete.
+/// The message length; `None` if the prefix is incomplete.
 pub(super) fn message_bytes(buffer: &[u8]) -> Option<usize> {
     let [_, length @ ..] = buffer.first_chunk::<PREFIX_BYTES>()?;
     Some(u32::from_be_bytes(*length) as usize)

@@ -25,7 +25,7 @@ const READ_AHEAD_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 pub(crate) struct RequestStream<B> {
     call: Call,
-    /// `None` after the client has ended its side.
+    /// `None` after the client has half-closed the stream.
     body: Option<B>,
     buffer: BytesMut,
     bytes_max: usize,
@@ -43,8 +43,8 @@ impl<B: RequestBody> RequestStream<B> {
         RequestStream { call, body, buffer, bytes_max, has_failed: false, error: None, memory }
     }
 
-    /// The next message. `None` after the client has ended its side, or after an error. The call has to end with that
-    /// error. Cancel safe.
+    /// The next message. `None` after the client has half-closed the stream, or after an error. The caller must end the
+    /// call with that error. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         if self.has_failed {
             return None;
@@ -54,13 +54,13 @@ impl<B: RequestBody> RequestStream<B> {
         next
     }
 
-    /// Counts the requests that arrive while the handler takes none. Never completes. Cancel safe.
+    /// Charges the memory of the requests that arrive while the handler is paused. Never completes. Cancel-safe.
     pub(crate) async fn pause(&mut self) -> Infallible {
         while self.body.is_some() && self.buffer.len() < READ_AHEAD_BYTES {
             self.read_frame().await;
         }
         if self.body.is_some() {
-            // The connection does not tell how much more it has buffered.
+            // Assume a full flow-control window: the connection does not report how much more it has buffered.
             self.memory.hold(self.buffer.len() + STREAM_WINDOW_BYTES as usize);
         }
         std::future::pending().await

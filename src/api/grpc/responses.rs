@@ -73,11 +73,11 @@ impl std::fmt::Debug for MethodMetrics {
 /// Responses that the connection has not taken yet.
 #[derive(Debug)]
 struct Buffer {
-    /// Each owns the charge for its memory, because the connection may keep it for long.
+    /// Each chunk owns the charge for its memory, because the connection may keep the chunk for a long time.
     chunks: VecDeque<Bytes>,
     /// Small messages that follow the chunks.
     tail: BytesMut,
-    /// Holds the stream and `tail`.
+    /// The charge for the stream itself and for `tail`.
     memory: Charge,
     bytes: usize,
     bytes_max: usize,
@@ -141,8 +141,8 @@ impl ResponseSender {
         self.buffer.lock().put_message(frame, memory);
     }
 
-    /// Sends one message that consists of `head` and `parts`, without a prefix. Each part is a pair: the first half is
-    /// copied, the second is sent without a copy if it is large, and `sharers` streams divide its memory among them.
+    /// Sends one message that consists of `head` and `parts`, without a prefix. The first element of each part is
+    /// copied. The second is shared if it is large, and its memory is charged in equal parts to `sharers` streams.
     /// Fails if the message is too large; the stream should end with this error.
     pub(crate) fn send_parts<'a>(
         &self,
@@ -200,8 +200,8 @@ impl ResponseSender {
         .await
     }
 
-    /// Like [`ResponseSender::ready`], but fails if the client hardly reads anything for `timeout`. For streams that
-    /// hold resources in the meantime.
+    /// Like [`ResponseSender::ready`], but fails if the client frees no space within `timeout`. For streams that hold
+    /// resources in the meantime.
     pub(crate) async fn ready_within(&self, timeout: Duration) -> Result<(), Status> {
         match tokio::time::timeout(timeout, self.ready()).await {
             Ok(ready) => ready.map_err(|Disconnected| Status::canceled()),
@@ -429,7 +429,7 @@ mod tests {
         assert_eq!(data(&mut queue), "jt");
     }
 
-    /// Regression: events of one revision with more than 4 GiB terminated the member.
+    /// Regression: events of one revision with more than 4 GiB crashed the member.
     #[test]
     fn refuses_too_large_message() {
         let (responses, mut queue) = pair(100);

@@ -10,7 +10,7 @@ pub use tonic::Code;
 pub struct Status {
     /// Clients use the code to decide about retries.
     pub code: Code,
-    /// etcd's clients compare the text.
+    /// etcd clients compare the text.
     pub message: Cow<'static, str>,
 }
 

@@ -33,7 +33,7 @@ pub(super) enum DecodeFailure {
     TooDeep,
 }
 
-/// Converts the fields that Go would treat as unknown. `table` describes the message.
+/// Renumbers the fields that Go would treat as unknown, so that prost skips them. `table` describes the message.
 pub(super) fn mask_unknown_fields(
     table: &'static Message,
     message: &[u8],

@@ -5,8 +5,8 @@
 //! because browsers send a POST of plain text without a preflight request.
 //!
 //! A page can get around that by resolving its own host name to a member's address (DNS rebinding), because the origin
-//! is then the same. The browser still sends that name as `Host`, so `--host-whitelist` lists the valid ones. Over TLS
-//! the certificate does not match such a name. Headers and texts are etcd's.
+//! is then the same. The browser still sends that name as `Host`, so `--host-whitelist` lists the valid host names.
+//! Over TLS the certificate does not match such a name. Headers and texts are etcd's.
 
 use std::sync::Arc;
 

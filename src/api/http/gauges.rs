@@ -78,7 +78,7 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
     }
 }
 
-/// The number and size of Redis's keys.
+/// The number and size of Redis keys.
 fn redis_keys(member: &Member) -> RedisKeys {
     let redis = member.redis_stats();
     RedisKeys {
@@ -90,7 +90,7 @@ fn redis_keys(member: &Member) -> RedisKeys {
     }
 }
 
-/// The size of ZooKeeper's tree, if its API is enabled.
+/// The size of the ZooKeeper tree, if that API is enabled.
 fn zookeeper_tree(member: &Member, metrics: &Metrics) -> ZooKeeperTree {
     if !metrics.zookeeper.is_enabled.load(Relaxed) {
         return ZooKeeperTree::default();
@@ -107,7 +107,7 @@ fn zookeeper_tree(member: &Member, metrics: &Metrics) -> ZooKeeperTree {
     }
 }
 
-/// The size of DynamoDB's tables, if their API is enabled.
+/// The size of DynamoDB tables, if their API is enabled.
 fn dynamodb_tables(member: &Member, metrics: &Metrics) -> DynamoDbTables {
     if !metrics.dynamodb.is_enabled.load(Relaxed) {
         return DynamoDbTables::default();

@@ -45,9 +45,9 @@ pub(crate) enum Port {
     Http,
     /// `--listen-metrics-urls`: metrics and health, over HTTP/1.
     Metrics,
-    /// `--quorate-dynamodb-urls`: DynamoDB's API only.
+    /// `--quorate-dynamodb-urls`: the DynamoDB API only.
     DynamoDb,
-    /// `admin.serverPort` of `--quorate-zookeeper-settings`: ZooKeeper's admin server, over HTTP/1.
+    /// `admin.serverPort` of `--quorate-zookeeper-settings`: the ZooKeeper admin server, over HTTP/1.
     ZooKeeperAdmin,
 }
 

@@ -1,5 +1,5 @@
-//! Canonical paths, percent escapes and redirects, as in Go's HTTP server. etcd's clients rely on them: a base URL with
-//! a trailing slash results in `//health`, which redirects to `/health`.
+//! Canonical paths, percent escapes and redirects, as in Go's HTTP server. etcd clients rely on them: a base URL with a
+//! trailing slash results in `//health`, which redirects to `/health`.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'static, str>> {
     }
     let has_slash = path.ends_with('/') && !names.is_empty();
     let clean = format!("/{}{}", names.join("/"), if has_slash { "/" } else { "" });
-    // Browsers treat a backslash as a slash, and a leading `//` as the start of another host.
+    // Escape backslashes: browsers treat them as slashes, and a leading `//` would redirect to another host.
     (clean != path).then(|| clean.replace('\\', "%5C").into())
 }
 

@@ -1,4 +1,4 @@
-//! Executes pipelined commands together. The first write and all commands after it become one command of the log.
+//! Executes pipelined commands together. The first write and all commands after it are proposed as one log command.
 //!
 //! ```text
 //! GET a   GET b   SET c 1   GET c   PING   INCR d
@@ -25,8 +25,8 @@ use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::state::RequestError;
 use crate::{clock, limits};
 
-/// A pipeline with scripts is given up once it has run for this long and its client has disconnected. Shorter ones are
-/// completed, because some clients close their side right after sending.
+/// A pipeline with scripts is aborted once it has run for this long and its client has disconnected. Shorter pipelines
+/// run to completion, because some clients half-close right after sending.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// A reply that is known already, or a command to execute.
@@ -77,8 +77,8 @@ impl Batch {
     }
 }
 
-/// The replies to a pipeline that is executed in parts. Their total size is subject to the same limit as the replies to
-/// a single part.
+/// The replies to a pipeline that is executed in parts. The size limit for the replies of one part also applies to
+/// their total.
 #[derive(Default)]
 struct PipelineReplies {
     all: Vec<Reply>,
@@ -125,7 +125,7 @@ pub(super) fn to_redis_error(error: &Error) -> Refusal {
     }
 }
 
-/// Whether a command can increase memory usage. Scripts are assumed to.
+/// Whether a command can increase memory usage. True for scripts.
 pub(super) fn uses_memory(spec: &Spec) -> bool {
     spec.is(flag::DENYOOM) || matches!(spec.name, "eval" | "evalsha")
 }
@@ -173,7 +173,7 @@ impl Session {
             false if connection.unsent_bytes() <= SMALL_BYTES_MAX => {
                 self.execute_calls(calls, batch.has_script.then_some(&mut *connection)).await
             }
-            // The commands may have to wait for the memory of earlier replies.
+            // Keep sending meanwhile: the commands may be waiting for the memory that earlier replies use.
             false => Box::pin(connection.send_during(self.execute_calls(calls, None))).await,
         };
         let mut replies = replies.into_iter();
@@ -187,7 +187,7 @@ impl Session {
     }
 
     /// Executes commands in order, each in its database, and records statistics. Returns one reply per command. If
-    /// `connection` is given, a long pipeline ends with it.
+    /// `connection` is given, a long pipeline is aborted when the client disconnects.
     async fn execute_calls(
         &mut self,
         calls: Vec<(Call, usize)>,
@@ -235,7 +235,7 @@ impl Session {
     ) -> Vec<Reply> {
         let first_write = calls.iter().position(|(call, _)| writes(call)).unwrap_or(calls.len());
         if self.api.registry.is_paused() {
-            // The flags of stored scripts are read from the state.
+            // `is_paused_write` locks the state to read the flags of stored scripts.
             self.api.member.wait_apply_idle().await;
         }
         let writes = || calls.iter().any(|(call, _)| self.is_paused_write(call));
@@ -256,8 +256,8 @@ impl Session {
         replies.all
     }
 
-    /// Executes read-only commands, and reserves the memory for their replies. If there is none, it drops the replies,
-    /// waits for memory, and executes the commands again.
+    /// Executes read-only commands, and reserves the memory for their replies. If memory is short, it drops the
+    /// replies, waits for memory, and executes the commands again.
     async fn read_in_parts(&mut self, commands: Vec<RedisCommand>) -> PipelineReplies {
         let count = commands.len();
         if count == 0 {
@@ -296,7 +296,7 @@ impl Session {
                 continue;
             }
             let read = self.read(part, &mut reserve).await.transpose()?;
-            // Reads have no effect, so they can always be repeated.
+            // Report these errors as retryable: a read has no effect.
             let read = read.map_err(|error| match error {
                 Error::Timeout | Error::TimeoutApplied | Error::LeaderChanged => Error::NoLeader,
                 error => error,
@@ -387,7 +387,7 @@ impl Session {
         Ok(reserve(&replies).then_some(replies))
     }
 
-    /// Has to be called before scripts are executed: makes them record their commands if a client uses MONITOR.
+    /// Makes scripts record their commands if a client uses MONITOR. Must be called before scripts are executed.
     pub(super) async fn trace_scripts(&self, mut commands: impl Iterator<Item = &'static str>) {
         let registry = &self.api.registry;
         let is_on = registry.monitor_count.load(Relaxed) > 0;

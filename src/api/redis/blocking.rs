@@ -17,7 +17,7 @@ use super::session::{Call, Incoming, Session};
 use crate::clock;
 use crate::member::{AwaitedKeys, Error, Message};
 
-/// The end of a wait.
+/// Why a wait has ended.
 enum Wakeup {
     /// A key was written; the command can be tried again.
     Ready {
@@ -77,7 +77,7 @@ impl Session {
         pubsub.yield_to_woken(|| keys.iter().map(|key| (number, Data::clone(key))).collect()).await;
         let group = consumer_group(&call.arguments).map(|group| Data::from(&group[..]));
         let keys = std::sync::Arc::new(AwaitedKeys { database: number, keys, group });
-        // Also for the session's drop, which ends the wait if the client is evicted.
+        // Store the keys in the session, whose `Drop` ends the wait if the client is evicted.
         self.awaited = Some(std::sync::Arc::clone(&keys));
         self.charge();
         if self.memory.consumer().is_evicted() {
@@ -155,9 +155,9 @@ impl Session {
         reply
     }
 
-    /// Repeats a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting, which is the
-    /// case if no key has the expected type. As in Redis, the client gets the error if a key does have that type, for
-    /// example when only the destination of BLMOVE has the wrong type.
+    /// Retries a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting: true if no key
+    /// has the expected type. As in Redis, the client gets the error if a key does have that type, for example when
+    /// only the destination of BLMOVE has the wrong type.
     async fn retry_with_types(&mut self, call: &Call, keys: &[Data]) -> (Option<Reply>, bool) {
         let awaited = match call.spec.name {
             "xread" => "stream",
@@ -192,7 +192,7 @@ impl Session {
         loop {
             let entry = std::sync::Arc::clone(&self.entry);
             tokio::select! {
-                // Checked first, so that no element is removed for a client that has disconnected.
+                // Check the connection first, so that no element is removed for a client that has disconnected.
                 biased;
                 // Further commands remain in the input buffer.
                 is_open = connection.receive() => {

@@ -146,7 +146,7 @@ impl Session {
                 let mut info = self.entry.info.lock();
                 match subcommand {
                     "no-touch" => info.is_no_touch = is_on,
-                    // The flag is only displayed: clients are not disconnected to free memory.
+                    // The flag is only displayed; it has no effect on evictions.
                     _ => info.is_no_evict = is_on,
                 }
                 Ok(Reply::OK)

@@ -51,7 +51,7 @@ pub(crate) struct Connection {
     pub(super) last_active: Instant,
     shutdown: Shutdown,
     traffic: Arc<Traffic>,
-    /// Holds `input`, and reserves `output`.
+    /// The charge for `input` (held) and `output` (reserved).
     memory: Charge,
 }
 
@@ -95,19 +95,19 @@ impl Connection {
         }
     }
 
-    /// Updates the account after `input` has changed.
+    /// Updates the memory charge after `input` has changed.
     pub(super) fn charge_input(&mut self) {
         self.memory.hold(self.input.len());
     }
 
-    /// The size of the replies that the client has not read, apart from what the system buffers.
+    /// The size of the replies that the client has not read, excluding the kernel's send buffer.
     pub(super) fn unsent_bytes(&self) -> usize {
         self.output.len() - self.sent
     }
 
     /// Appends `replies` to the output. `memory` is their reservation.
     pub(super) fn write(&mut self, version: Version, replies: &[Reply], memory: Charge) {
-        // Growing in steps would copy a large reply several times.
+        // Reserve once: growing in steps would copy a large reply several times.
         self.output.reserve(replies.iter().map(Reply::bytes).sum());
         replies.iter().for_each(|reply| version.write(reply, &mut self.output));
         self.memory.append(memory, self.output.len());
@@ -118,11 +118,11 @@ impl Connection {
         self.message_bytes += bytes;
     }
 
-    /// Waits for `future`, and sends pending replies meanwhile, because it may need their memory.
+    /// Waits for `future`, and sends pending replies meanwhile, because `future` may be waiting for their memory.
     pub(super) async fn send_during<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|context| {
-            // The next attempt to send gets the error again.
+            // Ignore an error: the next attempt to send gets it again.
             drop(self.poll_send(context));
             future.as_mut().poll(context)
         })
@@ -134,7 +134,7 @@ impl Connection {
         self.message_bytes.min(self.unsent_bytes())
     }
 
-    /// Reads more input, while sending pending replies. Returns false at the end of the connection. Cancel safe.
+    /// Reads more input, while sending pending replies. Returns false at the end of the connection. Cancel-safe.
     ///
     /// When the member stops, the connection ends here, where no command is in progress except a blocked one.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
@@ -149,8 +149,8 @@ impl Connection {
         .await
     }
 
-    /// Whether the client has closed the connection. Does not wait. Input that precedes the end is buffered; if there
-    /// is much, the end is not seen yet.
+    /// Whether the client has closed the connection. Does not wait. Buffers pending input to find the EOF, and returns
+    /// false if there is too much input before it.
     pub(super) async fn has_ended(&mut self) -> bool {
         const READ_AHEAD_BYTES: usize = 1 << 20;
         poll_fn(|context| {
@@ -191,7 +191,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits until the client has read more, or has sent more if `takes_input`. Returns whether everything is sent.
+    /// Waits until the client has read more or, if `takes_input` is set, has sent more. Returns whether everything is
+    /// sent.
     async fn send_more(&mut self, takes_input: bool) -> io::Result<bool> {
         let input_bytes_max = self.output_bytes_max.min(limits::REDIS_REQUEST_BYTES_MAX);
         let step = poll_fn(|context| {
@@ -316,7 +317,7 @@ mod tests {
         }
     }
 
-    /// Regression: replies above the limit ended the connection, although the client was reading.
+    /// Regression: replies above the limit closed the connection, although the client was reading.
     #[tokio::test]
     async fn reading_client_gets_replies_above_the_limit() {
         let (mut client, mut connection) = pair().await;

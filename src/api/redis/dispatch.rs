@@ -60,7 +60,8 @@ impl Session {
         connection: &mut Connection,
     ) -> Vec<Reply> {
         let arguments = &call.arguments;
-        // Another client's script may have started since the pipeline was received, and many commands read the state.
+        // Wait again: another client's script may have started since the pipeline was received, and many commands read
+        // the state.
         self.api.member.wait_apply_idle().await;
         let began = clock::now();
         let replies = match call.spec.name {
@@ -79,8 +80,9 @@ impl Session {
         };
         let took = clock::now().saturating_duration_since(began);
         self.api.registry.stats.ran(call.full_name, took, replies.first());
-        // As in Redis, SLOWLOG shows the commands of a transaction instead of EXEC. WAIT only waits. Checking a
-        // password is slow by design, so unauthenticated clients could push out all other entries.
+        // As in Redis, SLOWLOG shows the commands of a transaction instead of EXEC. WAIT is omitted because it only
+        // waits. AUTH and HELLO are omitted too: checking a password is slow by design, so unauthenticated clients
+        // could push out all other entries.
         if !matches!(call.spec.name, "auth" | "exec" | "hello" | "wait") {
             self.api.registry.record_duration(Some(&self.entry), took, || arguments.clone());
         }

@@ -1,4 +1,4 @@
-//! Sends clients to other members while this one is out of service.
+//! Makes clients fail over to other members while this one is out of service.
 //!
 //! Client libraries look for another server only when their connection ends, and subscribers and blocked clients send
 //! nothing that could fail. So the member closes their connections, as Sentinel does in a failover, and closes new ones

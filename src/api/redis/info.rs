@@ -1,4 +1,4 @@
-//! INFO: server statistics in Redis's format.
+//! INFO: server statistics in the Redis format.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -105,8 +105,8 @@ impl Session {
         )
     }
 
-    /// `used_memory` and its peak count the keys only, because that is what `maxmemory` limits. The resident size is
-    /// that of the whole process.
+    /// `used_memory` and its peak count the keys only, because that is what `maxmemory` limits. The resident size
+    /// covers the whole process.
     fn memory_info(&self, process: Process) -> String {
         let size = self.api.member.redis_stats();
         let bytes_max = if size.bytes_max == u64::MAX { 0 } else { size.bytes_max };

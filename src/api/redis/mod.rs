@@ -1,4 +1,4 @@
-//! Redis's protocol: connections, transactions, pub/sub and server commands.
+//! The Redis protocol: connections, transactions, pub/sub and server commands.
 //!
 //! Commands on keys are implemented in `crates/redis` and executed through the log by the member. A connection reads
 //! all commands that have arrived, executes them together (`batch`), and writes the replies in order.
@@ -137,7 +137,8 @@ impl Session {
                         break;
                     }
                 }
-                // The command may be AUTH, after which larger commands are allowed.
+                // Parse one command at a time before the login: it may be AUTH, after which larger commands are
+                // allowed.
                 if bounds.arguments == Bounds::UNAUTHENTICATED.arguments {
                     break;
                 }
@@ -153,7 +154,7 @@ impl Session {
             if has_commands {
                 self.entry.set_active(clock::now());
                 self.execute_pipeline(commands, connection).await;
-                // A client that was blocked has not been idle.
+                // Reset the idle timer: time in a blocking command does not count as idle.
                 connection.last_active = clock::now();
             }
             if let Some(error) = protocol_error {
@@ -175,7 +176,7 @@ impl Session {
         let entry = Arc::clone(&self.entry);
         let deadline = self.deadline(connection);
         if connection.input.is_empty() {
-            // An idle connection holds no memory.
+            // Free the buffer, so that an idle connection holds no memory.
             connection.input = bytes::BytesMut::new();
         }
         tokio::select! {
@@ -187,7 +188,7 @@ impl Session {
                 Ok(self.push_message(message, connection).await? && self.push_arrived(connection).await?)
             }
             () = entry.wake.notified() => Ok(!entry.is_killed.load(Relaxed)),
-            // The client may have read something meanwhile.
+            // Recompute the deadline: the client may have read something meanwhile.
             () = sleep_until(deadline) => {
                 Ok(self.deadline(connection).is_none_or(|deadline| deadline > clock::now()))
             }
@@ -254,7 +255,8 @@ impl Session {
     }
 
     async fn execute_connection_command(&mut self, call: &Call, connection: &mut Connection) {
-        // Exempt from a pause: CLIENT can end it, and Sentinel clients must still be able to find a master.
+        // CLIENT and SENTINEL are exempt from a pause: CLIENT can end it, and Sentinel clients must still be able to
+        // find a master.
         if !matches!(call.spec.name, "client" | "sentinel") {
             self.api.registry.wait_while_paused(|| self.is_paused_write(call)).await;
         }
@@ -354,7 +356,8 @@ fn received_bytes(commands: &[Received]) -> usize {
     commands.iter().map(bytes).sum()
 }
 
-/// Whether the client speaks HTTP. It may be a browser with a malicious page, which controls the body of the request.
+/// Whether the client speaks HTTP. A malicious web page can make a browser send commands in the body of an HTTP
+/// request.
 fn is_http(arguments: &[Bytes]) -> bool {
     let first = arguments.first().map_or(&[][..], |first| first);
     first.eq_ignore_ascii_case(b"post") || first.eq_ignore_ascii_case(b"host:")

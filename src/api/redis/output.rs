@@ -1,7 +1,7 @@
 //! Writes replies to a connection once there is memory for them.
 //!
 //! A reply mostly shares its data with the keys, so it is the encoding that takes memory. Reads reserve that memory
-//! before they return (see `batch`). Other replies exist already, and wait for it here.
+//! before they return (see `batch`). All other replies wait for the memory here, after their commands have run.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ impl Session {
     /// Replaces the large replies by errors.
     fn omit_large(&mut self, replies: &mut [Reply]) {
         for reply in replies.iter_mut().filter(|reply| reply.bytes() > SMALL_BYTES_MAX / 16) {
-            // A subscriber must not miss a message and stay connected.
+            // Disconnect a subscriber that misses a message.
             self.is_closing |= matches!(reply, Reply::Push(_));
             *reply = Reply::Error(OMITTED);
         }

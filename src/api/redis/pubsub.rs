@@ -35,7 +35,8 @@ pub(super) fn published_channel(call: &Call) -> Option<Subscription> {
 }
 
 impl Session {
-    /// Called for each subscription that changes. Now and then it updates the account, and lets other clients run.
+    /// Counts a changed subscription. After every [`SUBSCRIPTIONS_AT_ONCE`] changes, updates the memory charge and
+    /// yields to other clients.
     async fn pace(&mut self) {
         self.changed_subscriptions += 1;
         if self.changed_subscriptions.is_multiple_of(SUBSCRIPTIONS_AT_ONCE) {

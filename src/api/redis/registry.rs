@@ -21,7 +21,7 @@ use crate::memory::Consumer;
 use crate::metrics::RedisClients;
 use crate::tls::Socket;
 
-/// Redis's protocol on one worker thread.
+/// The Redis API on one worker thread.
 pub(crate) struct RedisApi {
     pub(super) member: Arc<Member>,
     pub(super) worker: Arc<Worker>,
@@ -107,7 +107,7 @@ pub(super) struct ClientEntry {
     last_command_ms: AtomicU64,
     pub(super) info: Mutex<ClientInfo>,
     pub(super) is_killed: AtomicBool,
-    /// Notified to end the connection or a blocking command.
+    /// Notified to close the connection or to interrupt a blocking command.
     pub(super) wake: Notify,
     /// Set by CLIENT UNBLOCK: 1 for TIMEOUT, 2 for ERROR.
     pub(super) unblock_reason: AtomicUsize,
@@ -227,9 +227,9 @@ struct Pause {
 const CLIENTS_MAX: usize = 10_000;
 /// Default of `slowlog-log-slower-than`.
 const SLOW_US: i64 = 10_000;
-/// Default of Redis's `slowlog-max-len`.
+/// Default of `slowlog-max-len`.
 const SLOW_MAX: usize = 128;
-/// Arguments kept of each slow command, and bytes kept of each argument.
+/// How many arguments of a command SLOWLOG keeps, and how many bytes of each.
 const SLOW_ARGUMENTS_MAX: usize = 32;
 const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
 
@@ -493,14 +493,14 @@ mod tests {
         registry.pause(Duration::from_millis(10), true);
         registry.wait_while_paused(|| false).await;
         assert!(clock::now() - began >= long);
-        // It does not affect later pauses.
+        // An expired pause does not affect later ones.
         registry.pause(long, true);
         let began = clock::now();
         registry.wait_while_paused(|| false).await;
         assert_eq!(clock::now(), began);
     }
 
-    /// Regression: the name of a user could add connections to CLIENT LIST.
+    /// Regression: a user name with a line feed could add lines to CLIENT LIST.
     #[test]
     fn client_list_has_one_line_for_each_connection() {
         let registry = ClientRegistry::new(false, 2, &Arc::default());

@@ -219,7 +219,7 @@ impl Session {
         })
     }
 
-    /// WAIT in a transaction, where it does not wait.
+    /// WAIT inside a transaction, which returns immediately.
     pub(super) fn wait_in_exec(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         parse_wait(arguments).map(|_| Reply::count(self.api.member.replicas_in_sync()))
     }

@@ -22,7 +22,7 @@ use crate::{clock, tasks};
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The memory overhead of a queued command or a watched key, on top of its arguments.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The number of subscriptions that are changed at once, in about a millisecond. Then other clients are served.
+/// The number of subscriptions that are changed before the task yields to other clients. They take about a millisecond.
 pub(super) const SUBSCRIPTIONS_AT_ONCE: usize = 1000;
 
 /// A command with a valid name and number of arguments.
@@ -42,7 +42,7 @@ impl Call {
     }
 }
 
-/// What CLIENT REPLY has chosen.
+/// The mode set by CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplyMode {
     On,
@@ -103,7 +103,7 @@ pub(super) struct SeenKey {
 /// The keys of WATCH.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    /// Each key as it was first seen, by the number of the database and the name.
+    /// Each key at its first WATCH, indexed by database and name.
     keys: BTreeMap<(u32, Bytes), SeenKey>,
     /// Approximate memory of the keys.
     pub(super) bytes: usize,
@@ -120,7 +120,7 @@ impl Watched {
             return;
         }
         self.bytes += Watched::bytes_of(key);
-        // A copy, because `key` shares the memory of everything that was received with it.
+        // A copy, because `key` would keep the whole receive buffer alive.
         self.keys.insert((database, Bytes::copy_from_slice(key)), seen);
     }
 
@@ -187,7 +187,7 @@ pub(super) struct Session {
     pub(super) is_closing: bool,
     /// The keys of the blocking command in progress.
     pub(super) awaited: Option<Arc<AwaitedKeys>>,
-    /// Holds the commands in progress, and what the session keeps of earlier ones.
+    /// The charge for the commands in progress and for the session's state.
     pub(super) memory: Charge,
     /// The size of the commands in progress.
     request_bytes: usize,
@@ -233,13 +233,13 @@ impl Session {
         session
     }
 
-    /// Updates the account when the commands in progress, of `bytes`, have changed.
+    /// Sets the size of the commands in progress, and updates the memory charge.
     pub(super) fn charge_requests(&mut self, bytes: usize) {
         self.request_bytes = bytes;
         self.charge();
     }
 
-    /// Updates the account after the session has changed.
+    /// Updates the memory charge after the session has changed.
     pub(super) fn charge(&mut self) {
         let names = {
             let info = self.entry.info.lock();
@@ -290,7 +290,7 @@ impl Session {
         self.subscriber.get_or_insert_with(|| pubsub.subscriber(self.memory.consumer()))
     }
 
-    /// The next message. Never completes without a subscriber. Cancel safe.
+    /// The next message. Never completes without a subscriber. Cancel-safe.
     pub(super) async fn next_message(&mut self) -> Option<Incoming> {
         tokio::select! {
             biased;
@@ -356,7 +356,8 @@ impl Session {
             connection.count_message(bytes);
         }
         if self.is_slow(connection) {
-            // Messages that have just arrived count as unsent, although the client may be reading.
+            // Try to send before giving up: messages that have just arrived count as unsent, even if the client is
+            // reading.
             connection.try_send().await?;
         }
         Ok(!self.is_slow(connection))

@@ -33,7 +33,7 @@ impl Session {
         if member.permits_redis(&self.client, number, &command.arguments).is_err() {
             return Ok(None);
         }
-        // The parts depend on which keys exist, and on their sizes.
+        // Split again with a linearizable read: the parts depend on which keys exist, and on their sizes.
         member.redis_read(&self.client, number, false, look).await
     }
 
@@ -49,8 +49,8 @@ impl Session {
             let part = RedisCommands { commands, ..RedisCommands::default() };
             match self.api.member.redis_write(&self.client, part).await {
                 Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
-                // Some errors tell clients that the command was not executed and can be retried, which is no longer
-                // true once a part has run.
+                // Once a part has run, return what was popped, or a timeout. The original error might tell the client
+                // that the command was not executed and can be retried.
                 Err(_) if split.has_begun() => {
                     return split.into_popped().map(Some).ok_or(Error::Timeout);
                 }

@@ -1,4 +1,4 @@
-//! The subscriptions of a connection, with their numbers and their memory.
+//! The subscriptions of a connection, with their counts and their memory use.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,11 @@ use crate::member::Subscription;
 /// The memory of a subscription besides its name: in the connection, in the broker, and in its confirmation.
 const SUBSCRIPTION_BYTES: usize = 400;
 
-/// A set of subscriptions. Nothing but iterating takes time in proportion to its size.
+/// A set of subscriptions. Only iteration takes linear time.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     all: BTreeSet<Subscription>,
-    /// By [`Subscription::kind`].
+    /// Indexed by [`Subscription::kind`].
     counts: [usize; 3],
     name_bytes: usize,
 }
@@ -63,7 +63,7 @@ impl Subscriptions {
         self.counts
     }
 
-    /// Their approximate memory.
+    /// The approximate memory use of the set.
     pub(super) fn bytes(&self) -> usize {
         self.name_bytes + self.len() * SUBSCRIPTION_BYTES
     }

@@ -256,9 +256,9 @@ impl Session {
         self.api.member.redis_write(&self.client, commands).await
     }
 
-    /// Whether a key that did not exist at WATCH has been created since. `apply` cannot tell if the key was then
-    /// deleted again: it compares only versions, and missing keys have none. This member can, because it has applied
-    /// all entries since WATCH.
+    /// Whether a key that did not exist at WATCH has been created since. `apply` misses a key that was created and
+    /// deleted again: it compares only versions, and missing keys have none. This member can detect that case, because
+    /// it has applied all entries since WATCH.
     async fn has_created(&self, watched: &Watched) -> Result<bool, crate::member::Error> {
         if watched.missing().next().is_none() {
             return Ok(false);
@@ -281,7 +281,7 @@ fn is_aborted(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(Error(text)) if text.starts_with(quorate_redis::ABORTED))
 }
 
-/// The error of commands that can be queued, but not executed in a transaction. As in Redis.
+/// The error for a command that, as in Redis, can be queued but not executed in a transaction.
 fn refusal_in_exec(command: &str) -> Option<&'static str> {
     match command {
         "monitor" => Some("ERR MONITOR isn't allowed for DENY BLOCKING client"),

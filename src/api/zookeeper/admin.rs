@@ -1,4 +1,4 @@
-//! ZooKeeper's admin server: the state of this member as JSON over HTTP.
+//! The ZooKeeper admin server: the state of this member as JSON over HTTP.
 //!
 //! Names, fields and status codes are those of ZooKeeper 3.9. Only read-only commands exist, and fields without a
 //! counterpart are omitted.
@@ -92,13 +92,13 @@ impl ZooKeeperApi {
         answer(command, self.describe(command))
     }
 
-    /// The fields of a command's answer.
+    /// The fields of the response to a command.
     fn describe(&self, command: &str) -> Value {
         match command {
             "configuration" => status::with_configuration(self, configuration),
             "connections" => status::with_status(self, |_, all| connections(all, details)),
             "dirs" => {
-                let bytes = status::folder_bytes(&self.config.data_dir);
+                let bytes = status::directory_bytes(&self.config.data_dir);
                 json!({ "datadir_size": bytes, "logdir_size": bytes })
             }
             "dump" => self.dump(),
@@ -160,7 +160,7 @@ impl ZooKeeperApi {
     }
 }
 
-/// An answer with `fields`, which may include an error.
+/// A response with `fields`, which may include an error.
 fn answer(command: &str, fields: Value) -> Map<String, Value> {
     let mut answer = Map::new();
     answer.insert("command".to_owned(), json!(command));
@@ -214,7 +214,7 @@ fn server_stats(status: &Status<'_>) -> Value {
     })
 }
 
-/// The connections without and with TLS, each as `describe` shows it.
+/// The plaintext and the TLS connections, each formatted by `describe`.
 fn connections(all: &[Connection<'_>], describe: fn(&Connection<'_>) -> Value) -> Value {
     let of = |is_secure| {
         let connections = all.iter().filter(|it| it.is_secure == is_secure);

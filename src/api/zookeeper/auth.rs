@@ -1,4 +1,4 @@
-//! The identities of a client, to which access control lists refer, and the settings that require one.
+//! Authentication: the identities of a client, which ACLs refer to, and the settings that require a login.
 
 use std::net::IpAddr;
 
@@ -11,8 +11,8 @@ use super::session::Session;
 
 /// The maximum total size of a client's identities. They are part of each of its write commands.
 const IDS_BYTES_MAX: usize = 16 * 1024;
-/// The memory that the ACLs of a request may take for copies of its client's identities, which replace each entry
-/// `auth` on every member: this much, and [`COPIED_PER_REQUEST_BYTE`] times the size of the request.
+/// Every member expands each ACL entry `auth` to a copy of the client's identities. The copies of one request may take
+/// this many bytes, plus [`COPIED_PER_REQUEST_BYTE`] times the size of the request.
 const COPIED_BYTES_MAX: u64 = 1 << 20;
 /// Enough for a `multi` of any size that creates znodes for a client with several identities.
 const COPIED_PER_REQUEST_BYTE: u64 = 16;
@@ -49,7 +49,7 @@ impl Session {
             && !self.api.config.admits(&self.caller.ids)
     }
 
-    /// Adds an identity. A failure ends the connection, as in ZooKeeper.
+    /// Adds an identity. A failure closes the connection, as in ZooKeeper.
     pub(super) fn authenticate(&mut self, scheme: &str, auth: &[u8]) -> Result<(), Code> {
         match scheme {
             "digest" => {
@@ -101,8 +101,8 @@ impl Session {
         Ok(())
     }
 
-    /// Takes the next step of a SASL exchange, and returns the answer. Fails if no users are configured. In that case
-    /// ZooKeeper sends a null token without an error, which makes kazoo repeat its request forever.
+    /// Takes the next step of a SASL exchange, and returns the token for the reply. Fails if no users are configured.
+    /// In that case ZooKeeper sends a null token without an error, which makes kazoo repeat its request forever.
     pub(super) fn continue_sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Code> {
         let Some(file) = &self.api.config.settings.login_config else {
             return Err(Code::AuthFailed);

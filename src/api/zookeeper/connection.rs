@@ -1,7 +1,7 @@
 //! A buffered socket that receives frames.
 //!
-//! Reading never waits for writing: a client may send many requests before it reads the first reply. If too much of
-//! either is buffered, the rest stays in the socket.
+//! Reading never waits for writing: a client may send many requests before it reads the first reply. If too much input
+//! or output is buffered, further requests stay in the socket.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -29,14 +29,14 @@ pub(crate) struct Connection {
     /// Encoded replies and events. The first `sent` bytes have been sent.
     pub(super) output: Vec<u8>,
     sent: usize,
-    /// The number of pings that were answered before their turn, and are still queued.
+    /// The number of pings that were answered out of order and are still queued.
     pub(super) pings_answered: usize,
     /// The client has disconnected. `input` has what it sent before.
     has_ended: bool,
     /// Sending has failed. The client may have sent requests before it disconnected, so reading continues.
     cannot_send: bool,
     shutdown: Shutdown,
-    /// Holds `input` and `session_bytes`, and reserves `output`.
+    /// The charge for `input` and `session_bytes` (held), and for `output` (reserved).
     memory: Charge,
     session_bytes: usize,
 }
@@ -68,7 +68,7 @@ impl Connection {
         self.memory.consumer()
     }
 
-    /// Updates the account with the buffers, and with the `session_bytes` that the session takes besides them.
+    /// Updates the memory charge to the size of the buffers plus `session_bytes`.
     pub(super) fn charge(&mut self, session_bytes: usize) {
         self.session_bytes = session_bytes;
         self.memory.hold(self.input.len() + session_bytes);
@@ -85,7 +85,7 @@ impl Connection {
         matches!(self.socket, Socket::Tls(_))
     }
 
-    /// The certificate that the client has shown, in DER.
+    /// The certificate that the client has presented, in DER.
     pub(super) fn certificate(&self) -> Option<&[u8]> {
         match &self.socket {
             Socket::Plain(_) => None,
@@ -135,7 +135,7 @@ impl Connection {
         self.output.len() - self.sent
     }
 
-    /// Reads more input, while sending pending output. Returns false at the end of the connection. Cancel safe.
+    /// Reads more input, while sending pending output. Returns false at the end of the connection. Cancel-safe.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
             // If the socket is not writable, it wakes this task once it is, and sending continues.
@@ -146,8 +146,8 @@ impl Connection {
     }
 
     /// Like [`Connection::receive`], but for use while a request is in progress. A disconnect is only recorded, because
-    /// the client's earlier requests must still be executed: ZooKeeper's C client disconnects without waiting for the
-    /// end of its session.
+    /// the client's earlier requests must still be executed: ZooKeeper's C client disconnects without waiting for its
+    /// session to be closed.
     pub(super) async fn receive_ahead(&mut self) -> Infallible {
         while matches!(self.receive().await, Ok(true)) {}
         self.has_ended = true;
@@ -179,7 +179,7 @@ impl Connection {
             if !self.has_ended && ready!(self.poll_receive(context))? {
                 return Poll::Ready(Ok(true));
             }
-            // The client may still read.
+            // The client has half-closed the connection, and may still read.
             self.has_ended = true;
             Poll::Pending
         })
@@ -220,7 +220,8 @@ impl Connection {
                     self.memory.consumer().sent(count);
                 }
             }
-            // Frees the sent part once it is the larger one, because a client that reads slowly may never catch up.
+            // Frees the sent part once it is larger than the rest, because a client that reads slowly may never catch
+            // up.
             if self.sent > KEPT_BYTES.max(self.output.len() / 2) {
                 self.output = self.output.split_off(self.sent);
                 self.sent = 0;

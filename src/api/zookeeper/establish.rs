@@ -21,7 +21,7 @@ use crate::member::{ConnectionStatistics, Error, Registration, Rejection};
 /// How long a client may take for its first message, as in ZooKeeper.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Answers the first message. `None` if the connection is to be closed afterwards.
+/// Handles the first message. `None` if the connection is to be closed afterwards.
 pub(super) async fn open_session(
     api: &Arc<ZooKeeperApi>,
     connection: &mut Connection,
@@ -72,7 +72,7 @@ pub(super) async fn open_session(
         Ok(opened) => opened,
         Err(Rejection::Expired) => return refuse(connection, &request).await,
         Err(rejection) => {
-            // An operator has to act, because clients retry forever.
+            // Warn in these cases: clients retry forever, so an operator has to act.
             if let Rejection::Behind(..) | Rejection::Failed(Error::NotCapable) = rejection {
                 tracing::warn!(%from, reason = %rejection, "refused a ZooKeeper client");
             }
@@ -130,7 +130,7 @@ async fn first_message(connection: &mut Connection) -> Result<FirstMessage, End>
     }
 }
 
-/// Tells the client that its session has ended.
+/// Tells the client that its session has expired.
 async fn refuse(
     connection: &mut Connection,
     request: &ConnectRequest,

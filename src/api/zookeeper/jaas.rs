@@ -8,9 +8,9 @@
 //! };
 //! ```
 //!
-//! A file has a section for each program, with login modules and their options. ZooKeeper's server uses the options
+//! A file has a section for each program, with login modules and their options. The ZooKeeper server uses the options
 //! `user_NAME` of all modules in the section `Server`. The syntax is that of Java's `ConfigFile`: for example, a single
-//! slash begins a comment, and a string without a second quote ends with the line. Unlike in Java, the file may begin
+//! slash begins a comment, and an unterminated string ends at the end of the line. Unlike in Java, the file may begin
 //! with a byte order mark.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use std::str::Chars;
 
 use thiserror::Error;
 
-/// The section with the users of ZooKeeper's server.
+/// The section with the users of the ZooKeeper server.
 const SECTION: &str = "Server";
 /// The options that define a user begin with this.
 const USER_PREFIX: &str = "user_";
@@ -40,7 +40,7 @@ enum Token {
     End,
 }
 
-/// The users of ZooKeeper's server with their passwords.
+/// The users of the ZooKeeper server with their passwords.
 pub(super) fn users(text: &str) -> Result<BTreeMap<String, String>, JaasError> {
     let mut parser = Parser::new(text.strip_prefix('\u{feff}').unwrap_or(text));
     let mut sections = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! ZooKeeper's protocol: connections and their sessions.
+//! The ZooKeeper protocol: connections and their sessions.
 //!
 //! The tree, its commands and the encoding are in `crates/zookeeper`; the member writes through the log, reads, and
 //! queues watch events. A connection takes all requests that have arrived and executes them in order. Consecutive

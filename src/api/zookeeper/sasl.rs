@@ -1,4 +1,4 @@
-//! SASL with the mechanism DIGEST-MD5 (RFC 2831), which ZooKeeper's clients use with a user and a password.
+//! SASL with the mechanism DIGEST-MD5 (RFC 2831), which ZooKeeper clients use with a user and a password.
 //!
 //! ```text
 //! client: empty token ─▶ server: realm and nonce ─▶ client: proof of the password ─▶ server: proof that it knows it, too
@@ -10,7 +10,7 @@ use md5::{Digest as _, Md5};
 use quorate_zookeeper::Code;
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The realm of ZooKeeper's servers.
+/// The realm of ZooKeeper servers.
 const REALM: &str = "zk-sasl-md5";
 
 /// An exchange whose challenge was sent.
@@ -18,7 +18,7 @@ pub(super) struct Exchange {
     nonce: String,
 }
 
-/// The end of a successful exchange.
+/// The result of a successful exchange.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) user: String,

@@ -32,8 +32,8 @@ use crate::member::{
 use crate::memory::{Charge, OutOfMemory};
 use crate::state::RequestError;
 
-/// The maximum number of requests that are taken from the input buffer at a time. Further ones stay in the buffer, and
-/// then in the socket.
+/// The maximum number of requests that are taken from the input buffer at a time. Further requests stay in the buffer
+/// or, once it is full, in the socket.
 const REQUESTS_MAX: usize = 1000;
 /// No further requests are taken once their total size reaches this.
 const REQUESTS_BYTES_MAX: usize = 1024 * 1024;
@@ -160,7 +160,7 @@ impl Session {
             if self.frames.is_empty() {
                 continue;
             }
-            // A read locks the state, and would block this thread while an expensive entry is applied.
+            // Wait while an expensive entry is applied: a read locks the state, and would block this thread.
             self.until(connection, self.api.member.wait_apply_idle()).await?;
             if self.skip_answered_ping(connection) {
                 continue;
@@ -178,15 +178,15 @@ impl Session {
         }
     }
 
-    /// The approximate memory of the requests that were taken, the watches, and the identities, which the member has
-    /// too.
+    /// The approximate memory of the queued requests, the watches and the identities. Identities count twice, because
+    /// the member has a copy.
     fn memory_bytes(&self) -> usize {
         let ids = self.caller.ids.iter().map(|id| size_of::<Id>() + id.id.len());
         self.frames_bytes + self.link.watch_bytes() + 2 * ids.sum::<usize>()
     }
 
-    /// Takes the next requests from the input. A request that is too long ends the connection once the requests before
-    /// it are executed.
+    /// Takes the next requests from the input. A request that is too long closes the connection once the requests
+    /// before it are executed.
     fn take_frames(&mut self, connection: &mut Connection) -> Result<(), End> {
         let before = self.frames.len();
         while self.frames.len() < REQUESTS_MAX && self.frames_bytes < REQUESTS_BYTES_MAX {
@@ -220,7 +220,7 @@ impl Session {
         }
     }
 
-    /// Ends the connection if its session has ended or continues elsewhere.
+    /// Fails if the session was closed, has expired, or has moved to another connection.
     fn check_state(&self) -> Result<(), End> {
         match self.link.events().status() {
             ConnectionStatus::Open => Ok(()),
@@ -280,7 +280,7 @@ impl Session {
     fn answer_pings(&self, connection: &mut Connection) {
         let frames = self.frames.iter().map(|frame| &frame[..]).chain(connection.buffered_frames());
         let waiting = frames.filter(|frame| is_ping(frame)).count();
-        // No change is newer for the client than the last reply.
+        // Repeat the zxid of the last reply: the client has seen no later change.
         let zxid = self.statistics.requests.lock().last_zxid;
         for _ in connection.pings_answered..waiting {
             Reply { zxid, result: Ok(Response::Empty) }.encode(PING_XID, &mut connection.output);
@@ -509,8 +509,8 @@ fn reply_bytes(response: &Response<'_>) -> usize {
     FIXED_BYTES + more
 }
 
-/// Whether all members can execute `read` at little cost. A read that sets a watch must run on this member, because the
-/// watch belongs to the connection.
+/// Whether `read` can be part of a log command, which requires that all members can execute it cheaply. A read that
+/// sets a watch must run on this member, because the watch belongs to the connection.
 fn can_be_logged(read: &Read<'_>) -> bool {
     match read {
         Read::Exists { watch, .. } | Read::GetData { watch, .. } => !watch,

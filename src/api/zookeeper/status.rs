@@ -1,4 +1,4 @@
-//! The state of this member as monitoring shows it: as text (`words`) and as JSON (`admin`).
+//! Collects the state of this member for monitoring. `words` formats it as text, `admin` as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -154,7 +154,7 @@ pub(super) struct Server {
     pub(super) id: u64,
     /// Its number among all members, from 1.
     pub(super) number: u64,
-    /// Where other members reach it.
+    /// The host of its peer URL.
     pub(super) host: String,
     port: u16,
     is_learner: bool,
@@ -191,7 +191,7 @@ pub(super) fn with_configuration<T>(
         client_port: ports[0],
         secure_client_port: ports[1],
         data_dir: &data_dir.display().to_string(),
-        data_dir_bytes: folder_bytes(data_dir),
+        data_dir_bytes: directory_bytes(data_dir),
         tick_time_ms: settings.tick_time_ms.into(),
         max_client_connections: settings.connections_max.into(),
         session_timeouts_ms: (min_ms, max_ms),
@@ -201,11 +201,11 @@ pub(super) fn with_configuration<T>(
     })
 }
 
-/// The size of all files in a folder.
-pub(super) fn folder_bytes(folder: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+/// The size of all files in a directory, recursively.
+pub(super) fn directory_bytes(directory: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => folder_bytes(&entry.path()),
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
         Ok(metadata) => metadata.len(),
         Err(_) => 0,
     };

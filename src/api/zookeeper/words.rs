@@ -9,7 +9,7 @@ use quorate_zookeeper::words;
 use super::server::ZooKeeperApi;
 use super::status::{self, Watched};
 
-/// The answer to a word.
+/// The reply to a word.
 pub(super) async fn answer(
     api: &ZooKeeperApi,
     word: &'static str,
@@ -41,7 +41,7 @@ pub(super) async fn answer(
     match word {
         "conf" => status::with_configuration(api, words::conf),
         "dirs" => {
-            let bytes = status::folder_bytes(&api.config.data_dir);
+            let bytes = status::directory_bytes(&api.config.data_dir);
             words::dirs(bytes, bytes)
         }
         "dump" => member.zookeeper_dump(),

@@ -25,9 +25,9 @@ fn random_watchers_receive_every_event_once_and_in_order() {
 struct Received {
     keys: Keys,
     start: i64,
-    /// The start revision was compacted before.
+    /// The start revision was already compacted when the watcher was created.
     is_too_old: bool,
-    /// It was created for events of the past.
+    /// The watcher starts at a past revision.
     is_past: bool,
     events: Vec<(i64, u32)>,
 }

@@ -21,8 +21,8 @@ use crate::member::Error;
 use crate::memory::{Charge, Consumer};
 use crate::pb::describe;
 
-/// The maximum size of a JSON body, as a multiple of the largest message: base64 and field names make JSON longer. A
-/// larger body gets its request refused or its stream closed.
+/// The maximum size of a JSON body, as a multiple of the largest message: base64 and field names make JSON longer.
+/// Above it, the request is refused or the stream is closed.
 const JSON_BYTES_PER_BYTE: usize = 4;
 
 /// The maximum size in bytes of a JSON value on a stream that will be refused.
@@ -45,7 +45,7 @@ impl Gateway {
         Gateway { api }
     }
 
-    /// The connection.
+    /// The connection that memory is charged to.
     pub(super) fn memory(&self) -> &Consumer {
         self.api.memory()
     }
@@ -92,7 +92,7 @@ impl Gateway {
                 }
                 Err(_) => {
                     body.discard(DISCARDED_BYTES_MAX).await;
-                    // The API refuses the call for the same reason, before it needs a message.
+                    // Send no message: the API refuses the call for the same reason before it reads one.
                     CallBody::One(None)
                 }
             }
@@ -115,12 +115,12 @@ impl Gateway {
     }
 }
 
-/// Largest JSON text of a message; `None` if the call will be refused.
+/// The maximum size of a message in JSON. `limit` is `None` if the call will be refused.
 fn json_bytes_max(limit: Option<RequestLimit>) -> usize {
     limit.map_or(REFUSED_BYTES_MAX, |limit| limit.bytes_max * JSON_BYTES_PER_BYTE)
 }
 
-/// The gRPC call for a request, without messages.
+/// The method, path and headers of the gRPC call for `request`.
 fn call_head(request: &Parts, method: &describe::Method) -> Result<Parts, Status> {
     let mut call = Request::new(());
     *call.method_mut() = Method::POST;

@@ -18,13 +18,13 @@ use super::scanner::is_space;
 use crate::api::grpc::quoted;
 use crate::pb::describe::{Field, Kind, Message};
 
-/// The maximum nesting of messages in JSON. All valid messages are below it.
+/// The maximum nesting of messages in JSON. No valid message is this deep.
 const JSON_MESSAGE_DEPTH_MAX: usize = 300;
 
 /// Encodes `json` as a `message`.
 ///
 /// # Errors
-/// The position and kind of the error, in Go's words.
+/// Go's error text, with the position of the error.
 pub(super) fn read_message(message: &'static Message, json: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(json.len() / 2);
     Reader { json, at: 0 }.message(message, &mut out, 0)?;

@@ -1,8 +1,8 @@
 //! Splits a body into JSON values.
 //!
 //! A request has one value, a stream of requests any number of them in sequence. Each byte is examined once, and the
-//! scanner's state is kept between the parts of a body, so a body that arrives slowly costs no more. The syntax and
-//! the error messages are those of Go's `encoding/json`, which etcd uses.
+//! scanner's state is kept between the parts of a body, so a body that arrives in many parts takes no extra work. The
+//! syntax and the error messages are those of Go's `encoding/json`, which etcd uses.
 
 use bytes::{Bytes, BytesMut};
 

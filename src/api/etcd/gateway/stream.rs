@@ -31,13 +31,13 @@ pub(super) enum CallBody {
 
 /// A stream of JSON values that are converted to messages.
 pub(super) struct JsonRequests {
-    /// `None` after the client has ended its side.
+    /// `None` after the client has half-closed the stream.
     pub(super) body: Option<TextBody>,
     pub(super) values: Values,
     pub(super) message: &'static Message,
     /// Largest value. A larger one ends the stream of requests.
     pub(super) bytes_max: usize,
-    /// Holds `values`.
+    /// The charge for `values`.
     pub(super) memory: Charge,
 }
 

@@ -111,7 +111,7 @@ fn write_value(kind: Kind, value: Wire<'_>, out: &mut Vec<u8>) -> Result<(), Dec
                 None => out.extend_from_slice(number.cast_signed().to_string().as_bytes()),
             }
         }
-        // As a string, because JavaScript's numbers have only 53 bits.
+        // 64-bit integers are quoted, because JavaScript numbers have only 53 bits of precision.
         (Kind::Int64, Wire::Number(number)) => {
             out.extend_from_slice(format!("\"{}\"", number.cast_signed()).as_bytes());
         }

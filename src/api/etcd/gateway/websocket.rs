@@ -4,7 +4,7 @@
 //! Each message of the client is a part of the request body, and each line of the response is a message to the client.
 //! Because web pages cannot set headers here, the token can be sent as `Sec-WebSocket-Protocol: Bearer, TOKEN`.
 //!
-//! Unlike in etcd, cookies are not accepted as tokens: browsers send them with requests of any page.
+//! Unlike in etcd, cookies are not accepted as tokens: browsers send them with requests from any page.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

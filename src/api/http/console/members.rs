@@ -10,7 +10,7 @@ use crate::member::Client;
 use crate::pb::etcdserverpb::{self, AlarmMember, AlarmType};
 use crate::state::Caller;
 
-/// Ids are in hexadecimal, as operators know them.
+/// Ids are in hexadecimal, as in etcdctl and the log.
 #[derive(Serialize)]
 pub(super) struct Overview {
     cluster_id: String,

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! **Invariant:** nothing can be seen or done here that the same user could not see or do through etcd's API, and the
-//! cookie counts only for requests that come from this page.
+//! cookie is accepted only for requests that come from this page.
 
 use std::ops::ControlFlow;
 
@@ -38,7 +38,8 @@ pub(crate) fn serves(path: &str) -> bool {
     path == "/console" || path.starts_with(ROOT)
 }
 
-/// Answers a request to a path that the console [`serves`], or returns the call that the JSON gateway has to answer.
+/// Handles a request to a path that the console [`serves`]. Returns its response, or a request to pass on to the JSON
+/// gateway.
 pub(crate) async fn handle(
     pages: &Pages,
     request: Request<Incoming>,
@@ -77,7 +78,7 @@ pub(crate) async fn handle(
                 }
                 Ok(client) => match pages.member.coordination(&client).await {
                     Ok(found) => {
-                        // Encoding thousands of locks takes milliseconds and would block other clients.
+                        // Encode on a blocking thread: thousands of locks take milliseconds.
                         let text =
                             tasks::spawn_blocking(move || text(&LeasesAndLocks::from(&*found)));
                         json(text.await.expect("a panic ends the process"))

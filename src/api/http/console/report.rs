@@ -59,7 +59,7 @@ pub(super) struct Report {
     read_ms: Option<f64>,
     /// The disk is almost full, so writes are refused.
     is_disk_full: bool,
-    /// The memory limit for Redis's keys; 0 if there is none.
+    /// The memory limit for Redis keys; 0 if there is none.
     redis_bytes_max: u64,
     metrics: BTreeMap<String, f64>,
 }
@@ -96,7 +96,7 @@ pub(crate) async fn handle(member: Option<&Arc<Member>>, fields: HeaderMap) -> R
     with(StatusCode::OK, "application/json", report.expect("numbers and texts are JSON"))
 }
 
-/// The reported lines of a page of metrics.
+/// Extracts the metrics of the report from the text of `/metrics`.
 fn selected(page: &str) -> BTreeMap<String, f64> {
     let mut found = BTreeMap::new();
     for line in page.lines().filter(|line| !line.starts_with('#')) {

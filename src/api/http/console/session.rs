@@ -1,6 +1,6 @@
 //! Sessions of the console: the token of etcd's Authenticate, in a cookie that only the console's own page can use.
 //!
-//! The cookie is invisible to scripts, browsers send it to `/console/` only, and `/v3/` takes no cookie at all.
+//! The cookie is invisible to scripts, browsers send it to `/console/` only, and `/v3/` ignores cookies.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -101,7 +101,7 @@ pub(super) async fn client(pages: &Pages, fields: &HeaderMap) -> Result<Client, 
     Ok(client)
 }
 
-/// The response to a request that failed: after `401` the page asks for a password.
+/// The response to a failed request. Status 401 makes the page ask for a password.
 pub(super) fn refuse(refusal: &Error) -> Response<Body> {
     let status = match refusal {
         Error::Request(_) => StatusCode::UNAUTHORIZED,
