@@ -11,10 +11,11 @@ use std::task::Waker;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::delivery::Delivery;
 use super::event::{Batch, Events, PastEvents, SharedEvent};
 use super::feed::{Counters, Feed, FeedUpdate};
 use super::group::{Keys, WatcherGroup};
-use super::stream::{CreateError, Created, Delivery, Revisions, WatchRequest};
+use super::request::{CreateError, Created, Revisions, WatchOptions, WatchRequest};
 use crate::state::EventKind;
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
@@ -82,7 +83,7 @@ pub(super) struct Watcher {
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
-    /// The watcher has received all events below this revision. While it is synced, also those below the hub's `next`.
+    /// The watcher has received all events below this revision. A synced watcher also has those below the hub's `next`.
     pub(super) next: i64,
     /// The store's next revision when the watcher was created. The watcher starts to catch up when the hub has received
     /// all events below it, so that past events arrive together, as they do in etcd.
@@ -97,16 +98,6 @@ pub(super) struct Watcher {
     pub(super) is_quiet: bool,
     /// Past events that are collected for the next delivery.
     pub(super) past_events: Option<Box<PastEvents>>,
-}
-
-/// Options of a watch request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct WatchOptions {
-    pub(super) no_put: bool,
-    pub(super) no_delete: bool,
-    pub(super) prev_kv: bool,
-    pub(super) progress_notify: bool,
-    pub(super) fragment: bool,
 }
 
 impl Watcher {
@@ -515,7 +506,7 @@ impl Registry {
         }
     }
 
-    /// The watcher could not receive `event`, and catches up from there.
+    /// Makes a watcher that could not receive `event` catch up from that event.
     fn fall_behind_at_event(&mut self, slot: u32, event: &SharedEvent) {
         let lacks_prev = self.watcher(slot).lacks_prev(event);
         self.watcher_mut(slot).needs_storage = lacks_prev;

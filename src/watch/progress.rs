@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** before progress at a revision is queued, all events up to that revision are in the stream's queue.
 
+use super::delivery::Delivery;
 use super::hub::{Registry, StreamSlot, Watcher};
-use super::stream::Delivery;
 
 /// The watch id of progress notifications for a whole stream, as in etcd.
 const WHOLE_STREAM: i64 = -1;
@@ -25,7 +25,7 @@ impl Registry {
             return;
         }
         match &mut stream.requested_progress {
-            // Keep the first revision, so that a client that repeats its request all the time still gets a response.
+            // Keep the first revision, so that a client that keeps repeating its request still gets a response.
             Some((_, last)) => *last = revision,
             none => {
                 *none = Some((revision, revision));

@@ -4,14 +4,14 @@
 //! that sends faster than it is served is limited by flow control.
 
 use std::convert::Infallible;
-use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Frame;
 use http_body_util::BodyExt;
 
 use super::call::Call;
-use super::message::{self, PREFIX_BYTES, UNEXPECTED_EOF};
+use super::message::{self, RequestBody, UNEXPECTED_EOF};
+use super::prefix::{PREFIX_BYTES, message_bytes};
 use super::status::{Code, Status};
 use crate::memory::{Charge, Consumer};
 
@@ -21,22 +21,11 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// A stream whose handler is paused reads this much ahead, to find out whether its client continues to send.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
-/// The body of a request: from hyper, or from a simulated network.
-pub trait RequestBody:
-    http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
-{
-}
-
-impl<B> RequestBody for B where
-    B: http_body::Body<Data = Bytes, Error: fmt::Display> + Send + Unpin + 'static
-{
-}
-
 /// The requests of a bidirectional stream.
 #[derive(Debug)]
 pub(crate) struct RequestStream<B> {
     call: Call,
-    /// `None` after the client has ended its side.
+    /// `None` after the client has half-closed the stream.
     body: Option<B>,
     buffer: BytesMut,
     bytes_max: usize,
@@ -54,8 +43,8 @@ impl<B: RequestBody> RequestStream<B> {
         RequestStream { call, body, buffer, bytes_max, has_failed: false, error: None, memory }
     }
 
-    /// The next message. `None` after the client has ended its side, or after an error. The call has to end with that
-    /// error. Cancel safe.
+    /// The next message. `None` after the client has half-closed the stream, or after an error. The caller must end the
+    /// call with that error. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         if self.has_failed {
             return None;
@@ -65,13 +54,13 @@ impl<B: RequestBody> RequestStream<B> {
         next
     }
 
-    /// Counts the requests that arrive while the handler takes none. Never completes. Cancel safe.
+    /// Charges the memory of the requests that arrive while the handler is paused. Never completes. Cancel-safe.
     pub(crate) async fn pause(&mut self) -> Infallible {
         while self.body.is_some() && self.buffer.len() < READ_AHEAD_BYTES {
             self.read_frame().await;
         }
         if self.body.is_some() {
-            // The connection does not tell how much more it has buffered.
+            // Assume a full flow-control window: the connection does not report how much more it has buffered.
             self.memory.hold(self.buffer.len() + STREAM_WINDOW_BYTES as usize);
         }
         std::future::pending().await
@@ -118,7 +107,7 @@ pub(crate) fn take_message(
     buffer: &mut BytesMut,
     bytes_max: usize,
 ) -> Result<Option<(u8, Bytes)>, Status> {
-    let Some(announced) = message::message_bytes(buffer) else { return Ok(None) };
+    let Some(announced) = message_bytes(buffer) else { return Ok(None) };
     message::check_size(announced, bytes_max)?;
     if buffer.len() < PREFIX_BYTES + announced {
         return Ok(None);

@@ -16,11 +16,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use http_body::Frame;
 use parking_lot::Mutex;
 
-use super::message::{self, PREFIX_BYTES};
+use super::prefix::{PREFIX_BYTES, plain_prefix};
 use super::status::{Code, Status};
-use super::{StreamLimits, gzip, ok_trailers, status_headers};
+use super::{gzip, message, ok_trailers, status_headers};
 use crate::clock;
-use crate::memory::Charge;
+use crate::memory::{Charge, Consumer};
 use crate::metrics::{MethodNumber, Metrics};
 
 /// Size at which the buffer of small messages becomes a chunk.
@@ -31,6 +31,19 @@ const COPIED_BYTES_MAX: usize = 8 * 1024;
 
 /// The memory of an idle stream, with its task.
 const STREAM_BYTES: usize = 4 * 1024;
+
+/// Limits of a stream.
+#[derive(Debug, Clone)]
+pub(crate) struct StreamLimits {
+    /// Largest request message.
+    pub(crate) request_bytes_max: usize,
+    /// Largest response message.
+    pub(crate) response_bytes_max: usize,
+    /// Approximate size of the buffered responses at which the handler has to wait.
+    pub(crate) buffered_bytes_max: usize,
+    /// The connection, which is charged for the buffers.
+    pub(crate) memory: Consumer,
+}
 
 /// The handler's side of a stream. Dropping it ends the stream with [`Code::Cancelled`].
 #[derive(Debug)]
@@ -60,11 +73,11 @@ impl std::fmt::Debug for MethodMetrics {
 /// Responses that the connection has not taken yet.
 #[derive(Debug)]
 struct Buffer {
-    /// Each owns the charge for its memory, because the connection may keep it for long.
+    /// Each chunk owns the charge for its memory, because the connection may keep the chunk for a long time.
     chunks: VecDeque<Bytes>,
     /// Small messages that follow the chunks.
     tail: BytesMut,
-    /// Holds the stream and `tail`.
+    /// The charge for the stream itself and for `tail`.
     memory: Charge,
     bytes: usize,
     bytes_max: usize,
@@ -128,8 +141,8 @@ impl ResponseSender {
         self.buffer.lock().put_message(frame, memory);
     }
 
-    /// Sends one message that consists of `head` and `parts`, without a prefix. Each part is a pair: the first half is
-    /// copied, the second is sent without a copy if it is large, and `sharers` streams divide its memory among them.
+    /// Sends one message that consists of `head` and `parts`, without a prefix. The first element of each part is
+    /// copied. The second is shared if it is large, and its memory is charged in equal parts to `sharers` streams.
     /// Fails if the message is too large; the stream should end with this error.
     pub(crate) fn send_parts<'a>(
         &self,
@@ -141,7 +154,7 @@ impl ResponseSender {
         let length = head.len() + parts.clone().map(part_bytes).sum::<usize>();
         let mut buffer = self.buffer.lock();
         message::check_stream_message_size(length, buffer.message_bytes_max)?;
-        let prefix = message::plain_prefix(length);
+        let prefix = plain_prefix(length);
         if buffer.is_gzip {
             let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
             frame.extend_from_slice(&prefix);
@@ -187,8 +200,8 @@ impl ResponseSender {
         .await
     }
 
-    /// Like [`ResponseSender::ready`], but fails if the client hardly reads anything for `timeout`. For streams that
-    /// hold resources in the meantime.
+    /// Like [`ResponseSender::ready`], but fails if the client frees no space within `timeout`. For streams that hold
+    /// resources in the meantime.
     pub(crate) async fn ready_within(&self, timeout: Duration) -> Result<(), Status> {
         match tokio::time::timeout(timeout, self.ready()).await {
             Ok(ready) => ready.map_err(|Disconnected| Status::canceled()),
@@ -372,7 +385,7 @@ mod tests {
             request_bytes_max: 0,
             response_bytes_max: 2 * COPIED_BYTES_MAX,
             buffered_bytes_max: bytes_max,
-            memory: crate::memory::Consumer::unlimited(),
+            memory: Consumer::unlimited(),
         };
         channel(limits, false, meter)
     }
@@ -416,7 +429,7 @@ mod tests {
         assert_eq!(data(&mut queue), "jt");
     }
 
-    /// Regression: events of one revision with more than 4 GiB terminated the member.
+    /// Regression: events of one revision with more than 4 GiB crashed the member.
     #[test]
     fn refuses_too_large_message() {
         let (responses, mut queue) = pair(100);
