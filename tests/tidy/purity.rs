@@ -55,9 +55,9 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 /// controls.
 const CLOCK_READERS: &[&str] = &[
     "crates/ctl/src/calendar.rs",
-    "crates/ctl/src/cert.rs",
-    "crates/ctl/src/client.rs",
-    "crates/ctl/src/zookeeper/connection.rs",
+    "crates/ctl/src/commands/access/cert.rs",
+    "crates/ctl/src/client/cluster.rs",
+    "crates/ctl/src/client/zookeeper/connection.rs",
     "crates/storage/src/sled/writer.rs",
     "crates/tasks/src/clock.rs",
     "crates/wal/src/writer.rs",

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use tonic::{Code, Status};
 
+use crate::client::metrics::NO_LEADER;
 use crate::hints;
-use crate::metrics::NO_LEADER;
 
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]

@@ -13,66 +13,20 @@
 //! [`watch`], [`lock`] and [`elect`] run until they are stopped. Their [`watcher`] and [`keep_alive`] reconnect when a
 //! member fails. [`candidate`] implements the queue that locks and elections of all etcd clients share.
 
-mod alarm;
-mod auth;
-mod backup;
-mod bench;
-mod browse;
 mod calendar;
-mod candidate;
-mod cert;
-mod check;
 mod client;
-mod completion;
-mod dial;
-mod diff;
-mod discovery;
-mod downgrade;
-mod dynamodb;
-mod edit;
-mod elect;
-mod endpoint;
+mod commands;
 mod error;
 mod flags;
-mod follow;
 #[cfg(test)]
 #[path = "../../../tests/support/fuzz.rs"]
 mod fuzz;
-#[cfg(test)]
-mod fuzz_tests;
 mod go;
 mod help;
 mod hints;
-mod keep_alive;
-mod kv;
-mod lease;
 mod local;
-mod lock;
-mod locks;
-mod member;
-mod metrics;
-mod migrate;
-mod mirror;
-mod move_leader;
-mod offline;
-mod pages;
-mod paint;
 mod print;
-mod program;
-mod quorum;
-mod rate_limit;
-mod role;
-mod signals;
-mod snapshot;
 mod terminal;
-mod tls;
-mod top;
-mod transfer;
-mod txn;
-mod user;
-mod watch;
-mod watcher;
-mod zookeeper;
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -80,10 +34,18 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::Client;
+use crate::client::{Client, discovery};
+use crate::commands::access::{auth, cert, role, user};
+use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
+use crate::commands::coordination::{elect, lease, lock, locks};
+use crate::commands::data::{backup, migrate, mirror, snapshot};
+use crate::commands::keys::{browse, diff, edit, follow, kv, transfer, txn, watch};
+use crate::commands::performance::{bench, check};
+use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, Printer};
+use crate::terminal::paint;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

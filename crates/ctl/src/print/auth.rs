@@ -12,8 +12,8 @@ use quorate_proto::etcdserverpb::{
 
 use super::fields::Fields;
 use super::json::{self, object};
+use crate::commands::keys::kv::prefix_end;
 use crate::go;
-use crate::kv::prefix_end;
 
 /// The output of `user`, `role` and `auth`.
 pub(crate) enum AuthAnswer<'a> {

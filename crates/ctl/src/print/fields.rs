@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 
 use super::{Answer, Printer, alarm_type, auth, event_type, health_row};
-use crate::endpoint::{EndpointHash, EndpointStatus};
+use crate::commands::cluster::endpoint::{EndpointHash, EndpointStatus};
 use crate::go::quote;
 
 pub(super) fn write(printer: &mut Printer<'_>, answer: &Answer<'_>) -> io::Result<()> {

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::{Answer, auth};
-use crate::endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
+use crate::commands::cluster::endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 use crate::go;
 
 /// Returns one line without its newline.

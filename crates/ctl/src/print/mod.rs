@@ -29,7 +29,7 @@ use quorate_proto::mvccpb::event::EventType;
 pub(crate) use auth::AuthAnswer;
 pub(crate) use table::{aligned, table};
 
-use crate::endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
+use crate::commands::cluster::endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
 use crate::error::Error;
 use crate::go;
 

@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use super::{
     Answer, MemberChange, Printer, alarm_type, auth, event_type, hash_row, member_row, status_row,
 };
-use crate::endpoint::EndpointHealth;
+use crate::commands::cluster::endpoint::EndpointHealth;
 use crate::go;
 
 pub(super) fn write(printer: &mut Printer<'_>, answer: &Answer<'_>) -> io::Result<()> {

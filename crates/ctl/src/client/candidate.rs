@@ -1,0 +1,193 @@
+//! The queue for a lock or an election, used by `lock` and `elect`.
+//!
+//! It is compatible with etcd's concurrency packages. Each candidate writes the key `<name>/<lease in hexadecimal>`,
+//! attached to its lease, and the owner of the oldest key holds the lock. Others wait for the deletion of the key right
+//! before their own, so a release wakes only one of them.
+//!
+//! Create revisions grow from holder to holder, so they are fencing tokens: storage that remembers the largest one can
+//! refuse a holder that has lost the lock without noticing.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{
+    Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
+    TxnResponse, WatchCreateRequest,
+};
+use quorate_proto::mvccpb::event::EventType;
+
+use crate::client::keep_alive::KeepAlive;
+use crate::client::watcher::{End, Leader, Watcher};
+use crate::client::{Client, Repeat};
+use crate::commands::coordination::lease;
+use crate::commands::keys::kv::prefix_end;
+use crate::error::Error;
+
+/// Default TTL of a candidate's lease in seconds.
+pub(crate) const TTL_SECONDS_DEFAULT: i64 = 60;
+
+/// A key in the queue, with its lease.
+pub(crate) struct Candidate<'a> {
+    client: &'a Client,
+    lease: i64,
+    ttl: Duration,
+    prefix: Bytes,
+    /// The key in the queue.
+    pub(crate) key: Bytes,
+}
+
+/// The prefix of all keys in a queue.
+pub(crate) fn prefix_of(name: &OsStr) -> Bytes {
+    [name.as_bytes(), b"/"].concat().into()
+}
+
+/// A request for the oldest key in a queue.
+pub(crate) fn first_of(prefix: &Bytes) -> RangeRequest {
+    RangeRequest {
+        key: prefix.clone(),
+        range_end: prefix_end(prefix),
+        limit: 1,
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..RangeRequest::default()
+    }
+}
+
+/// Reads a range; repeated if a member fails.
+pub(crate) async fn range(client: &Client, request: &RangeRequest) -> Result<RangeResponse, Error> {
+    let limit = client.response_bytes_max;
+    client
+        .call(Repeat::Safe, request, |session, request| async move {
+            KvClient::new(session.channel).max_decoding_message_size(limit).range(request).await
+        })
+        .await
+}
+
+impl<'a> Candidate<'a> {
+    /// Grants the lease. The key is not written yet.
+    pub(crate) async fn new(
+        client: &'a Client,
+        name: &OsStr,
+        ttl_seconds: i64,
+    ) -> Result<Self, Error> {
+        let granted = lease::grant(client, ttl_seconds).await?;
+        let prefix = prefix_of(name);
+        let key = [&prefix[..], format!("{:x}", granted.id).as_bytes()].concat().into();
+        let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
+        Ok(Self { client, lease: granted.id, ttl, prefix, key })
+    }
+
+    /// Renewals of the lease, to be polled concurrently.
+    pub(crate) fn keep_alive(&self) -> KeepAlive<'a> {
+        KeepAlive::new(self.client, self.lease, self.ttl)
+    }
+
+    /// Writes the key and waits until it is the oldest. Returns the header of the response that proves it.
+    pub(crate) async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
+        let response = self.enter(value).await?;
+        let header = response.header.unwrap_or_default();
+        let mut pairs = response.responses.into_iter().filter_map(|op| match op.response {
+            Some(Response::ResponseRange(range)) => Some(range.kvs.into_iter().next()),
+            _ => None,
+        });
+        let own_revision = match response.succeeded {
+            true => header.revision,
+            false => pairs.next().flatten().map_or(0, |kv| kv.create_revision),
+        };
+        let first = pairs.next().flatten();
+        if first.is_none_or(|kv| kv.create_revision == own_revision) {
+            return Ok(header);
+        }
+        self.wait_for_those_before(own_revision).await?;
+        let own = self.read().await?;
+        match own.kvs.is_empty() {
+            true => Err(Error::General("mutex: session is expired".to_owned())),
+            false => Ok(own.header.unwrap_or_default()),
+        }
+    }
+
+    /// Reads the key.
+    pub(crate) async fn read(&self) -> Result<RangeResponse, Error> {
+        let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
+        range(self.client, &request).await
+    }
+
+    /// Leaves the queue by revoking the lease, which deletes the key.
+    ///
+    /// etcdctl deletes the key and lets the lease expire. For other clients there is no difference.
+    pub(crate) async fn leave(&self) -> Result<(), Error> {
+        match lease::revoke(self.client, self.lease).await {
+            Err(Error::Rpc(status)) if status.code() == tonic::Code::NotFound => Ok(()),
+            result => result.map(|_| ()),
+        }
+    }
+
+    async fn enter(&self, value: Bytes) -> Result<TxnResponse, Error> {
+        let absent = Compare {
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Create.into(),
+            key: self.key.clone(),
+            target_union: Some(TargetUnion::CreateRevision(0)),
+            range_end: Bytes::new(),
+        };
+        let key = self.key.clone();
+        let put = PutRequest { key, value, lease: self.lease, ..PutRequest::default() };
+        let get = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
+        let first = RequestOp { request: Some(Request::RequestRange(first_of(&self.prefix))) };
+        let own = |request| RequestOp { request: Some(request) };
+        let request = TxnRequest {
+            compare: vec![absent],
+            success: vec![own(Request::RequestPut(put)), first.clone()],
+            failure: vec![own(Request::RequestRange(get)), first],
+        };
+        self.client
+            .call(Repeat::Never, &request, |session, request| async move {
+                KvClient::new(session.channel).txn(request).await
+            })
+            .await
+    }
+
+    /// Waits until no key in the queue is older than this revision.
+    async fn wait_for_those_before(&self, revision: i64) -> Result<(), Error> {
+        let before = RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            max_create_revision: revision - 1,
+            ..first_of(&self.prefix)
+        };
+        loop {
+            let response = range(self.client, &before).await?;
+            let Some(kv) = response.kvs.first() else { return Ok(()) };
+            let revision = response.header.unwrap_or_default().revision;
+            self.wait_for_deletion(kv.key.clone(), revision).await?;
+        }
+    }
+
+    async fn wait_for_deletion(&self, key: Bytes, revision: i64) -> Result<(), Error> {
+        let request = WatchCreateRequest {
+            key,
+            start_revision: revision + 1,
+            ..WatchCreateRequest::default()
+        };
+        let mut watcher = Watcher::new(self.client, request, Leader::Optional);
+        loop {
+            let response = watcher.next().await.map_err(|end| match end {
+                End::Failed(error) => error,
+                End::Canceled => Error::General("lost watcher waiting for delete".to_owned()),
+            })?;
+            if response.events.iter().any(|event| event.r#type() == EventType::Delete) {
+                return Ok(());
+            }
+            if response.canceled {
+                // The history was compacted; the caller reads the queue again.
+                return Ok(());
+            }
+        }
+    }
+}

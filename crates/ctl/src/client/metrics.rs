@@ -1,0 +1,177 @@
+//! The page `/metrics` of a member. Reading it needs no login, so it is available even without a majority, when
+//! passwords cannot be checked.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
+use tokio::time::timeout;
+
+use crate::client::Client;
+use crate::client::dial::Dialer;
+use crate::error::Error;
+
+/// The metric whose labels describe a member of Quorate.
+pub(crate) const INFO: &str = "quorate_member_info";
+
+/// What a member without a leader reports in its status.
+pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
+
+/// Members that take longer to send their page are left out.
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
+pub(crate) struct MetricsPage(pub(crate) String);
+
+impl MetricsPage {
+    /// The sum of `name` over its labels; `None` if the page lacks it.
+    pub(crate) fn sum(&self, name: &str) -> Option<f64> {
+        let values = self.0.lines().filter_map(|line| {
+            let rest = line.strip_prefix(name)?;
+            let is_whole = rest.starts_with(['{', ' ']);
+            is_whole.then(|| rest.rsplit(' ').next()?.parse::<f64>().ok()).flatten()
+        });
+        values.fold(None, |sum: Option<f64>, value| Some(sum.unwrap_or_default() + value))
+    }
+
+    /// The value of a label on the first line of `name`.
+    pub(crate) fn label(&self, name: &str, label: &str) -> Option<String> {
+        label_in(self.samples(name).next()?.0, label)
+    }
+
+    /// The labels and the value of each line of `name` that has labels.
+    pub(crate) fn samples<'p>(&'p self, name: &'p str) -> impl Iterator<Item = (&'p str, f64)> {
+        self.0.lines().filter_map(move |line| {
+            let (labels, value) = line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once("} ")?;
+            Some((labels, value.parse().ok()?))
+        })
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.sum(name).unwrap_or_default() > 0.0
+    }
+
+    fn id(&self) -> u64 {
+        let id = self.label("etcd_server_id", "server_id").unwrap_or_default();
+        u64::from_str_radix(&id, 16).unwrap_or_default()
+    }
+
+    /// The member's name, or its id for an etcd.
+    pub(crate) fn name(&self) -> String {
+        self.label(INFO, "name").unwrap_or_else(|| format!("{:x}", self.id()))
+    }
+
+    /// The number of members in the cluster, including learners.
+    pub(crate) fn members(&self) -> Option<usize> {
+        self.sum("etcd_network_known_peers").map(|count| count as usize)
+    }
+
+    /// What the member reports about its disk if that is full, in the words of its status.
+    pub(crate) fn full_disk(&self) -> Option<String> {
+        let name = self.name();
+        let is_full = self.is_set("quorate_disk_full");
+        is_full.then(|| format!("the disk of {name} is full: free some space on it"))
+    }
+
+    /// The member's status, reconstructed from the page. It lacks the cluster's id, the term and, on followers, the
+    /// leader.
+    pub(crate) fn status(&self) -> StatusResponse {
+        let number = |name| self.sum(name).unwrap_or_default();
+        let no_leader = !self.is_set("etcd_server_has_leader");
+        let alarms = ["NOSPACE", "CORRUPT"].into_iter().filter(|alarm| {
+            let name = format!("quorate_alarms{{alarm=\"{alarm}\"}}");
+            self.is_set(&name)
+        });
+        let errors = no_leader.then(|| NO_LEADER.to_owned()).into_iter();
+        let errors = errors.chain(self.full_disk());
+        let errors = errors.chain(alarms.map(|alarm| format!("alarm:{alarm}")));
+        let is_leader = self.is_set("etcd_server_is_leader");
+        StatusResponse {
+            header: Some(ResponseHeader {
+                member_id: self.id(),
+                revision: number("etcd_debugging_mvcc_current_revision") as i64,
+                ..ResponseHeader::default()
+            }),
+            version: self.label("etcd_server_version", "server_version").unwrap_or_default(),
+            db_size: number("etcd_mvcc_db_total_size_in_bytes") as i64,
+            db_size_in_use: number("etcd_mvcc_db_total_size_in_use_in_bytes") as i64,
+            db_size_quota: number("etcd_server_quota_backend_bytes") as i64,
+            leader: if is_leader { self.id() } else { 0 },
+            raft_index: number("etcd_server_proposals_committed_total") as u64,
+            raft_applied_index: number("etcd_server_proposals_applied_total") as u64,
+            errors: errors.collect(),
+            is_learner: self.is_set("etcd_server_is_learner"),
+            ..StatusResponse::default()
+        }
+    }
+}
+
+/// The value of `label` in the `labels` of a line.
+pub(crate) fn label_in(labels: &str, label: &str) -> Option<String> {
+    let (_, value) = labels.split_once(&format!("{label}=\""))?;
+    let mut text = String::new();
+    let mut chars = value.chars();
+    loop {
+        match chars.next()? {
+            '"' => return Some(text),
+            '\\' => text.push(chars.next()?),
+            c => text.push(c),
+        }
+    }
+}
+
+/// The pages of several members, omitting those that do not arrive in time.
+pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<MetricsPage> {
+    let read = async |dialer: Dialer| timeout(TIMEOUT, dialer.page("/metrics")).await;
+    join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
+}
+
+/// The endpoints with a full disk, a line for each; `None` if there are none.
+pub(crate) async fn full_disks(client: &Client) -> Option<String> {
+    let pages = client.metrics().await;
+    let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
+    (!full.is_empty()).then(|| full.join("\n"))
+}
+
+/// Reads the status of the first endpoint from its page, if `error` means that a login failed for lack of a majority.
+pub(crate) async fn status_without_login(client: &Client, error: &Error) -> Option<StatusResponse> {
+    if !(client.has_password() && error.is_late()) {
+        return None;
+    }
+    Some(MetricsPage(client.page("/metrics").await.ok()?).status())
+}
+
+/// Whether a status comes from [`status_without_login`]. If so, calls that need a login would fail, too.
+pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
+    status.raft_term == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_is_that_of_the_page() {
+        let page = "\
+# TYPE etcd_server_has_leader gauge
+etcd_server_has_leader 0
+etcd_server_id{server_id=\"1f\"} 1
+etcd_network_known_peers{Local=\"1f\",Remote=\"1f\"} 1
+etcd_network_known_peers{Local=\"1f\",Remote=\"2\"} 1
+etcd_network_known_peers{Local=\"1f\",Remote=\"3\"} 1
+etcd_debugging_mvcc_current_revision 7
+quorate_alarms{alarm=\"NOSPACE\"} 0
+quorate_alarms{alarm=\"CORRUPT\"} 1
+quorate_disk_full 1
+quorate_disk_full_of_others 5
+quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a\"} 1
+";
+        let page = MetricsPage(page.to_owned());
+        assert_eq!(page.members(), Some(3));
+        let status = page.status();
+        let header = status.header.unwrap();
+        assert_eq!((header.member_id, header.revision, status.leader), (0x1f, 7, 0));
+        let full = "the disk of m1 is full: free some space on it";
+        assert_eq!(status.errors, [NO_LEADER, full, "alarm:CORRUPT"]);
+    }
+}

@@ -1,0 +1,617 @@
+//! `cert init`: a certificate authority, and certificates for members, clients and Kubernetes.
+//!
+//! ```text
+//! certs/ca.crt, ca.key             the authority; ca.key signs, and stays on the operator's machine
+//!       m1/ca.crt, tls.crt, tls.key    everything that one member or client needs
+//! ```
+//! The files are named like the entries of a Kubernetes secret of type `kubernetes.io/tls`, so that `kubectl` can
+//! create one from each folder.
+
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use quorate_tls::CertificateInfo;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
+use crate::error::{Error, at};
+use crate::flags::parse_uint;
+use crate::terminal::paint::counted;
+
+/// Long help of `cert init`.
+const INIT_HELP: &str = "\
+Creates a certificate authority, and certificates for members, clients and Kubernetes.
+
+Each MEMBER is a name and the addresses at which clients and other members reach it. If neither members nor clients \
+are named, there is one certificate for this machine. Run it again to add members or clients: the authority and all \
+certificates that exist are kept. With --renew, those that are named are replaced, and the others are listed.
+
+  quoratectl cert init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3,m3.example.com
+  quoratectl cert init --kubernetes=default
+  quoratectl cert init --client=alice --renew";
+
+/// The subject of the authority. Certificates refer to it, so it never changes.
+const AUTHORITY: &str = "Quorate CA";
+
+/// Validity of the authority. Certificates that it signs are valid for a year by default.
+const AUTHORITY_DAYS: u64 = 3650;
+
+/// The usage `serverAuth`, 1.3.6.1.5.5.7.3.1, in DER.
+const SERVER_USAGE: &[u8] = b"\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01";
+
+/// Certificates are valid from this long ago, because the clocks of machines differ.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
+
+/// What to do with the certificates of members.
+const MEMBER_STEPS: &str = "
+Copy each member's folder to /etc/quorate/tls on its machine, readable by the user `quorate`, and set there:
+
+  ETCD_CERT_FILE=/etc/quorate/tls/tls.crt         ETCD_PEER_CERT_FILE=/etc/quorate/tls/tls.crt
+  ETCD_KEY_FILE=/etc/quorate/tls/tls.key          ETCD_PEER_KEY_FILE=/etc/quorate/tls/tls.key
+  ETCD_TRUSTED_CA_FILE=/etc/quorate/tls/ca.crt    ETCD_PEER_TRUSTED_CA_FILE=/etc/quorate/tls/ca.crt
+  ETCD_CLIENT_CERT_AUTH=true                      ETCD_PEER_CLIENT_CERT_AUTH=true
+";
+
+/// Members of the StatefulSet in `deploy/kubernetes/quorate.yaml`.
+const KUBERNETES_MEMBERS: usize = 3;
+
+/// `cert` and its subcommand.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct CertArgs {
+    #[command(subcommand)]
+    verb: CertVerb,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum CertVerb {
+    /// Create a certificate authority, and certificates for members and clients
+    #[command(long_about = INIT_HELP)]
+    Init(InitArgs),
+}
+
+/// Arguments of `cert init`.
+#[derive(Args, Clone, Debug)]
+struct InitArgs {
+    /// Folder of the authority and of all certificates
+    #[arg(long, default_value = "certs")]
+    dir: PathBuf,
+    /// Clients to create certificates for, by default root; with authentication enabled, the name is that of the user
+    #[arg(long, value_delimiter = ',')]
+    client: Option<Vec<String>>,
+    /// Create the secrets of deploy/kubernetes/quorate.yaml for this namespace
+    #[arg(long, value_name = "NAMESPACE")]
+    kubernetes: Option<String>,
+    /// Days until the certificates expire
+    #[arg(long, default_value = "365", value_parser = parse_uint)]
+    days: u64,
+    /// Replace certificates that exist
+    #[arg(long)]
+    renew: bool,
+    /// Members, each as NAME=ADDRESS[,ADDRESS...]
+    #[arg(value_name = "MEMBER")]
+    members: Vec<String>,
+}
+
+/// The secrets with the certificates of members and of clients, in `deploy/kubernetes`.
+const KUBERNETES_SERVER: &str = "quorate-server";
+const KUBERNETES_CLIENT: &str = "quorate-client";
+
+impl InitArgs {
+    /// The clients to create certificates for.
+    fn clients(&self) -> impl Iterator<Item = &str> {
+        let default = self.client.is_none().then_some("root");
+        let named = self.client.iter().flatten().map(|name| &name[..]);
+        default.into_iter().chain(named.filter(|name| !name.is_empty()))
+    }
+
+    /// Whether the command names only clients. If so, no member certificate is created for this machine, because it
+    /// would also give access to the peer port.
+    fn names_only_clients(&self) -> bool {
+        let names_clients = self.client.is_some() && self.clients().next().is_some();
+        names_clients && self.members.is_empty() && self.kubernetes.is_none()
+    }
+}
+
+/// One certificate to create.
+#[derive(Debug, PartialEq, Eq)]
+struct Wanted {
+    /// The folder, and usually the common name.
+    name: String,
+    /// Names and addresses at which it serves; none for a client.
+    hosts: Vec<String>,
+}
+
+impl Wanted {
+    /// The common name of the certificate. With authentication enabled, it is the user that a client acts as (`root` in
+    /// Kubernetes).
+    fn common_name(&self) -> &str {
+        if self.name == KUBERNETES_CLIENT { "root" } else { &self.name }
+    }
+}
+
+/// Runs `cert`.
+pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
+    let CertVerb::Init(args) = &args.verb;
+    crate::local::check(&args.dir)?;
+    let wanted = wanted(args)?;
+    create_dir(&args.dir)?;
+    let authority = authority(&args.dir, out)?;
+    let authority_pem = fs::read_to_string(args.dir.join("ca.crt"))?;
+    for certificate in &wanted {
+        let folder = args.dir.join(&certificate.name);
+        if !args.renew && exists(&folder.join("tls.crt"), &folder.join("tls.key"))? {
+            writeln!(out, "{} exists and is kept", folder.display())?;
+            continue;
+        }
+        if certificate.hosts.is_empty() && is_for_server(&folder.join("tls.crt"))? {
+            let text = format!(
+                "{} has the certificate of a member; choose another name for the client",
+                folder.display()
+            );
+            return Err(Error::General(text));
+        }
+        let (pem, key) = issue(certificate, &authority, args.days).map_err(failed)?;
+        create_dir(&folder)?;
+        // Write the key first, so that a certificate never exists without its key.
+        replace(&folder.join("tls.key"), &key, 0o600)?;
+        replace(&folder.join("tls.crt"), &pem, 0o644)?;
+        replace(&folder.join("ca.crt"), &authority_pem, 0o644)?;
+        let hosts = match certificate.hosts.is_empty() {
+            true => "a client".to_owned(),
+            false => certificate.hosts.join(", "),
+        };
+        writeln!(
+            out,
+            "{}: for {hosts}; expires in {}",
+            folder.display(),
+            counted(args.days, "day")
+        )?;
+    }
+    if args.renew {
+        list_others(&args.dir, &wanted, out)?;
+    }
+    next_steps(args, out)
+}
+
+/// Lists the certificates in `dir` that were not renewed, with the time they have left.
+fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<(), Error> {
+    let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let mut folders: Vec<_> = entries.map_err(at(dir))?.iter().map(fs::DirEntry::path).collect();
+    folders.retain(|path| !renewed.iter().any(|it| path.ends_with(&it.name)));
+    folders.sort();
+    for folder in folders {
+        let certificate = folder.join("tls.crt");
+        // Files that are not certificates are skipped.
+        let der = CertificateDer::from_pem_file(&certificate).ok();
+        let Some(holder) = der.and_then(|der| CertificateInfo::read(&der)) else { continue };
+        let seconds = holder.not_after.saturating_sub_unsigned(since_epoch().as_secs());
+        let days = seconds.max(0).unsigned_abs().div_ceil(24 * 3600);
+        let end = match days {
+            0 => "has expired".to_owned(),
+            _ => format!("expires in {}", counted(days, "day")),
+        };
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let argument = match &name[..] {
+            KUBERNETES_SERVER | KUBERNETES_CLIENT => "--kubernetes=NAMESPACE".to_owned(),
+            _ if is_for_server(&certificate)? => format!("{name}=ADDRESS"),
+            _ => format!("--client={name}"),
+        };
+        writeln!(out, "{}: not renewed, {end}; to renew it: {argument}", folder.display())?;
+    }
+    Ok(())
+}
+
+/// The certificates that the arguments describe.
+fn wanted(args: &InitArgs) -> Result<Vec<Wanted>, Error> {
+    let mut wanted = Vec::new();
+    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    for member in &args.members {
+        let (name, hosts) = member.split_once('=').unwrap_or((member, member));
+        check_name(name)?;
+        let hosts = hosts.split(',').filter(|host| !host.trim().is_empty());
+        let mut hosts = hosts.map(host).collect::<Result<Vec<String>, Error>>()?;
+        // A member often has the name of its machine.
+        hosts.extend(host(name).ok().into_iter().chain(local.clone()));
+        let mut seen = BTreeSet::new();
+        hosts.retain(|host| seen.insert(host.clone()));
+        wanted.push(Wanted { name: name.to_owned(), hosts });
+    }
+    if let Some(namespace) = &args.kubernetes {
+        host(&format!("{namespace}.svc"))?;
+        wanted.push(Wanted {
+            name: KUBERNETES_SERVER.to_owned(),
+            hosts: kubernetes_hosts(namespace).chain(local.clone()).collect(),
+        });
+        wanted.push(Wanted { name: KUBERNETES_CLIENT.to_owned(), hosts: Vec::new() });
+    } else if args.members.is_empty() && !args.names_only_clients() {
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let hosts = local.into_iter().chain(host(&machine).ok()).collect();
+        wanted.push(Wanted { name: machine, hosts });
+    }
+    wanted.extend(args.clients().map(|name| Wanted { name: name.to_owned(), hosts: Vec::new() }));
+    let mut names = BTreeSet::new();
+    for Wanted { name, .. } in &wanted {
+        check_name(name)?;
+        if !names.insert(name) {
+            let text = format!(
+                "{name:?} is the name of two certificates; clients are named with --client"
+            );
+            return Err(Error::BadArgs(text));
+        }
+    }
+    Ok(wanted)
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    if name.is_empty() || name.starts_with('.') || name.contains('/') {
+        return Err(Error::BadArgs(format!("{name:?} cannot be the name of a folder")));
+    }
+    Ok(())
+}
+
+/// The host name or address in `text`, which may be a URL or have a port: certificates contain neither.
+fn host(text: &str) -> Result<String, Error> {
+    let invalid = || {
+        let text =
+            format!("{text:?} is not a host name or an IP address, which a certificate needs");
+        Err(Error::BadArgs(text))
+    };
+    let address = text.trim();
+    let address = match address.split_once("://") {
+        Some(("http" | "https", rest)) => rest.strip_suffix('/').unwrap_or(rest),
+        Some(_) => return invalid(),
+        None => address,
+    };
+    if let Ok(address) = address.parse::<SocketAddr>() {
+        return Ok(address.ip().to_string());
+    }
+    let bare = address.strip_prefix('[').and_then(|address| address.strip_suffix(']'));
+    if let Ok(address) = bare.unwrap_or(address).parse::<IpAddr>() {
+        return Ok(address.to_string());
+    }
+    let name = match address.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => address,
+    };
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let mut labels = name.strip_prefix("*.").unwrap_or(name).split('.');
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+        (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
+    };
+    // A name whose last part is a number is a mistyped IP address.
+    let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
+    if !labels.clone().all(is_label) || labels.next_back().is_none_or(is_number) {
+        return invalid();
+    }
+    Ok(name.to_owned())
+}
+
+/// The names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough: a member looks up the
+/// names in a peer's certificate to compare them with the address of the connection.
+fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
+    let members = (0..KUBERNETES_MEMBERS).map(|member| format!("quorate-{member}.quorate"));
+    members.chain(["quorate-client".to_owned()]).flat_map(move |host| {
+        let qualified = format!("{host}.{namespace}");
+        let service = format!("{qualified}.svc");
+        let cluster = format!("{service}.cluster.local");
+        [host, qualified, service, cluster]
+    })
+}
+
+/// Reads the authority in `dir`, or creates it.
+fn authority(dir: &Path, out: &mut dyn Write) -> Result<Issuer<'static, KeyPair>, Error> {
+    let certificate = dir.join("ca.crt");
+    let key = dir.join("ca.key");
+    let parameters = authority_parameters()?;
+    if exists(&certificate, &key)? {
+        let der = CertificateDer::from_pem_file(&certificate).map_err(failed)?;
+        if !der.windows(AUTHORITY.len()).any(|part| part == AUTHORITY.as_bytes()) {
+            let text = format!("{} was not created by `cert init`", certificate.display());
+            return Err(Error::General(text));
+        }
+        let pem = fs::read_to_string(&key).map_err(|error| {
+            let key = key.display();
+            Error::General(format!(
+                "{key}: {error}; only the authority's key can sign certificates"
+            ))
+        })?;
+        return Ok(Issuer::new(parameters, KeyPair::from_pem(&pem).map_err(failed)?));
+    }
+    let pair = KeyPair::generate().map_err(failed)?;
+    let pem = parameters.self_signed(&pair).map_err(failed)?.pem();
+    replace(&key, &pair.serialize_pem(), 0o600)?;
+    replace(&certificate, &pem, 0o644)?;
+    writeln!(out, "{}: the new authority; keep ca.key private", certificate.display())?;
+    Ok(Issuer::new(parameters, pair))
+}
+
+fn authority_parameters() -> Result<CertificateParams, Error> {
+    let mut parameters = CertificateParams::new(Vec::new()).map_err(failed)?;
+    parameters.distinguished_name = common_name(AUTHORITY);
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    set_validity(&mut parameters, AUTHORITY_DAYS);
+    Ok(parameters)
+}
+
+/// Whether there is a certificate. A key without a certificate is an error, because creating both would replace the
+/// key.
+fn exists(certificate: &Path, key: &Path) -> Result<bool, Error> {
+    let is_there = |path: &Path| {
+        path.try_exists().map_err(|error| Error::General(format!("{}: {error}", path.display())))
+    };
+    if is_there(certificate)? {
+        return Ok(true);
+    }
+    if is_there(key)? {
+        let text = format!(
+            "{} exists, but {} does not: restore the certificate, or move the key elsewhere to create both",
+            key.display(),
+            certificate.display()
+        );
+        return Err(Error::General(text));
+    }
+    Ok(false)
+}
+
+/// Whether there is a certificate with the usage `serverAuth`.
+fn is_for_server(certificate: &Path) -> Result<bool, Error> {
+    if !certificate.exists() {
+        return Ok(false);
+    }
+    let der = CertificateDer::from_pem_file(certificate).map_err(failed)?;
+    Ok(der.windows(SERVER_USAGE.len()).any(|part| part == SERVER_USAGE))
+}
+
+/// Signs a certificate; returns it and its key as PEM.
+fn issue(
+    wanted: &Wanted,
+    authority: &Issuer<'_, KeyPair>,
+    days: u64,
+) -> Result<(String, String), rcgen::Error> {
+    let mut parameters = CertificateParams::new(wanted.hosts.clone())?;
+    parameters.distinguished_name = common_name(wanted.common_name());
+    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    // A member needs both usages: members are clients of each other, and refuse clients without `clientAuth`.
+    if !wanted.hosts.is_empty() {
+        parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    parameters.use_authority_key_identifier_extension = true;
+    set_validity(&mut parameters, days);
+    let key = KeyPair::generate()?;
+    let certificate = parameters.signed_by(&key, authority)?;
+    Ok((certificate.pem(), key.serialize_pem()))
+}
+
+fn common_name(name: &str) -> DistinguishedName {
+    let mut subject = DistinguishedName::new();
+    subject.push(DnType::CommonName, name);
+    subject
+}
+
+fn since_epoch() -> Duration {
+    #[expect(clippy::disallowed_methods, reason = "certificates are valid by the calendar")]
+    let now = SystemTime::now();
+    now.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn set_validity(parameters: &mut CertificateParams, days: u64) {
+    let now = since_epoch();
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    // The calendar of X.509 ends with the year 9999.
+    let lifetime = Duration::from_secs(days.min(1_000_000) * 24 * 3600);
+    parameters.not_before = epoch + now.saturating_sub(CLOCK_TOLERANCE);
+    parameters.not_after = epoch + now + lifetime;
+}
+
+fn next_steps(args: &InitArgs, out: &mut dyn Write) -> Result<(), Error> {
+    let dir = args.dir.display();
+    if let Some(namespace) = &args.kubernetes {
+        let kubectl = format!("kubectl --namespace={namespace}");
+        // `create` fails for a secret that exists.
+        let update = match args.renew {
+            true => format!(" --dry-run=client -o yaml | {kubectl} apply -f -"),
+            false => String::new(),
+        };
+        writeln!(out, "\nCreate the secrets, and then the members:\n")?;
+        for secret in [KUBERNETES_SERVER, KUBERNETES_CLIENT] {
+            let create = format!("create secret generic {secret} --from-file={dir}/{secret}");
+            writeln!(out, "  {kubectl} {create}{update}")?;
+        }
+        writeln!(out, "  {kubectl} apply -f deploy/kubernetes/quorate.yaml")?;
+        return Ok(());
+    }
+    if !args.names_only_clients() {
+        out.write_all(MEMBER_STEPS.as_bytes())?;
+    }
+    if let Some(client) = args.clients().next() {
+        let files = format!(
+            "--cacert={dir}/ca.crt --cert={dir}/{client}/tls.crt --key={dir}/{client}/tls.key"
+        );
+        writeln!(out, "\nClients: quoratectl {files}")?;
+    }
+    Ok(())
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::General(format!("cannot create the certificate: {error}"))
+}
+
+fn create_dir(dir: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(at(dir))
+}
+
+/// Writes a new file in place of an old one, whose mode does not carry over.
+fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(at(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use clap::Parser;
+
+    use super::*;
+    use crate::{Cli, Verb};
+
+    fn init(dir: &Path, more: &[&str]) -> Result<String, String> {
+        let dir = format!("--dir={}", dir.display());
+        let line = ["quoratectl", "cert", "init", &dir].into_iter().chain(more.iter().copied());
+        let Verb::Cert(args) = Cli::try_parse_from(line).unwrap().verb else { panic!("not cert") };
+        let mut out = Vec::new();
+        run(&args, &mut out).map_err(|error| error.to_string())?;
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn second_run_adds_members_and_keeps_existing_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
+        init(dir.path(), &["m1=10.0.0.1"]).unwrap();
+        let authority = read("ca.crt");
+        let first = read("m1/tls.crt");
+        let mode = dir.path().join("m1/tls.key").metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let text = init(dir.path(), &["m1=10.0.0.1", "m2=10.0.0.2"]).unwrap();
+        assert!(text.contains("m1 exists and is kept"), "{text}");
+        assert_eq!((authority, first.clone()), (read("ca.crt"), read("m1/tls.crt")));
+        assert_eq!(read("m2/ca.crt"), read("ca.crt"));
+        init(dir.path(), &["m1=10.0.0.1", "--renew"]).unwrap();
+        assert_ne!(first, read("m1/tls.crt"));
+        fs::remove_file(dir.path().join("ca.key")).unwrap();
+        assert!(init(dir.path(), &["m3=10.0.0.3"]).unwrap_err().contains("ca.key"));
+    }
+
+    #[test]
+    fn keys_without_certificate_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str| fs::read(dir.path().join(name)).unwrap();
+        init(dir.path(), &["m1=10.0.0.1"]).unwrap();
+        for name in ["m1/tls", "ca"] {
+            let key = format!("{name}.key");
+            let certificate = format!("{name}.crt");
+            let before = read(&key);
+            fs::remove_file(dir.path().join(&certificate)).unwrap();
+            let error = init(dir.path(), &["m1=10.0.0.1"]).unwrap_err();
+            assert!(error.contains(&certificate) && error.contains("move the key"), "{error}");
+            assert_eq!(read(&key), before, "{key}");
+            // Otherwise, the next round would fail because of this key again.
+            fs::remove_file(dir.path().join(&key)).unwrap();
+        }
+    }
+
+    #[test]
+    fn no_client_replaces_a_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = init(dir.path(), &["m1=10.0.0.1", "--client=m1", "--renew"]).unwrap_err();
+        assert!(error.contains("name of two certificates"), "{error}");
+        init(dir.path(), &["m1=10.0.0.1"]).unwrap();
+        let error = init(dir.path(), &["m2=10.0.0.2", "--client=m1", "--renew"]).unwrap_err();
+        assert!(error.contains("certificate of a member"), "{error}");
+        init(dir.path(), &["m1=10.0.0.1", "--client=root", "--renew"]).unwrap();
+    }
+
+    /// Regression: a certificate for this machine was created, too, which gave access to the peer port.
+    #[test]
+    fn clients_need_no_certificate_of_a_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = init(dir.path(), &["--client=ann,bob"]).unwrap();
+        assert!(!text.contains("ETCD_PEER"), "{text}");
+        let entries = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
+        let mut names: Vec<_> = entries.map(|name| name.into_string().unwrap()).collect();
+        names.sort();
+        assert_eq!(names, ["ann", "bob", "ca.crt", "ca.key"]);
+        assert!(init(dir.path(), &[]).unwrap().contains("ETCD_PEER"));
+    }
+
+    /// Regression: certificates of clients expired, because a renewal did not mention them.
+    #[test]
+    fn renewal_lists_the_other_certificates() {
+        let dir = tempfile::tempdir().unwrap();
+        init(dir.path(), &["m1=10.0.0.1", "m2=10.0.0.2"]).unwrap();
+        init(dir.path(), &["--client=ann", "--days=7"]).unwrap();
+        let text = init(dir.path(), &["m1=10.0.0.1", "--renew"]).unwrap();
+        let others: Vec<_> = text.lines().filter(|line| line.contains("not renewed")).collect();
+        let [ann, m2] = others[..] else { panic!("{text}") };
+        assert!(ann.ends_with("ann: not renewed, expires in 7 days; to renew it: --client=ann"));
+        assert!(m2.ends_with("to renew it: m2=ADDRESS"), "{m2}");
+    }
+
+    #[test]
+    fn hosts_are_names_and_addresses() {
+        for (text, expected) in [
+            ("10.0.0.2:2379", "10.0.0.2"),
+            ("[::1]", "::1"),
+            ("[::1]:2379", "::1"),
+            ("0:0::1", "::1"),
+            (" m1.example.com. ", "m1.example.com"),
+            ("https://m1.example.com:2379/", "m1.example.com"),
+            ("http://10.0.0.1", "10.0.0.1"),
+            ("*.example.com", "*.example.com"),
+            ("etcd_1", "etcd_1"),
+        ] {
+            assert_eq!(host(text).unwrap(), expected, "{text}");
+        }
+        for text in [
+            "",
+            "a b",
+            "10.0.0",
+            "10.0.0.256",
+            "10.0.0.01",
+            "fe80::1%eth0",
+            "a..b",
+            "h/path",
+            "ftp://h",
+            "h:port",
+            "grün",
+            "m1=10.0.0.1",
+        ] {
+            assert!(host(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn names_outside_of_the_folder_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["../m1=10.0.0.1", "=10.0.0.1", "a/b"] {
+            assert!(init(dir.path(), &[name]).unwrap_err().contains("name of a folder"), "{name}");
+        }
+    }
+
+    #[test]
+    fn secrets_are_created_in_the_namespace() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = init(dir.path(), &["--kubernetes=prod"]).unwrap();
+        assert_eq!(text.matches("kubectl --namespace=prod ").count(), 3, "{text}");
+    }
+
+    #[test]
+    fn kubernetes_names_have_every_suffix() {
+        let hosts: Vec<String> = kubernetes_hosts("prod").collect();
+        for host in [
+            "quorate-2.quorate",
+            "quorate-0.quorate.prod.svc.cluster.local",
+            "quorate-client.prod.svc",
+        ] {
+            assert!(hosts.iter().any(|name| name == host), "{host}");
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! `endpoint status`, `health` and `hashkv`: the state of each endpoint.
+
+use std::ffi::OsString;
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, RangeRequest, StatusRequest,
+    StatusResponse,
+};
+use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::{MemberOutlook, OutlookRequest};
+use tonic::Code;
+
+use crate::client::metrics;
+use crate::client::{Client, Repeat, now};
+use crate::commands::cluster::member;
+use crate::error::Error;
+use crate::flags::{GlobalFlags, parse_int};
+use crate::print::Answer;
+use crate::{client_and_format, printer};
+
+/// Members that lag by more log entries than this are reported; a healthy member may lag a little for a moment.
+const BEHIND: u64 = 1000;
+
+/// `endpoint` and its subcommand.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct EndpointArgs {
+    /// Use all members of the cluster instead of --endpoints
+    #[arg(long, global = true)]
+    cluster: bool,
+    #[command(subcommand)]
+    verb: EndpointVerb,
+}
+
+/// Subcommands of `endpoint`.
+#[derive(Clone, Debug, Subcommand)]
+enum EndpointVerb {
+    /// Show version, size, role and raft progress
+    Status {
+        /// Ignored, as in etcdctl
+        #[arg(hide = true)]
+        arguments: Vec<OsString>,
+    },
+    /// Check whether each member answers a linearizable read
+    Health {
+        /// Ignored, as in etcdctl
+        #[arg(hide = true)]
+        arguments: Vec<OsString>,
+    },
+    /// Show the checksum of each member's history
+    Hashkv {
+        /// Include the history up to this revision; 0 is all of it
+        #[arg(long, default_value = "0", value_parser = parse_int)]
+        rev: i64,
+        /// Ignored, as in etcdctl
+        #[arg(hide = true)]
+        arguments: Vec<OsString>,
+    },
+}
+
+/// The status of an endpoint.
+pub(crate) struct EndpointStatus {
+    /// The endpoint as given on the command line.
+    pub(crate) endpoint: String,
+    /// The response.
+    pub(crate) status: StatusResponse,
+}
+
+/// The result of a health check.
+pub(crate) struct EndpointHealth {
+    /// The endpoint as given on the command line.
+    pub(crate) endpoint: String,
+    /// Whether it answered, no alarm is active and its disk is not full.
+    pub(crate) healthy: bool,
+    /// Duration of the read, even if it failed; `None` if it was not sent.
+    pub(crate) took: Option<Duration>,
+    /// Why it is unhealthy; otherwise empty.
+    pub(crate) error: String,
+}
+
+/// The checksum of an endpoint.
+pub(crate) struct EndpointHash {
+    /// The endpoint as given on the command line.
+    pub(crate) endpoint: String,
+    /// The response.
+    pub(crate) hash: HashKvResponse,
+}
+
+/// Runs `endpoint`.
+pub(crate) async fn run(
+    args: &EndpointArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let endpoints = match args.cluster {
+        true => cluster_endpoints(&client).await?,
+        false => flags.endpoints.clone(),
+    };
+    let mut clients = Vec::with_capacity(endpoints.len());
+    for endpoint in endpoints {
+        let flags = GlobalFlags { endpoints: vec![endpoint.clone()], ..flags.clone() };
+        clients.push((endpoint, client.like(&flags)?));
+    }
+    let mut printer = printer(format, flags, out);
+    match args.verb {
+        EndpointVerb::Status { .. } => {
+            let (list, failure) = statuses(&clients).await;
+            printer.print(&Answer::EndpointStatus(&list))?;
+            if std::io::stderr().is_terminal() {
+                let answers = |endpoint: &String| {
+                    let mut found = list.iter().filter(|found| found.endpoint == *endpoint);
+                    found.any(|found| !metrics::is_without_login(&found.status))
+                };
+                clients.retain(|(endpoint, _)| answers(endpoint));
+                outlook(&clients).await;
+            }
+            failure.map_or(Ok(()), |_| Err(Error::Reported))
+        }
+        EndpointVerb::Health { .. } => {
+            let list = healths(&clients).await;
+            printer.print(&Answer::EndpointHealth(&list))?;
+            match list.iter().all(|health| health.error.is_empty()) {
+                true => Ok(()),
+                false => Err(Error::General("unhealthy cluster".to_owned())),
+            }
+        }
+        EndpointVerb::Hashkv { rev, .. } => {
+            let (list, failure) = hashes(&clients, rev).await;
+            printer.print(&Answer::EndpointHashKv(&list))?;
+            failure.map_or(Ok(()), Err)
+        }
+    }
+}
+
+/// Prints how many members may fail, on a terminal only. etcd does not provide this information.
+async fn outlook(clients: &[(String, Client)]) {
+    for (_, client) in clients {
+        let call = |session: crate::client::Session, request| async move {
+            OperateClient::new(session.channel).outlook(request).await
+        };
+        let Ok(outlook) = client.call(Repeat::Safe, &OutlookRequest {}, call).await else {
+            continue;
+        };
+        let more = match outlook.failures_tolerated {
+            0 => "No member may fail".to_owned(),
+            1 => "One more member may fail".to_owned(),
+            count => format!("{count} more members may fail"),
+        };
+        eprintln!("{more}.");
+        for member in outlook.members {
+            let MemberOutlook { id, is_present, entries_behind, .. } = member;
+            if !is_present {
+                eprintln!("Member {id:x} does not answer.");
+            } else if entries_behind > BEHIND {
+                eprintln!("Member {id:x} is {entries_behind} entries behind.");
+            }
+        }
+        return;
+    }
+}
+
+/// Reads the client URLs of all members.
+pub(crate) async fn cluster_endpoints(client: &Client) -> Result<Vec<String>, Error> {
+    let list = member::list(client, true).await.map_err(|error| {
+        Error::General(format!("failed to fetch endpoints from etcd cluster member list: {error}"))
+    })?;
+    Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
+}
+
+/// The status of all endpoints that answer, and the last failure. Without a majority, no login is possible, and the
+/// status is read from `/metrics`.
+async fn statuses(clients: &[(String, Client)]) -> (Vec<EndpointStatus>, Option<Error>) {
+    let answers = clients.iter().map(|(_, client)| async move {
+        let answer = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
+            MaintenanceClient::new(session.channel).status(request).await
+        });
+        match answer.await {
+            Ok(status) => (Some(status), None),
+            Err(error) => (metrics::status_without_login(client, &error).await, Some(error)),
+        }
+    });
+    let mut list = Vec::new();
+    let mut failure = None;
+    for ((endpoint, _), (status, error)) in clients.iter().zip(join_all(answers).await) {
+        if let Some(error) = error {
+            eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
+            failure = Some(error);
+        }
+        list.extend(status.map(|status| EndpointStatus { endpoint: endpoint.clone(), status }));
+    }
+    (list, failure)
+}
+
+async fn hashes(clients: &[(String, Client)], revision: i64) -> (Vec<EndpointHash>, Option<Error>) {
+    let mut list = Vec::new();
+    let mut failure = None;
+    for (endpoint, client) in clients {
+        let request = HashKvRequest { revision };
+        let answer = client.call(Repeat::Safe, &request, |session, request| async move {
+            MaintenanceClient::new(session.channel).hash_kv(request).await
+        });
+        match answer.await {
+            Ok(hash) => list.push(EndpointHash { endpoint: endpoint.clone(), hash }),
+            Err(error) => {
+                eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
+                failure = Some(error);
+            }
+        }
+    }
+    (list, failure)
+}
+
+/// Checks all endpoints concurrently. The results are in the order of their responses.
+async fn healths(clients: &[(String, Client)]) -> Vec<EndpointHealth> {
+    let questions: FuturesUnordered<_> =
+        clients.iter().map(|(endpoint, client)| health(endpoint.clone(), client)).collect();
+    questions.collect().await
+}
+
+async fn health(endpoint: String, client: &Client) -> EndpointHealth {
+    // As in etcdctl, a failed login has no duration.
+    if let Err(error) = client.log_in().await {
+        return EndpointHealth { endpoint, healthy: false, took: None, error: error.to_string() };
+    }
+    let start = now();
+    let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
+    let answer = client.call(Repeat::Safe, &request, |session, request| async move {
+        KvClient::new(session.channel).range(request).await
+    });
+    let error = match answer.await {
+        Ok(_) => String::new(),
+        // Permissions are checked during a linearizable read, so this error shows that the cluster works.
+        Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => String::new(),
+        Err(error) => error.to_string(),
+    };
+    let took = Some(start.elapsed());
+    let error = if error.is_empty() { alarms(client).await } else { error };
+    EndpointHealth { endpoint, healthy: error.is_empty(), took, error }
+}
+
+/// Describes the active alarms, or the full disk; empty without any.
+async fn alarms(client: &Client) -> String {
+    let request = AlarmRequest::default();
+    let answer = client.call(Repeat::Safe, &request, |session, request| async move {
+        MaintenanceClient::new(session.channel).alarm(request).await
+    });
+    let Ok(response) = answer.await else { return "Unable to fetch the alarm list".to_owned() };
+    if response.alarms.is_empty() {
+        // A full disk refuses writes without an alarm.
+        return metrics::full_disks(client).await.unwrap_or_default();
+    }
+    let names = response.alarms.iter().map(|member| match AlarmType::try_from(member.alarm) {
+        Ok(AlarmType::Nospace) => "NOSPACE ",
+        Ok(AlarmType::Corrupt) => "CORRUPT ",
+        _ => "UNKNOWN ",
+    });
+    "Active Alarm(s): ".to_owned() + &names.collect::<String>()
+}

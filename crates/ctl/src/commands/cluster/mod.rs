@@ -1,0 +1,15 @@
+//! Commands that inspect and change the members of a cluster.
+//!
+//! - [`endpoint`]: status, health and checksum of each member
+//! - [`top`]: a live view of all members
+//! - [`member`]: membership changes
+//! - [`move_leader`]: leadership transfer
+//! - [`alarm`]: lists and disarms alarms
+//! - [`downgrade`]: prepares the cluster for an older release
+
+pub(crate) mod alarm;
+pub(crate) mod downgrade;
+pub(crate) mod endpoint;
+pub(crate) mod member;
+pub(crate) mod move_leader;
+pub(crate) mod top;

@@ -1,0 +1,214 @@
+//! `top`: load, latency and problems of all members, updated every second.
+//!
+//! Each update requests the status, a linearizable read for the latency, and the metrics page from all members
+//! concurrently ([`reading`]). Rates are differences between two updates. A member that does not answer within a second
+//! is listed with the reason. [`screen`] prints the result.
+
+mod reading;
+mod screen;
+mod writers;
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use quorate_proto::etcdserverpb::Member;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use self::reading::{Answer, Reading};
+use self::screen::{ClusterState, Row};
+use crate::client::Client;
+use crate::commands::cluster::member;
+use crate::error::Error;
+use crate::flags::{GlobalFlags, parse_uint};
+use crate::terminal::Keys;
+use crate::terminal::signals::Signals;
+use crate::{client_and_format, go};
+
+/// Long help of `top`.
+pub(crate) const HELP: &str = "\
+Shows load, latency and problems of all members, until you press q.
+
+LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. Without \
+a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, watchers, memory \
+and data directory come from /metrics; a dash means that the member does not serve that page to clients. A terminal and -w json also \
+show who writes, by API and user; APPLY TIME is the share of the time that the members spend on those writes.";
+
+/// Members that take longer count as down.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Flags of `top`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct TopArgs {
+    /// Time between two updates
+    #[arg(long, default_value = "1s", value_parser = go::parse_duration)]
+    interval: Duration,
+    /// Exit after this many updates; 0 is unlimited
+    #[arg(long, value_parser = parse_uint)]
+    count: Option<u64>,
+}
+
+/// Runs `top`.
+pub(crate) async fn run(
+    args: &TopArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let is_json = format.is_json()?;
+    let is_screen = !is_json && std::io::stdout().is_terminal();
+    let mut left = args.count.unwrap_or(if is_screen { 0 } else { 1 });
+    let mut signals = Signals::install()?;
+    let mut top = Top::new(&client, flags).await?;
+    let mut ticks = interval(args.interval.max(Duration::from_millis(1)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut canvas = screen::Canvas::new(is_screen, out)?;
+    let mut keys = is_screen.then(Keys::new);
+    // The first update has no rates, so it is shown only on a terminal, where the next update replaces it.
+    let mut is_shown = is_screen;
+    loop {
+        let state = tokio::select! {
+            state = async { ticks.tick().await; top.read_state().await } => state,
+            () = signals.next() => return Ok(()),
+            () = quit(&mut keys) => return Ok(()),
+        };
+        if is_shown {
+            if is_json {
+                canvas.line(&state.to_json().to_string())?;
+            } else {
+                canvas.draw(&state)?;
+            }
+            left = left.wrapping_sub(1);
+            if left == 0 {
+                return Ok(());
+            }
+        }
+        is_shown = true;
+    }
+}
+
+/// Waits until the user presses q; forever without a terminal.
+async fn quit(keys: &mut Option<Keys>) {
+    let Some(keys) = keys else { return std::future::pending().await };
+    while !matches!(keys.next().await, b'q' | b'Q') {}
+}
+
+/// All members with their last state.
+struct Top<'a> {
+    client: &'a Client,
+    /// The global flags, with a short command timeout.
+    flags: GlobalFlags,
+    /// Endpoints of the command line by the id of their member. Advertised URLs may not be reachable from here.
+    endpoints: BTreeMap<u64, String>,
+    members: BTreeMap<u64, Watched>,
+}
+
+struct Watched {
+    member: Member,
+    endpoint: String,
+    client: Client,
+    last: Option<Reading>,
+}
+
+impl<'a> Top<'a> {
+    async fn new(client: &'a Client, flags: &GlobalFlags) -> Result<Top<'a>, Error> {
+        let command_timeout = flags.command_timeout.min(TIMEOUT);
+        let flags = GlobalFlags { command_timeout, ..flags.clone() };
+        let mut top = Top { client, flags, endpoints: BTreeMap::new(), members: BTreeMap::new() };
+        let mut clients = Vec::new();
+        for endpoint in &top.flags.endpoints {
+            clients.push((endpoint.clone(), top.client_of(endpoint)?));
+        }
+        let answers = join_all(clients.iter().map(|(_, client)| reading::status(client))).await;
+        for ((endpoint, _), answer) in clients.iter().zip(answers) {
+            if let Ok(header) = answer.map(|status| status.header.unwrap_or_default()) {
+                top.endpoints.insert(header.member_id, endpoint.clone());
+            }
+        }
+        // Fails if no member answers.
+        if let Err(error) = top.refresh().await {
+            if top.endpoints.is_empty() || !client.has_password() || !error.is_late() {
+                return Err(error);
+            }
+            top.assume_members(clients);
+        }
+        Ok(top)
+    }
+
+    /// Uses the endpoints of the command line as the list of members. Reading the list needs a login, which needs a
+    /// majority.
+    fn assume_members(&mut self, clients: Vec<(String, Client)>) {
+        for (number, (endpoint, client)) in (0..).zip(clients) {
+            let known = self.endpoints.iter().find(|(_, known)| **known == endpoint);
+            // The id of an unreachable member is unknown, so its position serves as a placeholder.
+            let id = known.map_or(number, |(id, _)| *id);
+            let member = Member { id, ..Member::default() };
+            self.members.insert(id, Watched { member, endpoint, client, last: None });
+        }
+    }
+
+    fn client_of(&self, endpoint: &str) -> Result<Client, Error> {
+        let endpoints = vec![endpoint.to_owned()];
+        let mut client = self.client.like(&GlobalFlags { endpoints, ..self.flags.clone() })?;
+        // The table shows which members do not answer.
+        client.explains = false;
+        Ok(client)
+    }
+
+    /// Updates the list of members.
+    async fn refresh(&mut self) -> Result<(), Error> {
+        let list = member::list(self.client, false).await?;
+        self.members.retain(|id, _| list.members.iter().any(|member| member.id == *id));
+        for member in list.members {
+            let announced = member.client_ur_ls.first();
+            // A member that has not started yet has no URLs.
+            let Some(endpoint) = self.endpoints.get(&member.id).or(announced).cloned() else {
+                continue;
+            };
+            let known = self.members.remove(&member.id).filter(|it| it.endpoint == endpoint);
+            let watched = match known {
+                Some(known) => Watched { member, ..known },
+                None => {
+                    let client = self.client_of(&endpoint)?;
+                    Watched { member, endpoint, client, last: None }
+                }
+            };
+            self.members.insert(watched.member.id, watched);
+        }
+        Ok(())
+    }
+
+    async fn read_state(&mut self) -> ClusterState {
+        // If that fails, the members are those of the last update.
+        let refreshed = timeout(TIMEOUT, self.refresh()).await.unwrap_or(Err(Error::Deadline));
+        let failure = refreshed.err();
+        let readings = join_all(self.members.values().map(|it| reading::read(&it.client))).await;
+        let applied = |reading: &Reading| {
+            reading.answer.as_ref().map_or(0, |answer| answer.status.raft_index)
+        };
+        let newest = readings.iter().map(applied).max().unwrap_or_default();
+        let mut state = ClusterState::default();
+        state.problems.extend(failure.map(|error| error.to_string()));
+        for (watched, reading) in self.members.values_mut().zip(readings) {
+            let last = watched.last.as_ref();
+            if let Ok(answer) = &reading.answer {
+                state.take(answer, last.and_then(|last| revisions_per_second(last, &reading)));
+            }
+            if let Some(last) = last.filter(|_| state.writers.is_empty()) {
+                // Every member applies all writes, so one member's figures suffice.
+                state.writers = reading.writers_since(last);
+            }
+            state.rows.push(Row::new(&watched.member, &watched.endpoint, &reading, last, newest));
+            watched.last = Some(reading);
+        }
+        state.rows.sort_by(|one, other| one.name.cmp(&other.name));
+        state
+    }
+}
+
+/// Revisions per second on one member.
+fn revisions_per_second(last: &Reading, now: &Reading) -> Option<f64> {
+    now.rate_since(last, |answer: &Answer| Some(answer.revision() as f64))
+}

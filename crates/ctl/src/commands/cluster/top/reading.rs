@@ -1,0 +1,162 @@
+//! The state of one member at one moment.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
+
+use super::writers::{Totals, Writer};
+use crate::client::metrics::{self, INFO, MetricsPage};
+use crate::client::{Client, Repeat, now};
+use crate::commands::keys::kv::range;
+use crate::error::Error;
+
+/// The result of reading a member.
+pub(super) struct Reading {
+    /// When it was read.
+    at: Instant,
+    /// The member's answer, or why there is none.
+    pub(super) answer: Result<Answer, String>,
+}
+
+/// A member that answered.
+pub(super) struct Answer {
+    pub(super) status: StatusResponse,
+    /// How long a linearizable read took; `None` if it failed, for example without a majority.
+    pub(super) latency: Option<Duration>,
+    /// Values of its metrics page, if there is one.
+    pub(super) metrics: Metrics,
+}
+
+impl Answer {
+    /// The store's revision on this member.
+    pub(super) fn revision(&self) -> i64 {
+        self.status.header.map_or(0, |header| header.revision)
+    }
+}
+
+/// Values of a metrics page, each `None` if the page lacks it.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Metrics {
+    /// Requests of etcd and Redis clients since the member started.
+    pub(super) calls: Option<f64>,
+    pub(super) watchers: Option<u64>,
+    pub(super) memory_bytes: Option<u64>,
+    /// Quorate's release; `None` for an etcd member.
+    pub(super) release: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) data_dir: Option<String>,
+    writes: Totals,
+}
+
+impl Metrics {
+    fn of(page: &MetricsPage) -> Metrics {
+        Metrics {
+            calls: page
+                .sum("grpc_server_handled_total")
+                .map(|calls| calls + page.sum("quorate_redis_commands_total").unwrap_or_default()),
+            watchers: page.sum("etcd_debugging_mvcc_watcher_total").map(|count| count as u64),
+            memory_bytes: page.sum("process_resident_memory_bytes").map(|bytes| bytes as u64),
+            release: page.label(INFO, "release"),
+            name: page.label(INFO, "name"),
+            data_dir: page.label(INFO, "data_dir"),
+            writes: Totals::of(page),
+        }
+    }
+}
+
+impl Reading {
+    /// Those who have written since `last`, through any member.
+    pub(super) fn writers_since(&self, last: &Reading) -> Vec<Writer> {
+        let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return Vec::new() };
+        let seconds = self.at.duration_since(last.at).as_secs_f64();
+        if seconds == 0.0 || before.metrics.release.is_none() {
+            return Vec::new();
+        }
+        now.metrics.writes.writers_since(&before.metrics.writes, seconds)
+    }
+
+    /// How much a number has grown per second. `None` if it is missing, or smaller because the member was restarted.
+    pub(super) fn rate_since(
+        &self,
+        last: &Reading,
+        number: impl Fn(&Answer) -> Option<f64>,
+    ) -> Option<f64> {
+        let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return None };
+        let risen = number(now)? - number(before)?;
+        let seconds = self.at.duration_since(last.at).as_secs_f64();
+        (risen >= 0.0 && seconds > 0.0).then(|| risen / seconds)
+    }
+}
+
+/// Reads the status alone. Without a majority, no login is possible, and the status is read from `/metrics`.
+pub(super) async fn status(client: &Client) -> Result<StatusResponse, Error> {
+    let call = |session: crate::client::Session, request| async move {
+        MaintenanceClient::new(session.channel).status(request).await
+    };
+    match client.call(Repeat::Safe, &StatusRequest {}, call).await {
+        Err(error) => metrics::status_without_login(client, &error).await.ok_or(error),
+        status => status,
+    }
+}
+
+/// Reads status, latency and metrics.
+pub(super) async fn read(client: &Client) -> Reading {
+    let asked = now();
+    // This call also connects, so the latency of the read below does not include connecting.
+    let status = match status(client).await {
+        Ok(status) => status,
+        Err(error) => {
+            let reason = client.failures().next().map(|(_, reason)| reason);
+            let reason = reason.unwrap_or_else(|| error.to_string());
+            return Reading { at: asked, answer: Err(reason) };
+        }
+    };
+    let at = now();
+    let timed = async {
+        if metrics::is_without_login(&status) {
+            return None;
+        }
+        let request = RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
+        match range(client, &request, false).await {
+            // Permissions are checked after the majority has confirmed the read.
+            Ok(_) => Some(at.elapsed()),
+            Err(Error::Rpc(status)) if status.code() == tonic::Code::PermissionDenied => {
+                Some(at.elapsed())
+            }
+            Err(_) => None,
+        }
+    };
+    let (latency, page) = join(timed, client.page("/metrics")).await;
+    let metrics = page.map(|page| Metrics::of(&MetricsPage(page))).unwrap_or_default();
+    Reading { at, answer: Ok(Answer { status, latency, metrics }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metric_is_summed_over_its_labels() {
+        let page = "\
+# TYPE grpc_server_handled_total counter
+grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\"} 5
+grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
+grpc_server_handled_total_of_others 100
+process_resident_memory_bytes 3.5942400e+07
+quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
+";
+        let expected = Metrics {
+            calls: Some(20.0),
+            watchers: None,
+            memory_bytes: Some(35_942_400),
+            release: Some("0.3.0".to_owned()),
+            name: Some("m1".to_owned()),
+            data_dir: Some("/a \"b\"".to_owned()),
+            writes: Totals::default(),
+        };
+        assert_eq!(Metrics::of(&MetricsPage(page.to_owned())), expected);
+        assert_eq!(Metrics::of(&MetricsPage(String::new())), Metrics::default());
+    }
+}

@@ -1,0 +1,293 @@
+//! The state of all members as text: on a screen, as lines for a pipe, or as JSON.
+
+use std::io::{self, Write};
+
+use quorate_proto::etcdserverpb::Member;
+use rustix::termios::tcgetwinsize;
+use serde_json::{Value, json};
+
+use super::reading::{Answer, Reading};
+use super::writers::{self, Writer};
+use crate::go;
+use crate::print::aligned;
+use crate::terminal::paint::{self, Paint};
+
+/// Together, these columns fit on a terminal of 80 columns.
+const LOAD_COLUMNS: [&str; 9] =
+    ["NAME", "ROLE", "RELEASE", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS", "MEMORY"];
+
+const PLACE_COLUMNS: [&str; 4] = ["NAME", "ENDPOINT", "PEER URLS", "DATA DIRECTORY"];
+
+/// The columns of release 0.2.0, for scripts that read the output.
+const PIPE_COLUMNS: [&str; 10] = [
+    "NAME", "ENDPOINT", "ROLE", "VERSION", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS",
+    "MEMORY",
+];
+
+/// Switches to the alternate screen and hides the cursor.
+const ENTER: &[u8] = b"\x1b[?1049h\x1b[?25l";
+/// Returns to the main screen.
+const LEAVE: &[u8] = b"\x1b[?25h\x1b[?1049l";
+
+/// The state of all members at one moment.
+#[derive(Default)]
+pub(super) struct ClusterState {
+    cluster: u64,
+    revision: i64,
+    revisions_per_second: Option<f64>,
+    /// Alarms and other problems that members report.
+    pub(super) problems: Vec<String>,
+    pub(super) rows: Vec<Row>,
+    pub(super) writers: Vec<Writer>,
+}
+
+/// One member.
+pub(super) struct Row {
+    id: u64,
+    pub(super) name: String,
+    endpoint: String,
+    peer_urls: String,
+    role: &'static str,
+    /// The version of etcd whose API the member implements.
+    version: String,
+    /// Quorate's release; empty for an etcd.
+    release: String,
+    data_dir: String,
+    calls_per_second: Option<f64>,
+    latency_ms: Option<f64>,
+    entries_behind: Option<u64>,
+    db_bytes: Option<i64>,
+    db_bytes_in_use: Option<i64>,
+    watchers: Option<u64>,
+    memory_bytes: Option<u64>,
+    /// Why the member does not answer; otherwise empty.
+    error: String,
+}
+
+impl Row {
+    /// `newest` is the index of the last log entry on any member.
+    pub(super) fn new(
+        member: &Member,
+        endpoint: &str,
+        reading: &Reading,
+        last: Option<&Reading>,
+        newest: u64,
+    ) -> Row {
+        let answer = reading.answer.as_ref();
+        let status = answer.ok().map(|answer| &answer.status);
+        let metrics = answer.ok().map(|answer| &answer.metrics);
+        let latency = answer.ok().and_then(|answer| answer.latency);
+        // Without a login there is no list of members, and only `/metrics` has the name.
+        let name = Some(member.name.clone()).filter(|name| !name.is_empty());
+        let name = name.or_else(|| metrics?.name.clone());
+        let name = name.unwrap_or_else(|| endpoint.trim_start_matches("http://").to_owned());
+        let rate = last.and_then(|last| reading.rate_since(last, |it: &Answer| it.metrics.calls));
+        Row {
+            id: member.id,
+            name: paint::readable(name.as_bytes()),
+            endpoint: endpoint.to_owned(),
+            peer_urls: member.peer_ur_ls.join(","),
+            role: match status {
+                None => "down",
+                Some(status) if status.leader == member.id => "leader",
+                Some(status) if status.is_learner => "learner",
+                Some(_) => "follower",
+            },
+            version: status.map(|status| status.version.clone()).unwrap_or_default(),
+            release: metrics.and_then(|metrics| metrics.release.clone()).unwrap_or_default(),
+            data_dir: metrics.and_then(|metrics| metrics.data_dir.clone()).unwrap_or_default(),
+            calls_per_second: rate,
+            latency_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),
+            entries_behind: status.map(|status| newest.saturating_sub(status.raft_applied_index)),
+            db_bytes: status.map(|status| status.db_size),
+            db_bytes_in_use: status.map(|status| status.db_size_in_use),
+            watchers: metrics.and_then(|metrics| metrics.watchers),
+            memory_bytes: metrics.and_then(|metrics| metrics.memory_bytes),
+            error: answer.err().cloned().unwrap_or_default(),
+        }
+    }
+
+    fn load_cells(&self) -> Vec<String> {
+        let release = match (&self.release[..], &self.version[..]) {
+            ("", "") => "-".to_owned(),
+            ("", etcd) => format!("etcd {etcd}"),
+            (release, _) => release.to_owned(),
+        };
+        let words = [self.name.clone(), self.role.to_owned(), release];
+        words.into_iter().chain(self.figures()).collect()
+    }
+
+    fn pipe_cells(&self) -> Vec<String> {
+        let endpoint = self.endpoint.trim_start_matches("http://").to_owned();
+        let words = [self.name.clone(), endpoint, self.role.to_owned(), self.version.clone()];
+        words.into_iter().chain(self.figures()).collect()
+    }
+
+    fn figures(&self) -> impl Iterator<Item = String> {
+        let cells = [
+            self.calls_per_second.map(|rate| format!("{rate:.0}")),
+            self.latency_ms.map(|latency| format!("{latency:.1}ms")),
+            self.entries_behind.map(|entries| entries.to_string()),
+            self.db_bytes.map(|bytes| go::format_bytes(bytes.unsigned_abs())),
+            self.watchers.map(|watchers| watchers.to_string()),
+            self.memory_bytes.map(go::format_bytes),
+        ];
+        cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+    }
+
+    fn place_cells(&self) -> Vec<String> {
+        let data_dir = if self.data_dir.is_empty() { "-" } else { &self.data_dir };
+        vec![self.name.clone(), self.endpoint.clone(), self.peer_urls.clone(), data_dir.to_owned()]
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "id": format!("{:x}", self.id),
+            "name": self.name,
+            "endpoint": self.endpoint,
+            "peer_urls": self.peer_urls,
+            "role": self.role,
+            "version": self.version,
+            "release": self.release,
+            "data_dir": self.data_dir,
+            "calls_per_second": self.calls_per_second.map(rounded),
+            "latency_ms": self.latency_ms.map(rounded),
+            "entries_behind": self.entries_behind,
+            "db_bytes": self.db_bytes,
+            "db_bytes_in_use": self.db_bytes_in_use,
+            "watchers": self.watchers,
+            "memory_bytes": self.memory_bytes,
+            "error": self.error,
+        })
+    }
+}
+
+/// Rounds to three decimals.
+fn rounded(number: f64) -> f64 {
+    (number * 1000.0).round() / 1000.0
+}
+
+impl ClusterState {
+    /// Adds what a member reports about the cluster. The highest revision is the current one.
+    pub(super) fn take(&mut self, answer: &Answer, revisions_per_second: Option<f64>) {
+        if answer.revision() >= self.revision {
+            self.cluster = answer.status.header.map_or(0, |header| header.cluster_id);
+            self.revision = answer.revision();
+            self.revisions_per_second = revisions_per_second;
+        }
+        for problem in &answer.status.errors {
+            if !self.problems.contains(problem) {
+                self.problems.push(problem.clone());
+            }
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({
+            "cluster_id": format!("{:x}", self.cluster),
+            "revision": self.revision,
+            "revisions_per_second": self.revisions_per_second.map(rounded),
+            "problems": self.problems,
+            "members": self.rows.iter().map(Row::to_json).collect::<Vec<_>>(),
+            "writers": self.writers.iter().map(Writer::to_json).collect::<Vec<_>>(),
+        })
+    }
+
+    /// All lines with their colours, which are not applied yet.
+    fn lines(&self, is_screen: bool) -> Vec<(Option<Paint>, String)> {
+        let answering = self.rows.iter().filter(|row| row.error.is_empty()).count();
+        let rate = self.revisions_per_second.map(|rate| format!(" (+{rate:.0}/s)"));
+        let head = format!(
+            "cluster {:x}  revision {}{}  {answering} of {} members answer",
+            self.cluster,
+            self.revision,
+            rate.unwrap_or_default(),
+            self.rows.len()
+        );
+        let mut lines = vec![(None, head)];
+        for problem in &self.problems {
+            lines.push((Some(Paint::Bad), format!("problem: {problem}")));
+        }
+        let table = if is_screen {
+            let cells: Vec<_> = self.rows.iter().map(Row::load_cells).collect();
+            aligned(&LOAD_COLUMNS, &cells, &[0, 1, 2])
+        } else {
+            let cells: Vec<_> = self.rows.iter().map(Row::pipe_cells).collect();
+            aligned(&PIPE_COLUMNS, &cells, &[0, 1, 2, 3])
+        };
+        self.add_table(table, &mut lines);
+        for row in self.rows.iter().filter(|row| !row.error.is_empty()) {
+            let text = format!("{} does not answer: {}", row.endpoint, row.error);
+            lines.push((Some(Paint::Bad), text));
+        }
+        if is_screen {
+            let places: Vec<_> = self.rows.iter().map(Row::place_cells).collect();
+            self.add_table(aligned(&PLACE_COLUMNS, &places, &[0, 1, 2, 3]), &mut lines);
+        }
+        if is_screen && !self.writers.is_empty() {
+            lines.push((None, String::new()));
+            let paints = [Some(Paint::Faint)].into_iter().chain(std::iter::repeat(None));
+            lines.extend(paints.zip(writers::table(&self.writers)));
+        }
+        lines
+    }
+
+    /// Adds an empty line, the headings and a line for each member.
+    fn add_table(&self, table: Vec<String>, lines: &mut Vec<(Option<Paint>, String)>) {
+        lines.push((None, String::new()));
+        let paints = self.rows.iter().map(|row| (!row.error.is_empty()).then_some(Paint::Bad));
+        lines.extend([Some(Paint::Faint)].into_iter().chain(paints).zip(table));
+    }
+}
+
+/// Where the state is drawn. On a terminal, each state replaces the previous one.
+pub(super) struct Canvas<'a> {
+    is_screen: bool,
+    out: &'a mut dyn Write,
+}
+
+impl<'a> Canvas<'a> {
+    pub(super) fn new(is_screen: bool, out: &'a mut dyn Write) -> io::Result<Canvas<'a>> {
+        if is_screen {
+            out.write_all(ENTER)?;
+        }
+        Ok(Canvas { is_screen, out })
+    }
+
+    pub(super) fn line(&mut self, text: &str) -> io::Result<()> {
+        writeln!(self.out, "{text}")?;
+        self.out.flush()
+    }
+
+    pub(super) fn draw(&mut self, state: &ClusterState) -> io::Result<()> {
+        if !self.is_screen {
+            state.lines(false).iter().try_for_each(|(_, line)| writeln!(self.out, "{line}"))?;
+            return self.out.flush();
+        }
+        let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
+        let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
+        self.out.write_all(b"\x1b[H")?;
+        let is_painted = paint::is_wanted();
+        let mut lines = state.lines(true);
+        // The last row stays empty, or the screen would scroll.
+        lines.truncate(usize::from(rows.saturating_sub(3)));
+        lines.extend([(None, String::new()), (Some(Paint::Faint), "q quits".to_owned())]);
+        for (paint, line) in &lines {
+            let line: String = line.chars().take(usize::from(columns)).collect();
+            let line = paint.map_or_else(|| line.clone(), |paint| paint.on(&line, is_painted));
+            self.out.write_all(line.as_bytes())?;
+            self.out.write_all(b"\x1b[K\r\n")?;
+        }
+        self.out.write_all(b"\x1b[J")?;
+        self.out.flush()
+    }
+}
+
+impl Drop for Canvas<'_> {
+    fn drop(&mut self) {
+        // Without a terminal there is nothing to restore.
+        if self.is_screen && self.out.write_all(LEAVE).is_ok() {
+            drop(self.out.flush());
+        }
+    }
+}

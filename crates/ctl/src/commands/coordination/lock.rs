@@ -1,0 +1,117 @@
+//! `lock`: holds a lock until it is stopped, or while a program runs.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_proto::etcdserverpb::ResponseHeader;
+
+use crate::client::candidate::{Candidate, TTL_SECONDS_DEFAULT};
+use crate::commands::coordination::locks;
+use crate::error::Error;
+use crate::flags::{GlobalFlags, parse_int};
+use crate::print::{Answer, Printer};
+use crate::terminal::program;
+use crate::terminal::signals::Signals;
+use crate::{calendar, client_and_format, printer};
+
+/// Long help of `lock`.
+pub(crate) const HELP: &str = "\
+Acquires a lock and holds it, or runs a program while holding it.
+
+Without COMMAND, the key of the lock is printed when it is acquired, and the lock is released on SIGINT or SIGTERM. With \
+COMMAND, it is held while that runs, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and the exit code is passed \
+on.
+
+The create revision of the key is a fencing token: it grows with each holder. Let the resource that the lock protects \
+refuse smaller ones.";
+
+/// Flags and arguments of `lock`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LockArgs {
+    /// Seconds until the lock is released if its holder fails
+    #[arg(long, default_value = "10", value_parser = parse_int)]
+    ttl: i64,
+    /// Store your name, this machine and the time in the lock, for `locks`
+    #[arg(long)]
+    owner: bool,
+    /// Name of the lock, and a program to run while holding it
+    #[arg(value_name = "NAME [COMMAND]")]
+    arguments: Vec<OsString>,
+}
+
+/// Runs `lock`.
+pub(crate) async fn lock(
+    args: &LockArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let Some((name, words)) = args.arguments.split_first() else {
+        let text = "lock takes a lock name argument and an optional command to execute";
+        return Err(Error::BadArgs(text.to_owned()));
+    };
+    let (client, format) = client_and_format(flags)?;
+    let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
+    let candidate = Candidate::new(&client, name, ttl).await.map_err(plain)?;
+    // etcdctl's locks have no value.
+    let value = if args.owner { locks::signature(calendar::now()).into() } else { Bytes::new() };
+    let result = hold(&candidate, value, words, &mut printer(format, flags, out)).await;
+    let left = candidate.leave().await;
+    result.and(left).map_err(plain)
+}
+
+/// Gives connection errors the same exit code as other errors, as etcdctl does for `lock`.
+fn plain(error: Error) -> Error {
+    match error {
+        Error::Connection(error) => Error::General(error.to_string()),
+        error => error,
+    }
+}
+
+async fn hold(
+    candidate: &Candidate<'_>,
+    value: Bytes,
+    words: &[OsString],
+    printer: &mut Printer<'_>,
+) -> Result<(), Error> {
+    let mut signals = Signals::install()?;
+    let mut renewals = candidate.keep_alive();
+    let expired = std::pin::pin!(renewals.run());
+    let mut expired = futures_util::FutureExt::fuse(expired);
+    let header = tokio::select! {
+        header = candidate.wait_for_turn(value) => header?,
+        () = &mut expired => return Err(Error::General("mutex: session is expired".to_owned())),
+        () = signals.next() => return Err(Error::General("context canceled".to_owned())),
+    };
+    if !words.is_empty() {
+        let variables = variables(candidate, header);
+        let mut run = std::pin::pin!(program::run(words, &variables));
+        return tokio::select! {
+            result = &mut run => result,
+            // As in etcdctl, the program keeps running.
+            () = &mut expired => run.await,
+        };
+    }
+    let mut pair = candidate.read().await?;
+    if pair.kvs.is_empty() {
+        return Err(Error::General("lock lost on init".to_owned()));
+    }
+    // The output does not depend on --owner.
+    pair.kvs.iter_mut().for_each(|kv| kv.value.clear());
+    printer.print(&Answer::Get(&pair))?;
+    printer.out.flush()?;
+    tokio::select! {
+        () = signals.next() => Ok(()),
+        () = &mut expired => Err(Error::General("session expired".to_owned())),
+    }
+}
+
+/// Variables for the program. As in etcdctl, existing ones are not replaced.
+fn variables(candidate: &Candidate<'_>, header: ResponseHeader) -> Vec<(&'static str, OsString)> {
+    let key = std::ffi::OsStr::from_bytes(&candidate.key).to_owned();
+    let revision = OsString::from(header.revision.to_string());
+    let all = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)];
+    all.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect()
+}

@@ -1,0 +1,355 @@
+//! `migrate`: copies a running cluster to another one, follows its writes, and compares both at the end.
+//!
+//! Each side may be etcd or Quorate; only their API is used. The keys of both sides are read in order and compared, and
+//! only differences are written, so an interrupted migration continues where it stopped. Leases keep their ids and
+//! keys. Revisions are not copied; snapshots keep them.
+//!
+//! During a migration, a lease without keys marks the target ([`side::MARK`]). A target that has keys but not this
+//! lease is refused.
+//!
+//! [`redis`] copies Redis servers over connections of [`resp`]; [`shards`] finds the masters of a Redis Cluster, and
+//! [`streams`] copies streams. [`zookeeper`] copies ZooKeeper ensembles.
+
+mod copy;
+mod leases;
+mod redis;
+mod resp;
+mod shards;
+mod side;
+mod streams;
+mod target;
+#[cfg(test)]
+mod tests;
+mod zookeeper;
+
+use std::fmt::Display;
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_proto::etcdserverpb::WatchCreateRequest;
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::copy::{Compared, Difference};
+use self::leases::Leases;
+use self::resp::Location;
+use self::side::Side;
+use crate::client::watcher::{End, Leader, Watcher};
+use crate::commands::data::offline;
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::counted;
+use crate::terminal::signals::Signals;
+
+/// Interval at which leases are renewed and the progress is updated.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Without a terminal, the progress is logged after this many intervals.
+const INTERVALS_PER_LOG: u32 = 10;
+
+/// Long help of `migrate`.
+pub(crate) const HELP: &str = "\
+Copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its writes.
+
+To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If both \
+sides are equal, start the clients with the new endpoints. The same command with the sides exchanged moves everything \
+back. It can be interrupted and repeated at any time.
+
+With --from=redis://HOST:PORT it copies the keys of a Redis server, or of all masters of its Redis Cluster, to the Redis \
+port that --to names. It does not follow writes, and copies no users, scripts or settings.
+
+With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and sequences, \
+to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
+
+/// Arguments of `migrate`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct MigrateArgs {
+    /// Members of the cluster to copy, separated by commas, or the URL of a Redis or ZooKeeper server
+    #[arg(long, value_delimiter = ',', required_unless_present = "data_dir")]
+    from: Vec<String>,
+    /// Log in to the source as NAME or NAME:PASSWORD
+    #[arg(long, default_value = "")]
+    from_user: String,
+    /// Where to copy a Redis or ZooKeeper server; by default port 6379 or 2181 of the endpoints
+    #[arg(long, value_name = "URL")]
+    to: Option<String>,
+    /// Data directory of a ZooKeeper server of the source; only its files identify container and TTL nodes
+    #[arg(long, value_name = "DIR")]
+    from_data_dir: Option<PathBuf>,
+    /// Replace keys that the target already has, and delete those that the source does not have
+    #[arg(long)]
+    overwrite: bool,
+    /// Exit when both sides are equal, instead of following writes until Ctrl-C
+    #[arg(long)]
+    once: bool,
+    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+    /// A version of etcd; used with --data-dir
+    #[arg(long, default_value = "")]
+    target_version: String,
+    /// Ignored; used with --data-dir
+    #[arg(long, hide = true)]
+    force: bool,
+}
+
+/// Runs `migrate`.
+pub(crate) async fn run(
+    args: &MigrateArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    if let Some(data_dir) = &args.data_dir {
+        return offline::migrate(data_dir, &args.target_version, out);
+    }
+    if args.from.iter().any(|url| Location::has_scheme(url)) {
+        return redis::run(args, flags, out).await;
+    }
+    if args.from.iter().any(|url| crate::client::zookeeper::Location::has_scheme(url)) {
+        return zookeeper::run(args, flags, out).await;
+    }
+    migrate_keys(args, flags, out).await
+}
+
+/// Copies the keys and leases of a running etcd or Quorate.
+async fn migrate_keys(
+    args: &MigrateArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let from = Side::new(&flags_of_source(args, flags))?;
+    let to = Side::new(flags)?;
+    check_source(from.keys().await?, to.keys().await?, "key")?;
+    to.mark(args.overwrite).await?;
+    let mut migration = Migration {
+        from: &from,
+        to: &to,
+        leases: Leases::new(&from, &to),
+        signals: Signals::install()?,
+        screen: Screen::new(),
+        is_ending: args.once,
+    };
+    let revision = loop {
+        let revision = from.revision().await?;
+        migration.leases.copy_all().await?;
+        let written = match migration.copy(revision).await {
+            Err(error) if is_compacted(&error) => {
+                eprintln!("The revision was compacted meanwhile; comparing both sides again.");
+                continue;
+            }
+            written => counted(written?, "key"),
+        };
+        eprintln!("Copied {written} up to revision {revision}; following the writes.");
+        // If the watched history is compacted, both sides are compared again.
+        if let Some(end) = migration.follow(revision).await? {
+            break end;
+        }
+    };
+    migration.screen.clear();
+    let compared = tokio::select! {
+        compared = copy::compare(&from, &to, revision) => compared?,
+        () = migration.signals.next() => return Err(interrupted()),
+    };
+    print_differences(&compared, out)?;
+    writeln!(
+        out,
+        "Both sides are equal: {} at revision {revision} of the source",
+        counted(compared.keys, "key")
+    )?;
+    let since = from.revision().await? - revision;
+    if since > 0 {
+        let text = format!(
+            "the source is {} ahead by now. Stop its clients, and run this again",
+            counted(since, "revision")
+        );
+        return Err(Error::General(text));
+    }
+    to.unmark().await?;
+    writeln!(out, "Let the clients use {} from now on", flags.endpoints.join(","))?;
+    Ok(())
+}
+
+/// The flags for connections to the source, without the credentials and the domain of the target.
+fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
+    GlobalFlags {
+        endpoints: args.from.clone(),
+        user: args.from_user.clone(),
+        password: String::new(),
+        auth_jwt_token: String::new(),
+        discovery_srv: String::new(),
+        ..flags.clone()
+    }
+}
+
+/// Refuses an empty source if the target has data: a wrong address is more likely than the intention to delete
+/// everything.
+fn check_source<N: Default + Display + PartialEq>(
+    source: N,
+    target: N,
+    noun: &str,
+) -> Result<(), Error> {
+    if source != N::default() || target == N::default() {
+        return Ok(());
+    }
+    let target = counted(target, noun);
+    Err(Error::General(format!(
+        "the source has no {noun}s, but the target has {target} that would be deleted; nothing was changed"
+    )))
+}
+
+/// Maximum number of different keys that are printed.
+const DIFFERENCES_SHOWN: usize = 20;
+
+/// Prints what differs, which is an error.
+fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Error> {
+    for difference in compared.differences.iter().take(DIFFERENCES_SHOWN) {
+        match difference {
+            Difference::Missing(key) => writeln!(out, "missing: {}", crate::go::quote(key))?,
+            Difference::Extra(key) => {
+                writeln!(out, "not in the source: {}", crate::go::quote(key))?
+            }
+            Difference::Other(key) => writeln!(out, "different: {}", crate::go::quote(key))?,
+        }
+    }
+    if !compared.differences.is_empty() {
+        let text = format!(
+            "{} of {} differ. If no other client writes to the target, run it again",
+            compared.differences.len(),
+            counted(compared.keys, "key")
+        );
+        return Err(Error::General(text));
+    }
+    Ok(())
+}
+
+/// Whether a side no longer has the revision at which it is read. Kubernetes compacts every five minutes.
+fn is_compacted(error: &Error) -> bool {
+    let text = "etcdserver: mvcc: required revision has been compacted";
+    matches!(error, Error::Rpc(status) if status.message() == text)
+}
+
+fn interrupted() -> Error {
+    Error::Interrupted("interrupted; run it again to go on".to_owned())
+}
+
+struct Migration<'a> {
+    from: &'a Side,
+    to: &'a Side,
+    leases: Leases<'a>,
+    signals: Signals,
+    screen: Screen,
+    /// Whether to stop once all changes are copied: with `--once`, or after the first Ctrl-C.
+    is_ending: bool,
+}
+
+impl Migration<'_> {
+    /// Makes the target equal to the source at `revision`. Returns the number of changed keys.
+    async fn copy(&mut self, revision: i64) -> Result<u64, Error> {
+        let screen = &self.screen;
+        let mut report =
+            |keys| screen.report(|| format!("{} compared and copied", counted(keys, "key")));
+        let copying = copy::copy(self.from, self.to, &mut self.leases, revision, &mut report);
+        let mut copying = std::pin::pin!(copying);
+        loop {
+            tokio::select! {
+                written = &mut copying => return written,
+                () = self.signals.next() => {
+                    if self.is_ending {
+                        return Err(interrupted());
+                    }
+                    self.is_ending = true;
+                    eprintln!("Both sides are compared once everything is copied. Ctrl-C again interrupts this.");
+                }
+            }
+        }
+    }
+
+    /// Copies changes after revision `copied` until the operator stops it and all changes are copied. Returns the last
+    /// revision, or `None` if the history was compacted.
+    async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Error> {
+        let request = WatchCreateRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            start_revision: copied + 1,
+            ..WatchCreateRequest::default()
+        };
+        let mut watcher = Watcher::new(&self.from.client, request, Leader::Optional);
+        let mut ticks = interval(INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut latest = copied;
+        let mut count = 0;
+        let mut end = if self.is_ending { Some(self.from.revision().await?) } else { None };
+        loop {
+            if end.is_some_and(|end| copied >= end) {
+                return Ok(Some(copied));
+            }
+            tokio::select! {
+                response = watcher.next() => {
+                    let response = match response {
+                        Ok(response) if response.compact_revision > 0 => return Ok(None),
+                        Ok(response) => response,
+                        Err(End::Failed(error)) => return Err(error),
+                        Err(End::Canceled) => {
+                            let text = "the source has ended the watch".to_owned();
+                            return Err(Error::General(text));
+                        }
+                    };
+                    if let Some(last) = response.events.last().and_then(|event| event.kv.as_ref()) {
+                        let revision = last.mod_revision;
+                        copy::replay(self.to, &mut self.leases, response.events).await?;
+                        copied = revision;
+                    }
+                }
+                _ = ticks.tick() => {
+                    self.leases.renew().await?;
+                    latest = latest.max(self.from.revision().await?);
+                    let behind = latest - copied;
+                    self.screen.report(|| format!("{} behind; Ctrl-C switches over", counted(behind, "revision")));
+                    count += 1;
+                    if count % INTERVALS_PER_LOG == 0 && !self.screen.is_shown() {
+                        eprintln!("{} behind.", counted(behind, "revision"));
+                    }
+                }
+                () = self.signals.next() => {
+                    if self.is_ending {
+                        return Err(interrupted());
+                    }
+                    self.is_ending = true;
+                    end = Some(self.from.revision().await?);
+                    eprintln!("Copying what is left, and comparing.");
+                }
+            }
+        }
+    }
+}
+
+/// A line with the progress, on a terminal only.
+struct Screen(ProgressBar);
+
+impl Screen {
+    fn new() -> Screen {
+        if !std::io::stderr().is_terminal() {
+            return Screen(ProgressBar::hidden());
+        }
+        let style = ProgressStyle::with_template("{spinner} {msg}");
+        let bar = ProgressBar::new_spinner();
+        Screen(bar.with_style(style.expect("the template is well formed")))
+    }
+
+    fn is_shown(&self) -> bool {
+        !self.0.is_hidden()
+    }
+
+    fn report(&self, text: impl FnOnce() -> String) {
+        if self.is_shown() {
+            self.0.set_message(text());
+            self.0.tick();
+        }
+    }
+
+    fn clear(&self) {
+        self.0.finish_and_clear();
+    }
+}

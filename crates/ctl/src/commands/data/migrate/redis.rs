@@ -1,0 +1,525 @@
+//! `migrate --from=redis://…`: copies the keys of a Redis server to the Redis API of a cluster.
+//!
+//! Keys are read by type, in pieces, with commands that every Redis since 6.2 has, because `DUMP` and `RESTORE` would
+//! tie both sides to one file format. Each step reads many keys with one round trip and writes them with another.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use super::resp::{Command, Connection, Location, Reply, command};
+use super::target::{BYTES_MAX, Target};
+use super::{MigrateArgs, Screen, check_source, shards, streams};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::{counted, harmless, readable};
+
+/// Keys that are copied at a time, and elements of a collection that are read at a time.
+const KEYS: &[u8] = b"200";
+const ELEMENTS: &[u8] = b"1000";
+
+/// A command with more elements, or more than [`BYTES_MAX`], is split.
+const WORDS_MAX: usize = 2000;
+
+/// Maximum number of keys that are named if they cannot be copied.
+const FAILURES_SHOWN: usize = 20;
+
+/// Why a hash is not copied: without their times to live, its fields would be permanent.
+const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
+
+/// Both sides, and what was done.
+struct Copy {
+    /// The source, or the masters of a Redis Cluster.
+    shards: Vec<Connection>,
+    /// The index of the shard that is being copied.
+    current: usize,
+    to: Target,
+    screen: Screen,
+    copied: u64,
+    /// Whether fields of the source's hashes can expire, as in Redis since 7.4.
+    has_field_expiry: bool,
+    /// Keys that could not be copied, with the reason.
+    failed: Vec<String>,
+}
+
+/// Copies all databases, or the one that the URL names.
+pub(super) async fn run(
+    args: &MigrateArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let [from] = &args.from[..] else {
+        return Err(Error::BadArgs("--from takes the URL of one Redis server".to_owned()));
+    };
+    let from = Location::parse(from)?;
+    let to = Location::parse(&args.to.clone().unwrap_or_else(|| default_target(flags)))?;
+    let to_itself = || {
+        let text = "would be copied to itself; name the cluster's Redis port with --to";
+        Error::BadArgs(format!("{} {text}", to.address))
+    };
+    if from.address == to.address {
+        return Err(to_itself());
+    }
+    let (shards, layout) = shards::connect(&from, flags).await?;
+    let mut copy = Copy {
+        shards,
+        current: 0,
+        to: Target::new(Connection::open(&to, flags).await?),
+        screen: Screen::new(),
+        copied: 0,
+        has_field_expiry: true,
+        failed: Vec::new(),
+    };
+    if args.overwrite && copy.is_same_server().await? {
+        return Err(to_itself());
+    }
+    let databases = copy.databases(from.database).await?;
+    let (source, target) = copy.check_sizes(&databases, args.overwrite, &to.address).await?;
+    // An empty source is an error, unless the URL names a database: that database may have become empty since the last
+    // copy.
+    if from.database.is_none() {
+        check_source(source, target, "key")?;
+    }
+    for database in &databases {
+        copy.select(*database).await?;
+        for shard in 0..copy.shards.len() {
+            copy.database(shard).await?;
+        }
+        if args.overwrite {
+            copy.delete_extra().await?;
+        }
+    }
+    copy.screen.clear();
+    layout.check_unchanged(&mut copy.shards).await?;
+    if args.overwrite && from.database.is_none() {
+        copy.name_others(&databases, &from.address, out).await?;
+    }
+    writeln!(out, "Copied {} to {}", counted(copy.copied, "key"), to.address)?;
+    for failure in copy.failed.iter().take(FAILURES_SHOWN) {
+        eprintln!("Not copied: {}", harmless(failure.as_bytes()));
+    }
+    if !copy.failed.is_empty() {
+        let text = format!("not copied: {}", counted(copy.failed.len(), "key"));
+        return Err(Error::General(text));
+    }
+    writeln!(
+        out,
+        "What was written to {} meanwhile may be missing: stop its clients first, or run",
+        from.address
+    )?;
+    writeln!(out, "this again with --overwrite. Then let the clients use {}", to.address)?;
+    Ok(())
+}
+
+/// Redis's port on the first endpoint.
+fn default_target(flags: &GlobalFlags) -> String {
+    let endpoint = flags.endpoints.first().map(String::as_str).unwrap_or_default();
+    let address = endpoint.rsplit_once("//").map_or(endpoint, |(_, address)| address);
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    format!("redis://{host}")
+}
+
+/// The databases with keys.
+async fn used_databases(server: &mut Connection) -> Result<BTreeSet<u32>, Error> {
+    let info = server.call(command(&[b"INFO", b"keyspace"])).await?.bytes();
+    // `db0:keys=1,expires=0,avg_ttl=0`
+    let lines = info.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
+    let names = lines.filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
+    Ok(names.collect())
+}
+
+impl Copy {
+    /// Whether both connections lead to the same data: a server may have several addresses, and a cluster has several
+    /// members. The test is whether a key that was just written to the target appears in the source. False if a server
+    /// refuses the commands.
+    async fn is_same_server(&mut self) -> Result<bool, Error> {
+        let key = format!("quoratectl-{:016x}", fastrand::u64(..)).into_bytes();
+        // It expires if the connection breaks before it is deleted.
+        let set = command(&[b"SET", &key, b"", b"PX", b"10000"]);
+        self.to.connection.pipeline(&[set]).await?;
+        let mut is_found = false;
+        for shard in &mut self.shards {
+            is_found |=
+                shard.pipeline(&[command(&[b"EXISTS", &key])]).await? == [Reply::Integer(1)];
+        }
+        self.to.connection.pipeline(&[command(&[b"GETDEL", &key])]).await?;
+        Ok(is_found)
+    }
+
+    /// The databases to copy.
+    async fn databases(&mut self, only: Option<u32>) -> Result<BTreeSet<u32>, Error> {
+        if let Some(only) = only {
+            return Ok([only].into());
+        }
+        let mut databases = BTreeSet::new();
+        for shard in &mut self.shards {
+            databases.extend(used_databases(shard).await?);
+        }
+        Ok(databases)
+    }
+
+    /// Names databases in which only the target has keys. They may belong to other programs, or may have been emptied
+    /// in the source since they were copied.
+    async fn name_others(
+        &mut self,
+        copied: &BTreeSet<u32>,
+        from: &str,
+        out: &mut dyn Write,
+    ) -> Result<(), Error> {
+        for database in used_databases(&mut self.to.connection).await?.difference(copied) {
+            writeln!(
+                out,
+                "Database {database} has keys only on the target. If they came from this source, delete them with \
+                 --from=redis://{from}/{database} --overwrite"
+            )?;
+        }
+        Ok(())
+    }
+
+    async fn select(&mut self, database: u32) -> Result<(), Error> {
+        let select = command(&[b"SELECT", database.to_string().as_bytes()]);
+        for shard in &mut self.shards {
+            shard.call(select.clone()).await?;
+        }
+        self.to.connection.call(select).await.map(drop)
+    }
+
+    /// Refuses to replace keys of the target at `address` unless `overwrites` is set. Returns how many keys the source
+    /// and the target have.
+    async fn check_sizes(
+        &mut self,
+        databases: &BTreeSet<u32>,
+        overwrites: bool,
+        address: &str,
+    ) -> Result<(i64, i64), Error> {
+        let mut source = 0;
+        let mut target = 0;
+        for database in databases {
+            self.select(*database).await?;
+            let keys = self.to.connection.call(command(&[b"DBSIZE"])).await?.integer();
+            if keys > 0 && !overwrites {
+                let text = format!(
+                    "database {database} of {address} has {} already. --overwrite replaces them, and deletes \
+                     those that the source does not have",
+                    counted(keys, "key")
+                );
+                return Err(Error::General(text));
+            }
+            target += keys;
+            for shard in &mut self.shards {
+                source += shard.call(command(&[b"DBSIZE"])).await?.integer();
+            }
+        }
+        Ok((source, target))
+    }
+
+    /// The shard that is being copied.
+    fn source(&mut self) -> &mut Connection {
+        &mut self.shards[self.current]
+    }
+
+    /// Copies the selected database of a shard.
+    async fn database(&mut self, shard: usize) -> Result<(), Error> {
+        self.current = shard;
+        let mut cursor = b"0".to_vec();
+        loop {
+            let (next, keys) = scan(self.source(), &cursor).await?;
+            self.keys(keys).await?;
+            self.screen.report(|| format!("{} copied", counted(self.copied, "key")));
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    /// Deletes the keys of the selected database that the source does not have.
+    async fn delete_extra(&mut self) -> Result<(), Error> {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let (next, keys) = scan(&mut self.to.connection, &cursor).await?;
+            let extra = self.missing_in_source(&keys).await?;
+            let delete: Vec<Command> = extra.iter().map(|key| command(&[b"DEL", key])).collect();
+            let deleted = self.to.connection.pipeline(&delete).await?;
+            for (key, reply) in extra.into_iter().zip(deleted) {
+                if let Reply::Error(reason) = reply {
+                    self.failed.push(format!("the deletion of {}: {reason}", readable(key)));
+                }
+            }
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    /// Those of `keys` that the source does not have.
+    async fn missing_in_source<'k>(&mut self, keys: &'k [Vec<u8>]) -> Result<Vec<&'k [u8]>, Error> {
+        let exist: Vec<Command> = keys.iter().map(|key| command(&[b"EXISTS", key])).collect();
+        let mut missing = Vec::new();
+        for shard in &mut self.shards {
+            for (key, reply) in keys.iter().zip(shard.pipeline(&exist).await?) {
+                match reply {
+                    Reply::Integer(0) => missing.push(&key[..]),
+                    // Only the master of a key's slot replies with a number.
+                    Reply::Error(text) if !text.starts_with("MOVED ") => {
+                        return Err(Error::General(format!("the source refuses EXISTS: {text}")));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Copies `keys` in batches of limited size, to save memory.
+    async fn keys(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Error> {
+        let questions = keys
+            .iter()
+            .flat_map(|key| [command(&[b"TYPE", key]), command(&[b"MEMORY", b"USAGE", key])]);
+        let mut replies = self.source().pipeline(&questions.collect::<Vec<_>>()).await?.into_iter();
+        let mut together = Vec::new();
+        let mut written = BTreeSet::new();
+        let mut bytes = 0;
+        for key in keys {
+            let (Some(kind), Some(usage)) = (replies.next(), replies.next()) else { break };
+            if let Reply::Error(reason) = kind {
+                self.failed.push(format!("{}: {reason}", readable(&key)));
+                continue;
+            }
+            // Without the permission for MEMORY, the size is unknown.
+            let usage = usize::try_from(usage.integer()).unwrap_or(0);
+            if bytes + usage > BYTES_MAX {
+                written.extend(self.copy_together(std::mem::take(&mut together)).await?);
+                bytes = 0;
+            }
+            bytes += usage;
+            together.push((key, kind.text()));
+        }
+        written.extend(self.copy_together(together).await?);
+        for (key, reason) in self.to.finish().await? {
+            // A key that is not in `written` has already failed for another reason.
+            if written.remove(&key) {
+                self.failed.push(format!("{}: {reason}", readable(&key)));
+            }
+        }
+        self.copied += written.len() as u64;
+        Ok(())
+    }
+
+    /// Copies `keys`, given with their types. Reads the first pieces of all of them with one round trip. Returns the
+    /// keys whose writes were queued; the target may still refuse them.
+    async fn copy_together(&mut self, keys: Vec<(Vec<u8>, String)>) -> Result<Vec<Vec<u8>>, Error> {
+        // The time to live is read first: a key that expires between the two reads is then skipped instead of becoming
+        // permanent.
+        let read =
+            keys.iter().flat_map(|(key, kind)| [command(&[b"PTTL", key]), first_piece(key, kind)]);
+        let replies = self.source().pipeline(&read.collect::<Vec<_>>()).await?;
+        let pieces = replies.iter().skip(1).step_by(2);
+        let hashes = keys.iter().zip(pieces).filter(|((_, kind), _)| kind == "hash");
+        let hashes: Vec<_> = hashes.map(|((key, _), piece)| (&key[..], piece)).collect();
+        let expiring = self.with_expiring_fields(&hashes).await?;
+        let mut replies = replies.into_iter();
+        let mut written = Vec::new();
+        for (key, kind) in &keys {
+            let (Some(ttl), Some(piece)) = (replies.next(), replies.next()) else { break };
+            // It was deleted, or has expired, since it was listed.
+            if kind == "none" || ttl == Reply::Integer(-2) || piece == Reply::Nil {
+                continue;
+            }
+            if let (Reply::Error(reason), _) | (_, Reply::Error(reason)) = (&ttl, &piece) {
+                self.failed.push(format!("{} ({kind}): {reason}", readable(key)));
+                continue;
+            }
+            if expiring.contains(key) || !self.pieces(key, kind, piece).await? {
+                self.failed.push(format!("{} ({kind}): {FIELDS_EXPIRE}", readable(key)));
+                continue;
+            }
+            let ttl = ttl.integer();
+            if ttl > 0 {
+                let expire = command(&[b"PEXPIRE", key, ttl.to_string().as_bytes()]);
+                self.to.write(key, expire).await?;
+            }
+            written.push(key.clone());
+        }
+        Ok(written)
+    }
+
+    /// The keys of the hashes that have fields with a time to live. `hashes` are keys with their replies to `HSCAN`.
+    async fn with_expiring_fields(
+        &mut self,
+        hashes: &[(&[u8], &Reply)],
+    ) -> Result<Vec<Vec<u8>>, Error> {
+        let mut names = Vec::new();
+        let mut commands = Vec::new();
+        for (key, piece) in hashes {
+            let fields = field_names(piece);
+            if !fields.is_empty() && self.has_field_expiry {
+                let count = fields.len().to_string();
+                let mut ask = command(&[b"HPTTL", key, b"FIELDS", count.as_bytes()]);
+                ask.extend(fields);
+                commands.push(ask);
+                names.push(key.to_vec());
+            }
+        }
+        let replies = self.source().pipeline(&commands).await?;
+        for reply in &replies {
+            match reply {
+                Reply::Error(text) if text.starts_with("NOPERM") => {
+                    return Err(Error::General(format!("the source refuses HPTTL: {text}")));
+                }
+                Reply::Error(text) if text.starts_with("ERR") => self.has_field_expiry = false,
+                _ => {}
+            }
+        }
+        // Without a time to live, the reply is -1.
+        let expires = |reply: Reply| reply.array().iter().any(|ttl| ttl.integer() >= 0);
+        let expiring = names.into_iter().zip(replies).filter(|(_, reply)| expires(reply.clone()));
+        Ok(expiring.map(|(key, _)| key).collect())
+    }
+
+    /// Writes the first piece of a key, and all that follow. Returns false if fields expire.
+    async fn pieces(&mut self, key: &[u8], kind: &str, first: Reply) -> Result<bool, Error> {
+        self.to.write(key, command(&[b"DEL", key])).await?;
+        let (verb, scan): (&[u8], &[u8]) = match kind {
+            "string" => {
+                self.to.write(key, command(&[b"SET", key, &first.bytes()])).await?;
+                return Ok(true);
+            }
+            "stream" => {
+                return streams::copy(&mut self.shards[self.current], &mut self.to, key, first)
+                    .await
+                    .map(|()| true);
+            }
+            "list" => return self.list(key, first).await.map(|()| true),
+            "hash" => (b"HSET", b"HSCAN"),
+            "set" => (b"SADD", b"SSCAN"),
+            _ => (b"ZADD", b"ZSCAN"),
+        };
+        let mut piece = first;
+        loop {
+            let (cursor, mut elements) = page(piece);
+            if kind == "zset" {
+                // Scores are returned after their members, and written before them.
+                elements.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
+            }
+            for command in adding(&[verb, key], &elements, if kind == "set" { 1 } else { 2 }) {
+                self.to.write(key, command).await?;
+            }
+            if cursor == b"0" {
+                return Ok(true);
+            }
+            piece = self.source().call(command(&[scan, key, &cursor, b"COUNT", ELEMENTS])).await?;
+            if kind == "hash" && !self.with_expiring_fields(&[(key, &piece)]).await?.is_empty() {
+                // Earlier fields may already have been written.
+                self.to.write(key, command(&[b"DEL", key])).await?;
+                return Ok(false);
+            }
+        }
+    }
+
+    async fn list(&mut self, key: &[u8], first: Reply) -> Result<(), Error> {
+        let mut elements = first.strings();
+        let mut count = 0;
+        while !elements.is_empty() {
+            count += elements.len();
+            for command in adding(&[b"RPUSH", key], &elements, 1) {
+                self.to.write(key, command).await?;
+            }
+            let start = count.to_string();
+            let end = (count + 999).to_string();
+            let next = command(&[b"LRANGE", key, start.as_bytes(), end.as_bytes()]);
+            elements = self.source().call(next).await?.strings();
+        }
+        Ok(())
+    }
+}
+
+/// Reads the first elements of a key, or all of a string.
+fn first_piece(key: &[u8], kind: &str) -> Command {
+    match kind {
+        "string" => command(&[b"GET", key]),
+        "list" => command(&[b"LRANGE", key, b"0", b"999"]),
+        "hash" => command(&[b"HSCAN", key, b"0", b"COUNT", ELEMENTS]),
+        "set" => command(&[b"SSCAN", key, b"0", b"COUNT", ELEMENTS]),
+        "zset" => command(&[b"ZSCAN", key, b"0", b"COUNT", ELEMENTS]),
+        "stream" => command(&[b"XRANGE", key, b"-", b"+", b"COUNT", ELEMENTS]),
+        // Types of modules: the reply is an error, so the key is reported as not copied.
+        _ => command(&[b"GET", key]),
+    }
+}
+
+/// The next keys of the selected database, and where to continue.
+async fn scan(
+    connection: &mut Connection,
+    cursor: &[u8],
+) -> Result<(Vec<u8>, Vec<Vec<u8>>), Error> {
+    let (next, mut keys) =
+        page(connection.call(command(&[b"SCAN", cursor, b"COUNT", KEYS])).await?);
+    // A key may be returned twice.
+    keys.sort();
+    keys.dedup();
+    Ok((next, keys))
+}
+
+/// The cursor and the elements of a reply to `SCAN` and its relatives.
+fn page(reply: Reply) -> (Vec<u8>, Vec<Vec<u8>>) {
+    let mut parts = reply.array().into_iter();
+    let cursor = parts.next().map_or_else(|| b"0".to_vec(), Reply::bytes);
+    (cursor, parts.next().map(Reply::strings).unwrap_or_default())
+}
+
+/// The fields in a reply to `HSCAN`.
+fn field_names(piece: &Reply) -> Vec<Vec<u8>> {
+    let Reply::Array(parts) = piece else { return Vec::new() };
+    let Some(Reply::Array(elements)) = parts.get(1) else { return Vec::new() };
+    elements.iter().step_by(2).map(|field| field.clone().bytes()).collect()
+}
+
+/// The commands that add `elements` to a key, as few as the limits allow. Every `group` consecutive elements, such as a
+/// field and its value, stay in one command.
+fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let mut next = command(start);
+    let mut bytes = 0;
+    for elements in elements.chunks_exact(group) {
+        let size: usize = elements.iter().map(Vec::len).sum();
+        if next.len() > start.len() && (next.len() + group > WORDS_MAX || bytes + size > BYTES_MAX)
+        {
+            commands.push(std::mem::replace(&mut next, command(start)));
+            bytes = 0;
+        }
+        next.extend_from_slice(elements);
+        bytes += size;
+    }
+    if next.len() > start.len() {
+        commands.push(next);
+    }
+    commands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_collections_are_written_in_pieces() {
+        let elements = vec![b"x".to_vec(); 5000];
+        let commands = adding(&[b"HSET", b"k"], &elements, 2);
+        assert_eq!(commands.iter().map(|command| command.len() - 2).sum::<usize>(), 5000);
+        assert!(
+            commands.iter().all(|command| command.len() <= WORDS_MAX && command.len() % 2 == 0)
+        );
+        assert_eq!(adding(&[b"SADD", b"k"], &vec![vec![0; BYTES_MAX]; 2], 1).len(), 2);
+        assert!(adding(&[b"SADD", b"k"], &[], 1).is_empty());
+    }
+
+    #[test]
+    fn the_target_is_on_the_host_of_the_first_endpoint() {
+        for (endpoint, target) in
+            [("10.0.0.1:2379", "redis://10.0.0.1"), ("https://m1:2379", "redis://m1")]
+        {
+            let args = crate::flags::of_words(&[format!("--endpoints={endpoint}")]).unwrap();
+            assert_eq!(default_target(&args), target);
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! `snapshot` and `defrag`.
+//!
+//! Snapshots have etcd's file format, followed by a SHA-256, so etcd's tools read and restore them. Unlike etcdctl,
+//! `save` verifies the checksum before it renames the file.
+
+mod advertised;
+mod file;
+mod restore;
+
+pub(crate) use file::Status;
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{
+    DefragmentRequest, RangeRequest, SnapshotRequest, StatusRequest,
+};
+use sha2::{Digest, Sha256};
+
+use crate::client::{Client, Repeat, Session, now};
+use crate::commands::cluster::endpoint;
+use crate::commands::data::offline;
+use crate::error::{Error, at};
+use crate::flags::{GlobalFlags, parse_int};
+use crate::print::Format;
+use crate::{go, local};
+
+/// Size of the checksum at the end, in bytes.
+const SUM_BYTES: usize = 32;
+
+/// Bytes of a file that are read at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// `snapshot` and its subcommand.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SnapshotArgs {
+    #[command(subcommand)]
+    verb: SnapshotVerb,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum SnapshotVerb {
+    /// Save all keys and their history to a file, which etcd's tools can restore, too
+    Save {
+        /// The snapshot file
+        #[arg(value_name = "FILE")]
+        arguments: Vec<OsString>,
+    },
+    /// Verify a snapshot file, and show its revision, number of keys and size
+    Status {
+        /// The snapshot file
+        #[arg(value_name = "FILE")]
+        arguments: Vec<OsString>,
+    },
+    /// Compute the checksum of a file, as `endpoint hashkv` does for a member
+    Hashkv(HashkvArgs),
+    /// Create the data directory of a member of a new cluster from a file
+    Restore(restore::RestoreArgs),
+}
+
+/// Arguments of `hashkv` and `snapshot hashkv`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct HashkvArgs {
+    /// The snapshot file
+    #[arg(value_name = "FILE")]
+    arguments: Vec<OsString>,
+    /// Include the history up to this revision; 0 is all of it
+    #[arg(long, default_value = "0", value_parser = parse_int)]
+    rev: i64,
+}
+
+/// Arguments of `defrag`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DefragArgs {
+    /// Use all members of the cluster instead of --endpoints
+    #[arg(long)]
+    cluster: bool,
+    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+    /// Ignored, as in etcdctl
+    #[arg(hide = true)]
+    arguments: Vec<OsString>,
+}
+
+/// Runs `snapshot`.
+pub(crate) async fn run(
+    args: &SnapshotArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let arguments = match &args.verb {
+        SnapshotVerb::Save { arguments } => arguments,
+        SnapshotVerb::Status { arguments } => {
+            let path = one(arguments, "snapshot status requires exactly one argument")?;
+            return file::status(&path, Format::parse(&flags.write_out)?, out);
+        }
+        SnapshotVerb::Hashkv(args) => return hashkv(args, flags, out),
+        SnapshotVerb::Restore(args) => return restore::restore(args, out),
+    };
+    let path = one(arguments, "snapshot save expects one argument")?;
+    if flags.endpoints.len() != 1 {
+        let text = "snapshot must be requested to one selected node, not multiple";
+        return Err(Error::BadArgs(format!("{text} [{}]", flags.endpoints.join(" "))));
+    }
+    let part = Part(path.with_added_extension("part"));
+    let version = save(flags, &part.0).await?;
+    fs::rename(&part.0, &path).map_err(at(&path))?;
+    writeln!(out, "Snapshot saved at {}", path.display())?;
+    if !version.is_empty() {
+        writeln!(out, "Server version {version}")?;
+    }
+    Ok(())
+}
+
+fn one(arguments: &[OsString], text: &str) -> Result<PathBuf, Error> {
+    match arguments {
+        [path] => local::check(path).map(|()| PathBuf::from(path)),
+        _ => Err(Error::BadArgs(text.to_owned())),
+    }
+}
+
+/// Runs `hashkv`, which is also `snapshot hashkv`.
+pub(crate) fn hashkv(
+    args: &HashkvArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let path = one(&args.arguments, "hashkv requires exactly one argument")?;
+    file::hashkv(&path, args.rev, Format::parse(&flags.write_out)?, out)
+}
+
+/// Saves a snapshot to `path` that contains every earlier write, and reads it back. Tries one endpoint after the other.
+/// If all fail, there is no file.
+pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Status, Error> {
+    let all = Client::new(flags)?;
+    let mut endpoints = all.endpoints().peekable();
+    while let Some(endpoint) = endpoints.next() {
+        let one = GlobalFlags { endpoints: vec![endpoint.to_owned()], ..flags.clone() };
+        let mut client = all.like(&one)?;
+        let is_last = endpoints.peek().is_none();
+        client.explains = is_last;
+        match save_current(&client, path).await {
+            // A local failure, such as a full disk, is the same for all endpoints.
+            Err(error) if !is_last && !matches!(error, Error::Io(_)) => {
+                eprintln!("Warning: no backup from {endpoint}: {error}");
+            }
+            result => return result,
+        }
+    }
+    Err(Error::NoEndpoints)
+}
+
+/// Saves a snapshot of the only member that `client` connects to, unless its state is behind.
+async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
+    let part = Part(path.with_added_extension("part"));
+    let mut file = create_private(&part.0)?;
+    // Members answer `Snapshot` from their own state, even if they are isolated or learners. This read needs a
+    // majority, and returns the revision that the snapshot has to include.
+    let read = RangeRequest { key: "health".into(), ..RangeRequest::default() };
+    let read = client.call(Repeat::Safe, &read, |session, request| async move {
+        KvClient::new(session.channel).range(request).await
+    });
+    let revision = read.await?.header.map_or(0, |header| header.revision);
+    receive(client, &mut file).await?;
+    let saved = part.0.clone();
+    // On a thread, so that signals are handled meanwhile.
+    #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
+    let verified = tokio::task::spawn_blocking(move || file::read_status(&saved));
+    let status = verified.await.map_err(io::Error::other)??;
+    if status.store_revision < revision {
+        return Err(Error::General(format!(
+            "the snapshot ends at revision {}, but the cluster was at {revision}",
+            status.store_revision
+        )));
+    }
+    fs::rename(&part.0, path).map_err(at(path))?;
+    // The parent of a file name is an empty path.
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir)?.sync_all()?;
+    Ok(status)
+}
+
+/// The path of an incomplete file, which is removed unless it has been renamed.
+struct Part(PathBuf);
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        // It may never have been created.
+        fs::remove_file(&self.0).ok();
+    }
+}
+
+/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
+fn create_private(path: &Path) -> io::Result<File> {
+    let created = match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
+    };
+    created.map_err(at(path))
+}
+
+/// Saves a snapshot of the selected member to `path`, and returns the version of the server.
+async fn save(flags: &GlobalFlags, path: &Path) -> Result<String, Error> {
+    let client = Client::new(flags)?;
+    let mut file = create_private(path)?;
+    // A member must answer within the command timeout. The snapshot itself may take much longer, even to begin.
+    let status = |session: Session, request| async move {
+        MaintenanceClient::new(session.channel).status(request).await
+    };
+    client.call(Repeat::Safe, &StatusRequest {}, status).await?;
+    receive(&client, &mut file).await
+}
+
+/// Writes a snapshot to `file`, and returns the version of the server. Uses the connection of the last call.
+async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
+    let session = client.session(None).await?;
+    let request = session.request(SnapshotRequest {});
+    let mut maintenance = MaintenanceClient::new(session.channel)
+        .max_decoding_message_size(client.response_bytes_max);
+    let mut parts = maintenance.snapshot(request).await?.into_inner();
+    let mut version = String::new();
+    let mut sum = Sha256::new();
+    let mut last = Vec::new();
+    let progress = progress();
+    while let Some(part) = parts.message().await? {
+        if version.is_empty() {
+            version = part.version;
+            progress.set_length(part.remaining_bytes + part.blob.len() as u64);
+        }
+        file.write_all(&part.blob)?;
+        progress.inc(part.blob.len() as u64);
+        // The last bytes are the checksum of everything before them.
+        last.extend_from_slice(&part.blob);
+        let sure = last.len().saturating_sub(SUM_BYTES);
+        sum.update(last.drain(..sure).as_slice());
+    }
+    progress.finish_and_clear();
+    if sum.finalize().as_slice() != last {
+        let text = "the checksum of the snapshot does not match: it was damaged on its way";
+        return Err(Error::General(text.to_owned()));
+    }
+    file.sync_all()?;
+    Ok(version)
+}
+
+/// A progress bar, hidden unless standard error is a terminal.
+fn progress() -> ProgressBar {
+    if !io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {bytes_per_sec}");
+    ProgressBar::new(0).with_style(style.expect("the template is well formed"))
+}
+
+/// Runs `defrag`. Quorate responds immediately, because it has nothing to defragment.
+pub(crate) async fn defrag(
+    args: &DefragArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    if let Some(data_dir) = &args.data_dir {
+        return offline::defrag(data_dir, out);
+    }
+    let mut has_failed = false;
+    let all = Client::new(flags)?;
+    let endpoints = match args.cluster {
+        true => endpoint::cluster_endpoints(&all).await?,
+        false => flags.endpoints.clone(),
+    };
+    for endpoint in endpoints {
+        let one = GlobalFlags { endpoints: vec![endpoint.clone()], ..flags.clone() };
+        let client = all.like(&one)?;
+        let began = now();
+        let request = DefragmentRequest {};
+        let answer = client.call(Repeat::Never, &request, |session, request| async move {
+            MaintenanceClient::new(session.channel).defragment(request).await
+        });
+        let answer = answer.await;
+        let took = go::format_duration(now() - began);
+        match answer {
+            Ok(_) => {
+                writeln!(out, "Finished defragmenting etcd member[{endpoint}]. took {took}")?;
+            }
+            Err(error) => {
+                has_failed = true;
+                eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
+            }
+        }
+    }
+    if has_failed { Err(Error::Reported) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::flags::of_words;
+
+    #[tokio::test]
+    async fn members_that_do_not_answer_are_not_waited_for() {
+        let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = mute.local_addr().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let missing = format!("unix://{}/missing", dir.path().display());
+        for endpoint in [format!("http://{address}"), format!("https://{address}"), missing] {
+            let words = [format!("--endpoints={endpoint}"), "--command-timeout=200ms".to_owned()];
+            let flags = of_words(&words).unwrap();
+            let error = save_verified(&flags, &dir.path().join("s.db")).await.unwrap_err();
+            assert!(matches!(error, Error::Deadline), "{endpoint}: {error}");
+            assert!(fs::read_dir(dir.path()).unwrap().next().is_none(), "{endpoint}");
+        }
+    }
+}

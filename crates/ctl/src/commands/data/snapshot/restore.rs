@@ -1,0 +1,271 @@
+//! `snapshot restore`: creates the data directory of a member of a new cluster from a snapshot.
+//!
+//! The file is copied and verified here, and the member imports it when it starts. This command therefore needs no code
+//! of the server, and no member starts with an incomplete copy.
+
+use std::ffi::OsString;
+use std::fs::{self, DirEntry, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_etcd_files::read::BoltError;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::{PIECE_BYTES, SUM_BYTES, advertised, create_private, file, progress};
+use crate::error::Error;
+use crate::flags::{parse_int, parse_uint};
+
+/// The folder of an incomplete copy. The server knows the name, too.
+const PART: &str = "restore.part";
+
+/// Revisions are positive 64-bit integers. This leaves room for the snapshot's revisions and for all later writes.
+const BUMP_REVISION_MAX: u64 = 1 << 62;
+
+/// Arguments of `snapshot restore`: those of etcdutl.
+#[derive(Args, Clone, Debug)]
+pub(super) struct RestoreArgs {
+    /// The snapshot file
+    #[arg(value_name = "FILE")]
+    arguments: Vec<OsString>,
+    /// The data directory to create
+    #[arg(long, default_value = "")]
+    data_dir: String,
+    /// Ignored: pass the same flag to the member
+    #[arg(long, default_value = "", hide = true)]
+    wal_dir: String,
+    /// Name of this member
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// All members of the new cluster, as name=URL, separated by commas
+    #[arg(long, default_value = "")]
+    initial_cluster: String,
+    /// Distinguishes this cluster from others with the same members
+    #[arg(long, default_value = "etcd-cluster")]
+    initial_cluster_token: String,
+    /// URLs at which the other members reach this one, separated by commas
+    #[arg(long, default_value = "http://localhost:2380")]
+    initial_advertise_peer_urls: String,
+    /// Accept a file without a checksum, such as a copy of etcd's database
+    #[arg(long)]
+    skip_hash_check: bool,
+    /// Skip this many revisions, so that clients notice that the store has changed
+    #[arg(long, default_value = "0", value_parser = parse_uint)]
+    bump_revision: u64,
+    /// Compact all older revisions; required with --bump-revision
+    #[arg(long)]
+    mark_compacted: bool,
+    /// Ignored
+    #[arg(long, default_value = "0", value_parser = parse_int, hide = true)]
+    initial_memory_map_size: i64,
+}
+
+/// Runs `snapshot restore`.
+pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Error> {
+    let [path] = &args.arguments[..] else {
+        return Err(Error::BadArgs("snapshot restore requires exactly one argument".to_owned()));
+    };
+    crate::local::check(path)?;
+    crate::local::check(&args.data_dir)?;
+    if (args.bump_revision > 0) != args.mark_compacted {
+        return Err(Error::BadArgs("--mark-compacted required if --revision-bump > 0".to_owned()));
+    }
+    if args.bump_revision > BUMP_REVISION_MAX {
+        let text = format!("--bump-revision must not exceed {BUMP_REVISION_MAX}");
+        return Err(Error::BadArgs(text));
+    }
+    let cluster = match &args.initial_cluster {
+        cluster if cluster.is_empty() => format!("{}=http://localhost:2380", args.name),
+        cluster => cluster.clone(),
+    };
+    let advertised = &args.initial_advertise_peer_urls;
+    advertised::check(&args.name, &cluster, advertised).map_err(Error::General)?;
+    let data_dir = match &args.data_dir {
+        dir if dir.is_empty() => PathBuf::from(format!("{}.etcd", args.name)),
+        dir => PathBuf::from(dir),
+    };
+    let part = data_dir.join(PART);
+    let is_other = |entry: io::Result<DirEntry>| !entry.is_ok_and(|it| it.file_name() == PART);
+    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.any(is_other)) {
+        let text = format!("data-dir {:?} not empty or could not be read", data_dir.display());
+        return Err(Error::General(text));
+    }
+    if part.exists() {
+        // Left by a restore that was killed.
+        fs::remove_dir_all(&part)?;
+    }
+    let owner = owner_for(&data_dir);
+    let created = first_missing(&data_dir).to_owned();
+    create_private_dir(&part)?;
+    if let Some(owner) = owner {
+        // Change the owner before copying, so that the next attempt finds the right owner if this one is killed.
+        chown_recursive(&created, owner)?;
+    }
+    let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {
+        let plan = json!({
+            "name": args.name,
+            "initial-cluster": cluster,
+            "initial-cluster-token": args.initial_cluster_token,
+            "bump-revision": args.bump_revision,
+            "mark-compacted": args.mark_compacted,
+            "sha256": sum,
+        });
+        let mut file = create_private(&part.join("restore.json"))?;
+        writeln!(file, "{plan:#}")?;
+        Ok(file.sync_all()?)
+    });
+    if let Err(error) = restored {
+        // The member refuses to start while an incomplete copy exists.
+        fs::remove_dir_all(&part).ok();
+        return Err(error);
+    }
+    if let Some(owner) = owner {
+        chown_recursive(&part, owner)?;
+    }
+    fs::rename(&part, data_dir.join("restore"))?;
+    File::open(&data_dir)?.sync_all()?;
+    let data_dir = data_dir.display();
+    writeln!(out, "Restored {} to {data_dir}", Path::new(path).display())?;
+    writeln!(out, "Start the member with: quorate --name={} --data-dir={data_dir}", args.name)?;
+    Ok(())
+}
+
+/// When running as root: the user and group of the nearest existing directory, which are taken to be the service's.
+fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
+    let parents =
+        data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });
+    let metadata = parents.filter_map(|path| fs::metadata(path).ok()).next()?;
+    let owner = (metadata.uid(), metadata.gid());
+    (rustix::process::geteuid().is_root() && owner != (0, 0)).then_some(owner)
+}
+
+/// The outermost directory that has to be created for `data_dir`; `data_dir` itself if its parent exists.
+fn first_missing(data_dir: &Path) -> &Path {
+    let missing = data_dir.ancestors().take_while(|path| *path != Path::new("") && !path.exists());
+    missing.last().unwrap_or(data_dir)
+}
+
+/// Changes the owner of a directory with everything in it.
+fn chown_recursive(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> {
+    if path.is_dir() {
+        for entry in fs::read_dir(path)? {
+            chown_recursive(&entry?.path(), (user, group))?;
+        }
+    }
+    Ok(std::os::unix::fs::lchown(path, Some(user), Some(group))?)
+}
+
+/// Creates a directory that only its owner can read.
+fn create_private_dir(dir: &Path) -> Result<(), Error> {
+    use std::os::unix::fs::DirBuilderExt;
+    Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
+}
+
+/// Copies a file without its checksum and verifies it. Returns the checksum.
+fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
+    let missing = |error| Error::General(format!("{}: {error}", from.display()));
+    let mut source = File::open(from).map_err(missing)?;
+    let total = source.metadata()?.len();
+    let has_sum = total % 512 == SUM_BYTES as u64;
+    if !has_sum && !may_lack_sum {
+        return Err(Error::General("snapshot missing hash but --skip-hash-check=false".to_owned()));
+    }
+    let mut left = if has_sum { total - SUM_BYTES as u64 } else { total };
+    let mut target = create_private(to)?;
+    let mut sum = Sha256::new();
+    let mut piece = vec![0; PIECE_BYTES];
+    let progress = progress();
+    progress.set_length(left);
+    while left > 0 {
+        let len = usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
+        source.read_exact(&mut piece[..len])?;
+        sum.update(&piece[..len]);
+        target.write_all(&piece[..len])?;
+        left -= len as u64;
+        progress.inc(len as u64);
+    }
+    progress.finish_and_clear();
+    let sum = sum.finalize();
+    let mut expected = Vec::new();
+    source.read_to_end(&mut expected)?;
+    if has_sum && !may_lack_sum && expected != sum.as_slice() {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        return Err(Error::General(format!(
+            "expected sha256 {}, got {}",
+            hex(&expected),
+            hex(&sum)
+        )));
+    }
+    let read = file::open(to)?.read(&|_| true, &mut |_, _, _| Ok::<_, BoltError>(()));
+    read.map_err(|error| file::damaged(from, &error))?;
+    target.sync_all()?;
+    Ok(sum.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use quorate_etcd_files::write::whole;
+
+    use super::*;
+    use crate::commands::data::snapshot::SnapshotVerb;
+    use crate::{Cli, Verb};
+
+    /// Restores `file` to `data_dir`. Errors are texts.
+    fn run(file: &str, data_dir: &Path, more: &str) -> Result<(), String> {
+        let dir = format!("--data-dir={}", data_dir.display());
+        let parsed = Cli::try_parse_from(["quoratectl", "snapshot", "restore", file, &dir, more]);
+        let Verb::Snapshot(args) = parsed.map_err(|error| error.to_string())?.verb else {
+            panic!("not snapshot")
+        };
+        let SnapshotVerb::Restore(args) = args.verb else { panic!("not restore") };
+        restore(&args, &mut Vec::new()).map_err(|error| error.to_string())
+    }
+
+    /// Regression: a restore could not be repeated after it had been killed.
+    #[test]
+    fn an_incomplete_copy_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("data");
+        let file = dir.path().join("s.db");
+        fs::write(&file, whole(&[("meta", Vec::new())], &[("key", &[])])).unwrap();
+        create_private_dir(&data_dir.join(PART)).unwrap();
+        fs::write(data_dir.join(PART).join("db"), "incomplete").unwrap();
+        let file = file.to_str().unwrap();
+        run(file, &data_dir, "--skip-hash-check").unwrap();
+        assert!(data_dir.join("restore/restore.json").exists() && !data_dir.join(PART).exists());
+        let error = run(file, &data_dir, "--skip-hash-check").unwrap_err();
+        assert!(error.contains("not empty"), "{error}");
+    }
+
+    /// Regression: only the data directory itself was given to the service, which could not reach it.
+    #[test]
+    fn new_parents_belong_to_the_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        assert_eq!(first_missing(&path("a/b/data")), path("a"));
+        assert_eq!(first_missing(&path("data")), path("data"));
+        assert_eq!(first_missing(dir.path()), dir.path());
+        assert_eq!(first_missing(Path::new("missing/data")), Path::new("missing"));
+    }
+
+    #[test]
+    fn what_no_member_can_start_with_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("data");
+        for (flag, reason) in [
+            ("--bump-revision=-5", "--bump-revision"),
+            ("--initial-cluster=default=localhost:2380", "URL scheme must be"),
+            ("--initial-cluster=default=http://localhost:2380,b", "URL scheme must be"),
+            ("--initial-cluster=default=http://localhost:2380,b=http://h", "host:port"),
+            ("--initial-cluster=default=http://localhost:2380,b=http://h:1/x", "a path"),
+            ("--initial-advertise-peer-urls=localhost:2380", "URL scheme must be"),
+        ] {
+            let error = run("f", &data_dir, flag).unwrap_err();
+            assert!(error.contains(reason), "{flag}: {error}");
+            assert!(!data_dir.exists(), "{flag}");
+        }
+    }
+}

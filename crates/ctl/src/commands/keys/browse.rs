@@ -1,0 +1,340 @@
+//! `ls` and `tree`: show keys like files in folders.
+//!
+//! etcd has no folders. A folder is a common prefix of keys that ends with `/`.
+
+use std::ffi::OsString;
+use std::io::{IsTerminal, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::client::pages::{Pages, read_keys};
+use crate::commands::keys::kv::{key_range, prefix_end, range};
+use crate::error::Error;
+use crate::flags::{GlobalFlags, parse_uint};
+use crate::print::aligned;
+use crate::terminal::paint::{self, Paint, readable};
+use crate::{client_and_format, go};
+
+/// Maximum depth of a tree; deeper paths are printed on one line.
+const LEVELS_MAX: usize = 100;
+
+/// Flags and arguments of `ls`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LsArgs {
+    /// Show number of keys, revision, version and lease
+    #[arg(short = 'l', long)]
+    long: bool,
+    /// Folder to list; all keys by default
+    #[arg(value_name = "PATH")]
+    path: Option<OsString>,
+}
+
+/// Flags and arguments of `tree`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct TreeArgs {
+    /// Maximum depth; 0 is unlimited
+    #[arg(long, default_value = "0", value_parser = parse_uint)]
+    depth: u64,
+    /// Folder to start from; all keys by default
+    #[arg(value_name = "PATH")]
+    path: Option<OsString>,
+}
+
+/// An entry of a folder.
+enum Entry {
+    /// A folder with its path and the number of keys in it.
+    Folder(Vec<u8>, i64),
+    /// A key, without its value.
+    Key(KeyValue),
+}
+
+impl Entry {
+    fn path(&self) -> &[u8] {
+        match self {
+            Self::Folder(path, _) => path,
+            Self::Key(kv) => &kv.key,
+        }
+    }
+}
+
+/// Runs `ls`.
+pub(crate) async fn ls(
+    args: &LsArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let is_json = format.is_json()?;
+    let (folder, mut entries) = folder(&client, args.path.as_ref()).await?;
+    if args.long || is_json {
+        complete_entries(&client, &mut entries).await?;
+    }
+    let name = |entry: &Entry| match &entry.path()[folder.len()..] {
+        // The path of the folder may also be a key.
+        b"" => ".".to_owned(),
+        name => readable(name),
+    };
+    if is_json {
+        let entries: Vec<Value> =
+            entries.iter().map(|entry| described(name(entry), entry)).collect();
+        writeln!(out, "{}", json!({ "path": readable(&folder), "entries": entries }))?;
+        return Ok(());
+    }
+    let is_painted = paint::is_wanted();
+    if args.long {
+        return long(&entries, &name, std::io::stdout().is_terminal(), out);
+    }
+    for entry in &entries {
+        let name = name(entry);
+        let name = match entry {
+            Entry::Folder(..) => Paint::Folder.on(&name, is_painted),
+            Entry::Key(_) => name,
+        };
+        writeln!(out, "{name}")?;
+    }
+    Ok(())
+}
+
+/// Adds the number of keys to folders, and value and lease to keys.
+async fn complete_entries(client: &Client, entries: &mut [Entry]) -> Result<(), Error> {
+    let mut keys = Vec::new();
+    for entry in entries.iter_mut() {
+        match entry {
+            Entry::Folder(path, count) => *count = count_keys(client, path).await?,
+            Entry::Key(kv) => keys.push(kv.key.clone()),
+        }
+    }
+    let mut found = read_keys(client, &keys).await?.into_iter();
+    for entry in entries {
+        // Keys that were deleted meanwhile are listed without value and lease.
+        if let Entry::Key(kv) = entry
+            && let Some(whole) = found.next().flatten()
+        {
+            *kv = whole;
+        }
+    }
+    Ok(())
+}
+
+/// Prints a table on a terminal, and tab-separated values otherwise.
+fn long(
+    entries: &[Entry],
+    name: &dyn Fn(&Entry) -> String,
+    is_table: bool,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let rows = entries.iter().map(|entry| match entry {
+        Entry::Folder(_, keys) => {
+            let mut row = vec![String::new(); 6];
+            row[0] = keys.to_string();
+            row[5] = name(entry);
+            row
+        }
+        Entry::Key(kv) => {
+            let lease = if kv.lease == 0 { String::new() } else { format!("{:x}", kv.lease) };
+            let revision = kv.mod_revision.to_string();
+            let version = kv.version.to_string();
+            let size = go::format_bytes(kv.value.len() as u64);
+            vec!["1".to_owned(), revision, version, lease, size, name(entry)]
+        }
+    });
+    if is_table {
+        let columns = ["KEYS", "REVISION", "VERSION", "LEASE", "SIZE", "NAME"];
+        for line in aligned(&columns, &rows.collect::<Vec<_>>(), &[5]) {
+            writeln!(out, "{line}")?;
+        }
+    } else {
+        for mut row in rows {
+            // Scripts expect the columns of release 0.2.0, which had no size.
+            row.remove(4);
+            writeln!(out, "{}", row.join("\t"))?;
+        }
+    }
+    Ok(())
+}
+
+fn described(name: String, entry: &Entry) -> Value {
+    match entry {
+        Entry::Folder(_, keys) => json!({ "name": name, "keys": keys }),
+        Entry::Key(kv) => json!({
+            "name": name,
+            "key": STANDARD.encode(&kv.key),
+            "create_revision": kv.create_revision,
+            "mod_revision": kv.mod_revision,
+            "version": kv.version,
+            "lease": kv.lease,
+            "value_bytes": kv.value.len(),
+        }),
+    }
+}
+
+async fn count_keys(client: &Client, folder: &[u8]) -> Result<i64, Error> {
+    let (key, range_end) = key_range(&OsString::from_vec(folder.to_vec()), None, true, false);
+    let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+    Ok(range(client, &request, false).await?.count)
+}
+
+/// Finds the folder at `path` and its entries. A key that is not a folder is listed as the only entry.
+async fn folder(client: &Client, path: Option<&OsString>) -> Result<(Vec<u8>, Vec<Entry>), Error> {
+    let path = path.map(|path| path.as_bytes()).unwrap_or_default();
+    let mut folder = path.to_vec();
+    if !path.is_empty() && !path.ends_with(b"/") {
+        folder.push(b'/');
+    }
+    let entries = entries(client, &folder, usize::MAX).await?;
+    if !entries.is_empty() || path.is_empty() {
+        return Ok((folder, entries));
+    }
+    let (key, _) = key_range(&OsString::from_vec(path.to_vec()), None, false, false);
+    let request = RangeRequest { key, keys_only: true, ..RangeRequest::default() };
+    let Some(kv) = range(client, &request, false).await?.kvs.pop() else {
+        let text = format!("there is no key at {}, and none below it", readable(path));
+        return Err(Error::General(text));
+    };
+    let parent = path.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    Ok((path[..parent].to_vec(), vec![Entry::Key(kv)]))
+}
+
+/// Keys and folders that begin with `word`, up to the next `/` after it, and at most `count` of them.
+pub(crate) async fn complete(
+    client: &Client,
+    word: &str,
+    count: usize,
+) -> Result<Vec<String>, Error> {
+    let mut entries = entries(client, word.as_bytes(), count).await?;
+    entries.truncate(count);
+    let names = entries.iter().map(|entry| str::from_utf8(entry.path()).map(str::to_owned));
+    Ok(names.filter_map(Result::ok).collect())
+}
+
+/// The entries of `folder`, which ends with a `/` or is a prefix of names. Reads pages until there are `count` entries.
+/// If a page ends within a subfolder, the rest of that subfolder is skipped.
+async fn entries(client: &Client, folder: &[u8], count: usize) -> Result<Vec<Entry>, Error> {
+    let mut entries: Vec<Entry> = Vec::new();
+    let mut pages = Pages::of_prefix(client, &OsString::from_vec(folder.to_vec()), 0);
+    while entries.len() < count
+        && let Some(kvs) = pages.next().await?
+    {
+        for kv in kvs {
+            let slash = kv.key[folder.len()..].iter().position(|byte| *byte == b'/');
+            let Some(slash) = slash else {
+                entries.push(Entry::Key(kv));
+                continue;
+            };
+            let inner = &kv.key[..=folder.len() + slash];
+            if entries.last().is_none_or(|last| last.path() != inner) {
+                entries.push(Entry::Folder(inner.to_vec(), 0));
+            }
+        }
+        if let Some(Entry::Folder(path, _)) = entries.last() {
+            pages.skip_to(prefix_end(path));
+        }
+    }
+    Ok(entries)
+}
+
+/// A node of the tree: a folder, a key, or both.
+#[derive(Default)]
+struct Node {
+    name: Vec<u8>,
+    /// Number of keys at this node and below.
+    keys: u64,
+    children: Vec<Node>,
+}
+
+impl Node {
+    /// Adds a key by the rest of its path. Keys are sorted, so only the last child can match.
+    fn add(&mut self, path: &[u8], level: usize) {
+        self.keys += 1;
+        if path.is_empty() {
+            return;
+        }
+        let slash = path.iter().position(|byte| *byte == b'/').filter(|_| level < LEVELS_MAX);
+        let end = slash.map_or(path.len(), |slash| slash + 1);
+        let (name, rest) = path.split_at(end);
+        if self.children.last().is_none_or(|last| last.name != name) {
+            self.children.push(Node { name: name.to_vec(), ..Node::default() });
+        }
+        let last = self.children.last_mut().expect("one was added if there was none");
+        last.add(rest, level + 1);
+    }
+
+    /// Writes the lines of all children. Below `depth`, only the number of keys is printed.
+    fn write(
+        &self,
+        indent: &str,
+        depth: u64,
+        is_painted: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Error> {
+        for (number, child) in self.children.iter().enumerate() {
+            let is_last = number + 1 == self.children.len();
+            let (branch, below) =
+                if is_last { ("└── ", "    ") } else { ("├── ", "│   ") };
+            let mut name = readable(&child.name);
+            if child.name.ends_with(b"/") {
+                name = Paint::Folder.on(&name, is_painted);
+            }
+            if depth == 1 && child.name.ends_with(b"/") {
+                let keys = if child.keys == 1 { "key" } else { "keys" };
+                name += &format!(" ({} {keys})", child.keys);
+            }
+            writeln!(out, "{indent}{branch}{name}")?;
+            if depth != 1 {
+                let indent = format!("{indent}{below}");
+                child.write(&indent, depth.saturating_sub(1), is_painted, out)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn to_json(&self, depth: u64) -> Value {
+        let mut value = json!({ "name": readable(&self.name), "keys": self.keys });
+        if depth != 1 && !self.children.is_empty() {
+            let depth = depth.saturating_sub(1);
+            value["children"] = self.children.iter().map(|child| child.to_json(depth)).collect();
+        }
+        value
+    }
+}
+
+/// Runs `tree`.
+pub(crate) async fn tree(
+    args: &TreeArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let is_json = format.is_json()?;
+    let mut folder = args.path.clone().unwrap_or_default().into_vec();
+    if !folder.is_empty() && !folder.ends_with(b"/") {
+        folder.push(b'/');
+    }
+    let mut root = Node { name: folder.clone(), ..Node::default() };
+    let mut pages = Pages::of_prefix(&client, &OsString::from_vec(folder.clone()), 0);
+    while let Some(kvs) = pages.next().await? {
+        kvs.iter().for_each(|kv| root.add(&kv.key[folder.len()..], 1));
+    }
+    if root.keys == 0 && !folder.is_empty() {
+        return Err(Error::General(format!("there is no key below {}", readable(&folder))));
+    }
+    // In JSON, the root is a level of its own.
+    let depth = args.depth;
+    if is_json {
+        let depth = if depth == 0 { 0 } else { depth + 1 };
+        writeln!(out, "{}", root.to_json(depth))?;
+        return Ok(());
+    }
+    let is_painted = paint::is_wanted();
+    if !folder.is_empty() {
+        writeln!(out, "{}", Paint::Folder.on(&readable(&folder), is_painted))?;
+    }
+    root.write("", depth, is_painted, out)
+}

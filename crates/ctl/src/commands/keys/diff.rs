@@ -1,0 +1,232 @@
+//! `diff`: compares keys at two revisions.
+//!
+//! Both revisions are read in parallel, sorted by key and without values. Only values that differ are fetched, so a
+//! large store with few changes is compared fast.
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+use similar::{ChangeTag, TextDiff};
+
+use crate::client::Client;
+use crate::client::pages::Pages;
+use crate::commands::keys::kv::range;
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::{self, Paint, counted, harmless, readable};
+use crate::{client_and_format, go};
+
+/// Long help of `diff`.
+pub(crate) const HELP: &str = "\
+Compares the keys that begin with PREFIX at two revisions, in the format of `diff -u`.
+
+Without NEW, the second revision is the current one. `get KEY -w fields` and `watch` print revisions. Revisions before the \
+last compaction are not available.";
+
+/// Number of unchanged lines printed around a change.
+const CONTEXT_LINES: usize = 3;
+
+/// Flags and arguments of `diff`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DiffArgs {
+    /// Print only the names of changed keys
+    #[arg(long)]
+    keys_only: bool,
+    /// A prefix, which may be empty, and one or two revisions
+    #[arg(value_name = "PREFIX OLD [NEW]")]
+    arguments: Vec<OsString>,
+}
+
+/// A key that differs between two revisions. At least one side has it.
+pub(crate) struct Difference {
+    /// The key before; `None` if it was created.
+    pub(crate) old: Option<KeyValue>,
+    /// The key after; `None` if it was deleted.
+    pub(crate) new: Option<KeyValue>,
+}
+
+impl Difference {
+    pub(crate) fn key(&self) -> &[u8] {
+        self.old.as_ref().or(self.new.as_ref()).map_or(&[], |kv| &kv.key)
+    }
+
+    /// `created`, `changed` or `deleted`.
+    pub(crate) fn kind(&self) -> &'static str {
+        match (&self.old, &self.new) {
+            (None, _) => "created",
+            (_, None) => "deleted",
+            _ => "changed",
+        }
+    }
+}
+
+/// Runs `diff`.
+pub(crate) async fn run(
+    args: &DiffArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (prefix, old, new) = match &args.arguments[..] {
+        [prefix, old] => (prefix, revision(old)?, 0),
+        [prefix, old, new] => (prefix, revision(old)?, revision(new)?),
+        _ => {
+            let text = "diff command needs a prefix and one or two revisions";
+            return Err(Error::BadArgs(text.to_owned()));
+        }
+    };
+    let (client, format) = client_and_format(flags)?;
+    let is_json = format.is_json()?;
+    let mut after = Side::new(&client, prefix, new);
+    // The first page determines the current revision.
+    after.peek().await?;
+    let mut before = Side::new(&client, prefix, old);
+    let mut list = Vec::new();
+    while let Some(mut difference) = next(&mut before, &mut after).await? {
+        if !args.keys_only {
+            fetch(&client, &mut difference.old, old).await?;
+            fetch(&client, &mut difference.new, after.pages.revision()).await?;
+        }
+        if is_json {
+            list.push(describe(&difference));
+        } else if args.keys_only {
+            writeln!(out, "{} {}", difference.kind(), readable(difference.key()))?;
+        } else {
+            show(&difference, out)?;
+        }
+    }
+    if is_json {
+        let from = old;
+        let to = after.pages.revision();
+        writeln!(out, "{}", json!({ "from": from, "to": to, "differences": list }))?;
+    }
+    Ok(())
+}
+
+fn revision(text: &OsString) -> Result<i64, Error> {
+    let revision = go::parse_int(&text.to_string_lossy(), 10).map_err(Error::BadArgs)?;
+    match revision {
+        1.. => Ok(revision),
+        _ => Err(Error::BadArgs(format!("{revision} is not a revision; the first one is 1"))),
+    }
+}
+
+/// The keys at one revision, sorted.
+struct Side<'a> {
+    pages: Pages<'a>,
+    page: std::vec::IntoIter<KeyValue>,
+}
+
+impl<'a> Side<'a> {
+    fn new(client: &'a Client, prefix: &OsString, revision: i64) -> Self {
+        Self { pages: Pages::of_prefix(client, prefix, revision), page: Vec::new().into_iter() }
+    }
+
+    async fn peek(&mut self) -> Result<Option<&KeyValue>, Error> {
+        if self.page.as_slice().is_empty()
+            && let Some(page) = self.pages.next().await?
+        {
+            self.page = page.into_iter();
+        }
+        Ok(self.page.as_slice().first())
+    }
+}
+
+/// Finds the next key that differs.
+async fn next(before: &mut Side<'_>, after: &mut Side<'_>) -> Result<Option<Difference>, Error> {
+    loop {
+        let old = before.peek().await?;
+        let new = after.peek().await?;
+        let (takes_old, takes_new) = match (old, new) {
+            (None, None) => return Ok(None),
+            (Some(old), Some(new)) => (old.key <= new.key, new.key <= old.key),
+            (old, new) => (old.is_some(), new.is_some()),
+        };
+        let is_same = takes_old
+            && takes_new
+            && old.map(|kv| kv.mod_revision) == new.map(|kv| kv.mod_revision);
+        let old = takes_old.then(|| before.page.next()).flatten();
+        let new = takes_new.then(|| after.page.next()).flatten();
+        if !is_same {
+            return Ok(Some(Difference { old, new }));
+        }
+    }
+}
+
+/// Reads the value.
+async fn fetch(client: &Client, kv: &mut Option<KeyValue>, revision: i64) -> Result<(), Error> {
+    if let Some(kv) = kv {
+        let request = RangeRequest { key: kv.key.clone(), revision, ..RangeRequest::default() };
+        if let Some(whole) = range(client, &request, false).await?.kvs.pop() {
+            *kv = whole;
+        }
+    }
+    Ok(())
+}
+
+fn describe(difference: &Difference) -> Value {
+    let side = |kv: &KeyValue| {
+        json!({
+            "value": STANDARD.encode(&kv.value),
+            "mod_revision": kv.mod_revision,
+            "version": kv.version,
+            "lease": kv.lease,
+        })
+    };
+    json!({
+        "key": STANDARD.encode(difference.key()),
+        "name": readable(difference.key()),
+        "kind": difference.kind(),
+        "old": difference.old.as_ref().map(side),
+        "new": difference.new.as_ref().map(side),
+    })
+}
+
+/// Writes one difference in the format of `diff -u`.
+pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), Error> {
+    let is_painted = paint::is_wanted();
+    let name = readable(difference.key());
+    let head = |kv: &Option<KeyValue>| match kv {
+        // An import has not written it yet.
+        Some(kv) if kv.mod_revision == 0 => name.clone(),
+        Some(kv) => format!("{name}\trevision {}", kv.mod_revision),
+        None => "/dev/null".to_owned(),
+    };
+    writeln!(out, "{}", Paint::Bad.on(&format!("--- {}", head(&difference.old)), is_painted))?;
+    writeln!(out, "{}", Paint::Good.on(&format!("+++ {}", head(&difference.new)), is_painted))?;
+    let bytes = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| kv.value.clone()).unwrap_or_default();
+    let old = bytes(&difference.old);
+    let new = bytes(&difference.new);
+    let (Ok(old), Ok(new)) = (str::from_utf8(&old), str::from_utf8(&new)) else {
+        let old = old.len();
+        let new = new.len();
+        writeln!(out, "The values are not text: {} before, {new} after", counted(old, "byte"))?;
+        return Ok(());
+    };
+    // Most values have no final newline. A missing one is mentioned only if the other side has one.
+    let tells_end =
+        !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
+    let lines = TextDiff::from_lines(old, new);
+    for hunk in lines.unified_diff().context_radius(CONTEXT_LINES).iter_hunks() {
+        writeln!(out, "{}", Paint::Faint.on(&hunk.header().to_string(), is_painted))?;
+        for change in hunk.iter_changes() {
+            let line = harmless(change.value().as_bytes());
+            let line = line.trim_end_matches('\n');
+            let line = match change.tag() {
+                ChangeTag::Delete => Paint::Bad.on(&format!("-{line}"), is_painted),
+                ChangeTag::Insert => Paint::Good.on(&format!("+{line}"), is_painted),
+                ChangeTag::Equal => format!(" {line}"),
+            };
+            writeln!(out, "{line}")?;
+            if tells_end && change.missing_newline() {
+                writeln!(out, "\\ No newline at end of file")?;
+            }
+        }
+    }
+    Ok(())
+}

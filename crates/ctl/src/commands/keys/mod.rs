@@ -1,0 +1,19 @@
+//! Commands that read, write and watch keys.
+//!
+//! - [`kv`]: `get`, `put`, `del` and `compaction`
+//! - [`follow`]: `get --watch`
+//! - [`txn`]: `txn` and its input language
+//! - [`watch`]: `watch`
+//! - [`browse`]: `ls` and `tree`
+//! - [`edit`]: `edit`
+//! - [`diff`]: `diff`
+//! - [`transfer`]: `export` and `import`
+
+pub(crate) mod browse;
+pub(crate) mod diff;
+pub(crate) mod edit;
+pub(crate) mod follow;
+pub(crate) mod kv;
+pub(crate) mod transfer;
+pub(crate) mod txn;
+pub(crate) mod watch;

@@ -1,0 +1,318 @@
+//! The file format of `export` and `import`: a mapping from keys to values, as YAML or JSON.
+//!
+//! ```yaml
+//! /app/color: blue
+//! /app/motd: |
+//!   Hello
+//!   world
+//! /app/logo: {base64: iVBORw0KGgo=}
+//! ```
+//! A value that is not text is written as a mapping that contains its base64. All other values are strings, even `3`
+//! and `true`.
+
+use std::io::Write;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use saphyr_parser::{Event, Parser, ScanError, Span, StrInput};
+
+use crate::error::Error;
+use crate::terminal::paint::readable;
+
+/// The name in the mapping of a value that is not text.
+const BASE64: &str = "base64";
+
+/// YAML requires a `?` before longer keys. The limit is 1024 characters.
+const PLAIN_KEY_BYTES_MAX: usize = 1000;
+
+/// Plain words that YAML parsers read as something other than a string.
+const TYPED_WORDS: [&str; 10] =
+    ["true", "false", "yes", "no", "on", "off", "y", "n", "null", "nan"];
+
+/// How to write a document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    /// As little punctuation as possible.
+    Yaml,
+    /// One key per line.
+    Json,
+}
+
+/// Writes a document key by key.
+pub(super) struct Writer<'a> {
+    style: Style,
+    is_empty: bool,
+    out: &'a mut dyn Write,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(style: Style, out: &'a mut dyn Write) -> Writer<'a> {
+        Writer { style, is_empty: true, out }
+    }
+
+    pub(super) fn write(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let Some(name) = printable(key) else {
+            let text = format!("the key {} is not text and cannot be exported", readable(key));
+            return Err(Error::General(text));
+        };
+        match self.style {
+            Style::Json => {
+                let start = if self.is_empty { "{\n" } else { ",\n" };
+                write!(self.out, "{start}  {}: {}", quoted(name), json_value(value))?;
+            }
+            Style::Yaml => {
+                let name = if is_plain(name) { name.to_owned() } else { quoted(name) };
+                let value = yaml_value(value);
+                if name.len() > PLAIN_KEY_BYTES_MAX {
+                    writeln!(self.out, "? {name}\n: {value}")?;
+                } else {
+                    writeln!(self.out, "{name}: {value}")?;
+                }
+            }
+        }
+        self.is_empty = false;
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> Result<(), Error> {
+        let end = match (self.style, self.is_empty) {
+            (Style::Yaml, false) => "",
+            (Style::Json, false) => "\n}\n",
+            (_, true) => "{}\n",
+        };
+        Ok(self.out.write_all(end.as_bytes())?)
+    }
+}
+
+/// The bytes as text, unless they contain characters that a parser refuses or changes.
+fn printable(bytes: &[u8]) -> Option<&str> {
+    let is_altered = |c: char| matches!(c, '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}'..='\u{ffff}' | '\u{feff}');
+    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_altered))
+}
+
+/// A JSON string, which is also a YAML string in double quotes.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn json_value(value: &[u8]) -> String {
+    match printable(value) {
+        Some(text) => quoted(text),
+        None => format!("{{{}: {}}}", quoted(BASE64), quoted(&STANDARD.encode(value))),
+    }
+}
+
+fn yaml_value(value: &[u8]) -> String {
+    match printable(value) {
+        Some(text) if is_plain(text) => text.to_owned(),
+        Some(text) if is_block(text) => {
+            let (mark, lines) = match text.strip_suffix('\n') {
+                Some(lines) => ("|", lines),
+                None => ("|-", text),
+            };
+            let lines = lines.split('\n');
+            let lines = lines
+                .map(|line| if line.is_empty() { "\n".to_owned() } else { format!("\n  {line}") });
+            format!("{mark}{}", lines.collect::<String>())
+        }
+        Some(text) => quoted(text),
+        None => format!("{{{BASE64}: {}}}", quoted(&STANDARD.encode(value))),
+    }
+}
+
+/// Whether YAML reads the bare text as a string.
+fn is_plain(text: &str) -> bool {
+    let is_first = |c: char| c.is_alphabetic() || c == '/' || c == '_';
+    let is_inner = |c: char| c.is_alphanumeric() || "/_.-+@%=".contains(c);
+    text.starts_with(is_first)
+        && text.chars().all(is_inner)
+        && !TYPED_WORDS.contains(&text.to_lowercase().as_str())
+}
+
+/// Whether a parser returns the text unchanged if it is written as a block of lines.
+fn is_block(text: &str) -> bool {
+    let lines = text.strip_suffix('\n').unwrap_or(text);
+    lines.contains('\n')
+        && !text.starts_with(char::is_whitespace)
+        && !text.contains(|c: char| c.is_control() && c != '\n' && c != '\t')
+        && !lines.ends_with('\n')
+        && lines.split('\n').all(|line| line.is_empty() || !line.trim().is_empty())
+}
+
+/// Reads a document. Errors name the line.
+pub(super) fn parse(text: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+    let mut reader = Reader { parser: Parser::new_from_str(text), line: 1 };
+    loop {
+        match reader.next()? {
+            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
+            Event::MappingStart(..) => break,
+            Event::StreamEnd => return Ok(Vec::new()),
+            _ => return Err(reader.error("expected `key: value`")),
+        }
+    }
+    let mut pairs = Vec::new();
+    while let Some(key) = reader.key()? {
+        let value = reader.value(&key)?;
+        pairs.push((key.into(), value));
+    }
+    loop {
+        match reader.next()? {
+            Event::StreamEnd => return Ok(pairs),
+            Event::DocumentEnd | Event::Nothing => {}
+            _ => return Err(reader.error("only one document per file is supported")),
+        }
+    }
+}
+
+struct Reader<'t> {
+    parser: Parser<'t, StrInput<'t>>,
+    line: usize,
+}
+
+impl<'t> Reader<'t> {
+    fn next(&mut self) -> Result<Event<'t>, String> {
+        match self.parser.next_event() {
+            Some(Ok((event, Span { start, .. }))) => {
+                self.line = start.line();
+                Ok(event)
+            }
+            Some(Err(error)) => Err(describe(&error)),
+            None => Ok(Event::StreamEnd),
+        }
+    }
+
+    fn error(&self, reason: &str) -> String {
+        format!("line {}: {reason}", self.line)
+    }
+
+    /// The next key of a mapping; `None` at its end.
+    fn key(&mut self) -> Result<Option<String>, String> {
+        match self.next()? {
+            Event::MappingEnd => Ok(None),
+            Event::Scalar(text, ..) if text.is_empty() => Err(self.error("the key is empty")),
+            Event::Scalar(text, ..) => Ok(Some(text.into_owned())),
+            _ => Err(self.error("a key must be text")),
+        }
+    }
+
+    /// The value that follows `key`.
+    fn value(&mut self, key: &str) -> Result<Bytes, String> {
+        match self.next()? {
+            Event::Scalar(text, ..) => Ok(text.into_owned().into()),
+            Event::MappingStart(..) => {
+                let expected = format!("the value of {key} must be text or {{{BASE64}: ...}}");
+                if self.key()?.as_deref() != Some(BASE64) {
+                    return Err(self.error(&expected));
+                }
+                let Event::Scalar(text, ..) = self.next()? else {
+                    return Err(self.error(&expected));
+                };
+                let value =
+                    STANDARD.decode(text.trim()).map_err(|error| self.error(&error.to_string()))?;
+                match self.next()? {
+                    Event::MappingEnd => Ok(value.into()),
+                    _ => Err(self.error(&expected)),
+                }
+            }
+            _ => Err(self.error(&format!("the value of {key} must be text"))),
+        }
+    }
+}
+
+fn describe(error: &ScanError) -> String {
+    format!("line {}: {}", error.marker().line(), error.info())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(style: Style, pairs: &[(&str, &[u8])]) -> String {
+        let mut out = Vec::new();
+        let mut writer = Writer::new(style, &mut out);
+        pairs.iter().for_each(|(key, value)| writer.write(key.as_bytes(), value).unwrap());
+        writer.finish().unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn documents_round_trip() {
+        let texts = [
+            "",
+            " ",
+            "a",
+            "3",
+            "true",
+            "No",
+            "~",
+            "a: b",
+            "# a",
+            "- a",
+            "a # b",
+            "'a'",
+            "\"a\"",
+            "\\",
+            "|",
+            "{}",
+            "a\n",
+            "\n",
+            "a\nb",
+            "a\nb\n",
+            "a\n\nb\n",
+            "a\n\n",
+            " a\nb",
+            "a\n  b",
+            "a\n \nb",
+            "a\tb\nc\t",
+            "a\r\nb",
+            "\u{1}",
+            "é😀\nü",
+            "\u{7f}",
+            "\u{85}",
+            "\u{feff}a",
+            "%a",
+            "@a",
+            "a:",
+            "key: |\n  x",
+            "---",
+            "...",
+            "a\n---\nb",
+            "\ttab\nline",
+        ];
+        let names: Vec<String> = (0..).take(texts.len()).map(|n| format!("/k/{n}: #\"")).collect();
+        let mut pairs: Vec<(&str, &[u8])> =
+            names.iter().zip(texts).map(|(name, text)| (&name[..], text.as_bytes())).collect();
+        pairs.push(("/binary", b"\xff\0"));
+        let long = ["/long/".to_owned() + &"x".repeat(5000), "é\"".repeat(800)];
+        pairs.extend([(&long[0][..], &b"a\nb"[..]), (&long[1], b"true")]);
+        let expected: Vec<(Bytes, Bytes)> = pairs
+            .iter()
+            .map(|(key, value)| (key.to_string().into(), Bytes::copy_from_slice(value)))
+            .collect();
+        for style in [Style::Yaml, Style::Json] {
+            let text = written(style, &pairs);
+            assert_eq!(parse(&text).unwrap(), expected, "{text}");
+        }
+        assert!(parse(&written(Style::Yaml, &[])).unwrap().is_empty());
+    }
+
+    #[test]
+    fn yaml_is_quoted_only_if_necessary() {
+        let text = written(Style::Yaml, &[("/a/b", b"blue"), ("/a/c", b"x\ny\n"), ("/a/d", b"3")]);
+        assert_eq!(text, "/a/b: blue\n/a/c: |\n  x\n  y\n/a/d: \"3\"\n");
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (text, reason) in [
+            ("a: b\nc: [1]", "line 2: the value of c must be text"),
+            ("a: {b: c}", "line 1: the value of a must be text or {base64: ...}"),
+            ("- a", "line 1: expected `key: value`"),
+            ("a: b\n---\nc: d", "line 2: only one document per file is supported"),
+        ] {
+            assert_eq!(parse(text).unwrap_err(), reason, "{text}");
+        }
+        assert!(parse("a: 'b").unwrap_err().starts_with("line "));
+    }
+}

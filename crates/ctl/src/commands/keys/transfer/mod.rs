@@ -1,0 +1,288 @@
+//! `export` and `import`: keys as a YAML or JSON file, to edit, review and keep in version control.
+//!
+//! - [`document`]: the file format
+//! - [`plan`]: what an import changes, and the transactions that do it
+
+mod document;
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_etcd_files::text;
+use quorate_proto::etcdserverpb::RangeRequest;
+
+use self::plan::Plan;
+use crate::client_and_format;
+use crate::commands::keys::kv::{key_range, range};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::print::Format;
+use crate::terminal::paint::{counted, readable};
+
+/// Long help of `export`.
+pub(crate) const EXPORT_HELP: &str = "\
+Writes all keys that begin with PREFIX, with their values, as YAML or with `-w json` as JSON.
+
+The file is meant for people: edit it, review it, keep it in version control, and apply it with `import`. Keys with a \
+lease are left out, because they would never expire after an import. Use `snapshot save` for backups.";
+
+/// Long help of `import`.
+pub(crate) const IMPORT_HELP: &str = "\
+Writes the keys of exported files, after showing what changes and asking for confirmation.
+
+FILE may be a folder, of which all .yaml, .yml and .json files are read, also in subfolders, or - for standard input. \
+Keys that are not in the files are kept, unless --prune names a prefix. Up to 100 changes are one transaction. If another client changes one \
+of the keys meanwhile, nothing of that transaction is applied.
+
+  quoratectl export /app/ > app.yaml
+  quoratectl import app.yaml --prune=/app/";
+
+/// Keys per page of an export.
+const PAGE_KEYS: i64 = 1000;
+
+/// Arguments of `export`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportArgs {
+    /// Read the store at this revision; 0 is the current one
+    #[arg(long, default_value = "0", value_parser = crate::flags::parse_int)]
+    rev: i64,
+    /// Only keys that begin with this; '' for all
+    #[arg(value_name = "PREFIX")]
+    prefix: OsString,
+}
+
+/// Arguments of `import`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ImportArgs {
+    /// Delete keys that begin with this and are not in the files
+    #[arg(long, value_name = "PREFIX")]
+    prune: Option<OsString>,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Apply the changes without asking
+    #[arg(long, short = 'y')]
+    yes: bool,
+    /// Exported files, folders, or - for standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+}
+
+/// Runs `export`.
+pub(crate) async fn export(
+    args: &ExportArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let style = match format {
+        Format::Simple => document::Style::Yaml,
+        Format::Json => document::Style::Json,
+        _ => {
+            let text = "export writes YAML by default, and JSON with -w json";
+            return Err(Error::BadFeature(text.to_owned()));
+        }
+    };
+    let (key, range_end) = key_range(&args.prefix, None, true, false);
+    let mut request = RangeRequest {
+        key,
+        range_end,
+        revision: args.rev,
+        limit: PAGE_KEYS,
+        ..RangeRequest::default()
+    };
+    // Written only when it is complete, because `import --prune` deletes keys that are not in the file.
+    let mut text = Vec::new();
+    let mut writer = document::Writer::new(style, &mut text);
+    let mut leased = 0_u64;
+    loop {
+        let page = range(&client, &request, false).await?;
+        // Later pages show the same revision.
+        if request.revision == 0 {
+            request.revision = page.header.map_or(0, |header| header.revision);
+        }
+        for kv in &page.kvs {
+            if kv.lease == 0 { writer.write(&kv.key, &kv.value)? } else { leased += 1 }
+        }
+        match page.kvs.last() {
+            Some(last) if page.more => request.key = [&last.key[..], b"\0"].concat().into(),
+            _ => break,
+        }
+    }
+    writer.finish()?;
+    out.write_all(&text)?;
+    if leased > 0 {
+        eprintln!("Left out {} with a lease.", counted(leased, "key"));
+    }
+    Ok(())
+}
+
+/// Runs `import`.
+pub(crate) async fn import(
+    args: &ImportArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    args.files.iter().try_for_each(crate::local::check)?;
+    let wanted = read_all(&args.files)?;
+    if let Some(prefix) = &args.prune {
+        check_prune(&wanted, prefix.as_bytes())?;
+    }
+    let (client, format) = client_and_format(flags)?;
+    if format != Format::Simple {
+        return Err(Error::BadFeature("import prints only the format simple".to_owned()));
+    }
+    let plan = Plan::new(&client, &wanted, args.prune.as_ref()).await?;
+    plan.show(out)?;
+    out.flush()?;
+    if args.dry_run || plan.is_empty() {
+        return Ok(());
+    }
+    if !args.yes && !confirm()? {
+        return Err(Error::General("nothing was changed".to_owned()));
+    }
+    let applied = plan.apply(&client).await?;
+    writeln!(out, "Applied {}", counted(applied, "change"))?;
+    Ok(())
+}
+
+/// Refuses to delete all keys with a prefix, because an empty file is more likely the result of a failed export.
+fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Error> {
+    if wanted.keys().any(|key| key.starts_with(prefix)) {
+        return Ok(());
+    }
+    let prefix = readable(prefix);
+    Err(Error::General(format!(
+        "no key in the files begins with {prefix:?}, so --prune would delete all that do; nothing was changed. To \
+         delete them, use `quoratectl del --prefix {prefix:?}`"
+    )))
+}
+
+/// Asks whether to apply the changes.
+fn confirm() -> Result<bool, Error> {
+    if !io::stdin().is_terminal() {
+        let text = "--yes is needed to apply changes without a terminal; nothing was changed";
+        return Err(Error::BadArgs(text.to_owned()));
+    }
+    eprint!("Apply these changes? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// The keys of all files. A key that is in two of them is an error.
+fn read_all(paths: &[PathBuf]) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+    let mut all = BTreeMap::new();
+    for path in paths {
+        for file in files_of(path)? {
+            let pairs = read(&file)?;
+            for (key, value) in pairs {
+                if all.insert(key.clone(), value).is_some() {
+                    let key = readable(&key);
+                    let text = format!("{}: duplicate key {key}", file.display());
+                    return Err(Error::General(text));
+                }
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// The file itself, or the exported files in a folder and its subfolders.
+fn files_of(path: &Path) -> Result<Vec<PathBuf>, Error> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    search(path, &mut BTreeSet::new(), &mut files)?;
+    if files.is_empty() {
+        let text = format!("{}: no .yaml, .yml or .json files", path.display());
+        return Err(Error::General(text));
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Adds the exported files below `folder`. Hidden folders, such as `.git`, are skipped. Links are followed, but no
+/// folder is read twice.
+fn search(
+    folder: &Path,
+    seen: &mut BTreeSet<PathBuf>,
+    files: &mut Vec<PathBuf>,
+) -> Result<(), Error> {
+    let failed = |error| Error::General(format!("{}: {error}", folder.display()));
+    if !seen.insert(folder.canonicalize().map_err(failed)?) {
+        return Ok(());
+    }
+    for entry in fs::read_dir(folder).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let path = entry.path();
+        if path.is_dir() {
+            if !entry.file_name().as_bytes().starts_with(b".") {
+                search(&path, seen, files)?;
+            }
+            continue;
+        }
+        let kind = path.extension().map(|kind| kind.to_ascii_lowercase());
+        if kind.is_some_and(|kind| kind == "yaml" || kind == "yml" || kind == "json") {
+            files.push(path);
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let bytes = if path == Path::new("-") {
+        let mut bytes = Vec::new();
+        io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+    } else {
+        fs::read(path)
+    };
+    let failed =
+        |reason: &dyn std::fmt::Display| Error::General(format!("{}: {reason}", path.display()));
+    let text = bytes.and_then(|bytes| text::read(&bytes)).map_err(|error| failed(&error))?;
+    document::parse(&text).map_err(|reason| failed(&reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folders_are_read_with_their_subfolders() {
+        let folder = tempfile::tempdir().unwrap();
+        let keys = || read_all(&[folder.path().to_owned()]).map(|all| all.into_keys().collect());
+        let write = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write("README.md", "");
+        let error = keys().map(|keys: Vec<Bytes>| keys).unwrap_err().to_string();
+        assert!(error.contains("no .yaml"), "{error}");
+        write("a.yaml", "/a: 1");
+        write("team/b.YML", "/b: 1");
+        write("team/deep/c.json", r#"{"/c": "1"}"#);
+        write(".git/d.yaml", "/d: 1");
+        // A link to the folder itself.
+        std::os::unix::fs::symlink(folder.path(), folder.path().join("team/all")).unwrap();
+        assert_eq!(keys().unwrap(), ["/a", "/b", "/c"]);
+    }
+
+    #[test]
+    fn prune_needs_a_key_with_the_prefix() {
+        let wanted = |text: &str| document::parse(text).unwrap().into_iter().collect();
+        for text in ["", "{}", "# empty", "/other: 1"] {
+            let error = check_prune(&wanted(text), b"/app/").unwrap_err().to_string();
+            assert!(error.contains("nothing was changed"), "{text}: {error}");
+        }
+        check_prune(&wanted("/app/a: 1"), b"/app/").unwrap();
+    }
+}

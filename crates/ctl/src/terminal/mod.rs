@@ -1,0 +1,13 @@
+//! The terminal and the process: input, colours, signals and child processes.
+//!
+//! - [`input`]: password prompts and single key presses
+//! - [`paint`]: colours, plurals, and escaping of untrusted bytes
+//! - [`signals`]: SIGINT and SIGTERM
+//! - [`program`]: runs the programs of `watch` and `lock`
+
+mod input;
+pub(crate) mod paint;
+pub(crate) mod program;
+pub(crate) mod signals;
+
+pub(crate) use self::input::{Keys, ask_hidden};
