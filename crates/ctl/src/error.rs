@@ -5,8 +5,10 @@ use std::path::Path;
 
 use tonic::{Code, Status};
 
-use crate::client::metrics::NO_LEADER;
 use crate::hints;
+
+/// What a member without a leader reports in its status.
+pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use crate::error::Error;
 use crate::{go, hints};
@@ -98,6 +98,15 @@ pub(crate) fn parse_int(text: &str) -> Result<i64, String> {
 /// Parses an integer that is not negative.
 pub(crate) fn parse_uint(text: &str) -> Result<u64, String> {
     go::parse_uint(text, 10)
+}
+
+/// Parses an integer above zero.
+pub(crate) fn parse_positive(text: &str) -> Result<usize, String> {
+    let number = parse_int(text)?;
+    usize::try_from(number)
+        .ok()
+        .filter(|number| *number > 0)
+        .ok_or_else(|| format!("want a number above zero, got {number}"))
 }
 
 /// Help for the flags of every command.
@@ -229,8 +238,7 @@ pub(crate) fn verb<'a>(command: &'a Command, arguments: &[OsString]) -> Option<&
 
 /// The global flags of the environment and of `words`, which need not be a complete command line; `None` if a value is
 /// invalid.
-pub(crate) fn of_words(words: &[String]) -> Option<GlobalFlags> {
-    let command = with_pflag_syntax(crate::Cli::command());
+pub(crate) fn global_flags_in(command: Command, words: &[String]) -> Option<GlobalFlags> {
     let mut given = vec!["quoratectl".to_owned()];
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -394,8 +402,16 @@ pub(crate) fn unknown_subcommand(error: &clap::Error, group: &Command) -> Option
     Some(Error::Usage { text, hint: Some(hints::for_subcommand(error, group)) })
 }
 
+/// The global flags of `words`, for tests.
+#[cfg(test)]
+pub(crate) fn of_words(words: &[String]) -> Option<GlobalFlags> {
+    global_flags_in(crate::command(), words)
+}
+
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
     use crate::Cli;
 

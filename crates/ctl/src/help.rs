@@ -5,32 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 use crate::error::Error;
-
-/// All commands by topic, in the order in which new users need them.
-pub(crate) const TOPICS: [(&str, &[&str]); 6] = [
-    (
-        "Keys",
-        &[
-            "get",
-            "put",
-            "del",
-            "txn",
-            "watch",
-            "ls",
-            "tree",
-            "edit",
-            "diff",
-            "export",
-            "import",
-            "compaction",
-        ],
-    ),
-    ("Coordination", &["lock", "locks", "elect", "lease"]),
-    ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
-    ("Access", &["auth", "user", "role", "cert", "dynamodb"]),
-    ("Backup", &["snapshot", "backup", "migrate", "make-mirror", "hashkv"]),
-    ("Other", &["zookeeper", "check", "bench", "completion", "options", "version", "help"]),
-];
+use crate::hints::TOPICS;
 
 /// The first and the last lines of the overview.
 const BEGIN: &str = "\

@@ -4,7 +4,31 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::help::TOPICS;
+/// All commands by topic, in the order in which new users need them.
+pub(crate) const TOPICS: [(&str, &[&str]); 6] = [
+    (
+        "Keys",
+        &[
+            "get",
+            "put",
+            "del",
+            "txn",
+            "watch",
+            "ls",
+            "tree",
+            "edit",
+            "diff",
+            "export",
+            "import",
+            "compaction",
+        ],
+    ),
+    ("Coordination", &["lock", "locks", "elect", "lease"]),
+    ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
+    ("Access", &["auth", "user", "role", "cert", "dynamodb"]),
+    ("Backup", &["snapshot", "backup", "migrate", "make-mirror", "hashkv"]),
+    ("Other", &["zookeeper", "check", "bench", "completion", "options", "version", "help"]),
+];
 
 /// Commands of other tools (redis-cli, consul, kubectl, zkCli, etcd's v2 API), and ours for the same purpose.
 const OTHER_TOOLS: [(&str, &str); 38] = [

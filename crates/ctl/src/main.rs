@@ -1,17 +1,20 @@
 //! `quoratectl`: the command-line client.
 //!
 //! It uses the etcd v3 API, so it works with Quorate and etcd. Scripts can use it in place of etcdctl: commands, flags,
-//! variables, standard output and exit codes are the same to the byte (`tests/interop/ctl_compare.sh`). Commands that
-//! etcdctl lacks are for operators ([`backup`], [`mod@bench`], [`cert`], [`migrate`], [`top`]) and for people at a
-//! terminal ([`browse`], [`diff`], [`edit`], [`follow`], [`locks`], [`transfer`]). [`zookeeper`] is for ZooKeeper's
-//! clients.
+//! variables, standard output and exit codes are identical (`tests/interop/ctl_compare.sh`). It also has commands that
+//! etcdctl lacks, such as `backup`, `migrate`, `top` and `ls`.
 //!
-//! A command turns its flags into a request ([`kv`], [`txn`], [`lease`], [`endpoint`], [`member`], [`move_leader`],
-//! [`alarm`], [`user`], [`role`], [`auth`]). [`client`] sends it to a member, over a connection of [`dial`] and
-//! [`tls`], and [`mod@print`] writes the response in the requested format.
+//! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
+//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format. They use:
 //!
-//! [`watch`], [`lock`] and [`elect`] run until they are stopped. Their [`watcher`] and [`keep_alive`] reconnect when a
-//! member fails. [`candidate`] implements the queue that locks and elections of all etcd clients share.
+//! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
+//! - [`help`]: the overview of all commands
+//! - [`error`]: errors with etcdctl's texts and exit codes
+//! - [`hints`]: suggestions that are printed below an error
+//! - [`terminal`]: prompts, colours, progress, signals and child processes
+//! - [`go`]: strings, numbers, durations and sizes in Go's formats
+//! - [`calendar`]: timestamps as text
+//! - [`local`]: refuses URLs where a path is expected
 
 mod calendar;
 mod client;
@@ -34,7 +37,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::{Client, discovery};
+use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks};
@@ -44,7 +47,6 @@ use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Format, Printer};
 use crate::terminal::paint;
 
 #[global_allocator]
@@ -221,9 +223,14 @@ fn main() -> ExitCode {
     }
 }
 
+/// The definition of the command line, with etcdctl's flag syntax.
+fn command() -> clap::Command {
+    flags::with_pflag_syntax(Cli::command())
+}
+
 /// Parses the command line; `None` if it asked for help, which is then written.
 fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
-    let command = flags::with_pflag_syntax(Cli::command());
+    let command = command();
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.is_empty() {
         arguments.push(OsString::from("quoratectl"));
@@ -258,7 +265,6 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(out, "API version: 3.7")?;
         return Ok(());
     }
-    let command = || flags::with_pflag_syntax(Cli::command());
     match &cli.verb {
         Verb::Options { .. } => return Ok(write!(out, "{}", flags::help(&command()))?),
         Verb::Help { arguments } => {
@@ -313,7 +319,7 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Hashkv(args) => snapshot::hashkv(&args, flags, out),
         Verb::Defrag(args) => snapshot::defrag(&args, flags, out).await,
         Verb::Bench(args) => bench::run(&args, flags, out).await,
-        Verb::Complete { words } => completion::complete(&words, flags, out).await,
+        Verb::Complete { words } => completion::complete(command(), &words, flags, out).await,
         // `run` has handled them.
         Verb::Cert(_)
         | Verb::Completion(_)
@@ -321,15 +327,4 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         | Verb::Options { .. }
         | Verb::Version { .. } => Ok(()),
     }
-}
-
-/// Creates the client and parses the output format, with errors in etcdctl's order.
-fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
-    let format = Format::parse(&flags.write_out)?;
-    Ok((Client::new(flags)?, format))
-}
-
-/// Creates a printer according to the global flags.
-fn printer<'a>(format: Format, flags: &GlobalFlags, out: &'a mut dyn Write) -> Printer<'a> {
-    Printer { format, hex: flags.hex, value_only: false, out }
 }

@@ -24,10 +24,9 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::event::EventType;
 
 use crate::client::keep_alive::KeepAlive;
+use crate::client::range::prefix_end;
 use crate::client::watcher::{End, Leader, Watcher};
-use crate::client::{Client, Repeat};
-use crate::commands::coordination::lease;
-use crate::commands::keys::kv::prefix_end;
+use crate::client::{Client, Repeat, lease};
 use crate::error::Error;
 
 /// Default TTL of a candidate's lease in seconds.

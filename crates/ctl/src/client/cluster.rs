@@ -12,21 +12,24 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
-use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, StatusResponse};
 use tokio::time::timeout;
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, TimeoutExpired};
 
+use super::credentials::{Credentials, credentials};
+use super::session::Session;
 use crate::client::dial::{Address, Dialer, TlsMode};
 use crate::client::metrics::{self, MetricsPage};
 use crate::client::{quorum, tls};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::{hints, terminal};
+use crate::hints;
 
 /// etcd refuses more frequent pings. As in grpc-go, a shorter interval is raised silently.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
@@ -101,37 +104,6 @@ struct Target {
     settings: Endpoint,
     /// Why the last attempt of the current call could not reach it.
     failure: RefCell<Option<String>>,
-}
-
-/// The credentials of the user.
-#[derive(Clone)]
-enum Credentials {
-    Anonymous,
-    Token(String),
-    Password { user: String, password: String },
-}
-
-/// A connection to one member, with the token for its calls.
-#[derive(Clone)]
-pub(crate) struct Session {
-    /// The HTTP/2 connection.
-    pub(crate) channel: Channel,
-    /// Index of its endpoint on the command line.
-    pub(crate) endpoint: usize,
-    token: Option<MetadataValue<Ascii>>,
-}
-
-impl Session {
-    /// Wraps a message in a request with the metadata of every call.
-    pub(crate) fn request<M>(&self, message: M) -> Request<M> {
-        let mut request = Request::new(message);
-        let metadata = request.metadata_mut();
-        metadata.insert("client-api-version", MetadataValue::from_static("3.7"));
-        if let Some(token) = &self.token {
-            metadata.insert("token", token.clone());
-        }
-        request
-    }
 }
 
 impl Client {
@@ -214,11 +186,11 @@ impl Client {
         let is_late = error.is_late();
         self.explain(is_late);
         if is_late && self.explains {
-            quorum::explain(self).await;
+            self.explain_timeout().await;
         }
         match error {
             Error::Rpc(status) if self.explains && status.message() == hints::NO_SPACE => {
-                Err(match metrics::full_disks(self).await {
+                Err(match self.full_disks().await {
                     Some(hint) => Error::DiskFull { status, hint },
                     None => Error::Rpc(status),
                 })
@@ -248,7 +220,7 @@ impl Client {
     }
 
     /// Prints a warning, unless it was printed before.
-    pub(crate) fn warn(&self, text: String) {
+    fn warn(&self, text: String) {
         if !self.warnings.borrow().contains(&text) {
             eprintln!("Warning: {text}");
             self.warnings.borrow_mut().insert(text);
@@ -279,6 +251,22 @@ impl Client {
         }
     }
 
+    /// Warns of the causes of a timeout that the members report, such as a lost majority.
+    async fn explain_timeout(&self) {
+        let pages = self.metrics().await;
+        let mut sessions = Vec::new();
+        // A login needs a majority, so it would only time out again.
+        if !self.has_password() {
+            let connect = |index| timeout(metrics::TIMEOUT, self.session_at(index));
+            let connected = join_all((0..self.endpoints.len()).map(connect)).await;
+            let named = |session: Session| (&self.endpoints[session.endpoint].name[..], session);
+            sessions.extend(connected.into_iter().flatten().flatten().map(named));
+        }
+        for warning in quorum::warnings(&pages, &sessions, self.has_password()).await {
+            self.warn(warning);
+        }
+    }
+
     /// Names of all endpoints.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &str> {
         self.endpoints.iter().map(|target| &target.name[..])
@@ -297,8 +285,23 @@ impl Client {
     }
 
     /// The `/metrics` of all endpoints that send them in time.
-    pub(crate) async fn metrics(&self) -> Vec<MetricsPage> {
+    async fn metrics(&self) -> Vec<MetricsPage> {
         metrics::read_all(self.endpoints.iter().map(|target| target.dialer.clone())).await
+    }
+
+    /// The endpoints with a full disk, one per line; `None` if there are none.
+    pub(crate) async fn full_disks(&self) -> Option<String> {
+        let pages = self.metrics().await;
+        let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
+        (!full.is_empty()).then(|| full.join("\n"))
+    }
+
+    /// Reads the status of the first endpoint from `/metrics`, if `error` means that a login lacked a majority.
+    pub(crate) async fn status_without_login(&self, error: &Error) -> Option<StatusResponse> {
+        if !(self.has_password() && error.is_late()) {
+            return None;
+        }
+        Some(MetricsPage(self.page("/metrics").await.ok()?).status())
     }
 
     /// Whether calls need a login with a password.
@@ -564,31 +567,4 @@ fn targets(addresses: &[&str], flags: &GlobalFlags) -> Result<Vec<Target>, Error
         targets.push(Target { name: (*name).to_owned(), dialer, settings, failure });
     }
     Ok(targets)
-}
-
-/// The flags with the password. Prompts for a missing password, so that the clients of a command do not prompt again.
-pub(crate) fn with_password(flags: &GlobalFlags) -> Result<GlobalFlags, Error> {
-    let (user, password) = match credentials(flags)? {
-        Credentials::Password { user, password } => (user, password),
-        Credentials::Token(_) | Credentials::Anonymous => Default::default(),
-    };
-    Ok(GlobalFlags { user, password, ..flags.clone() })
-}
-
-fn credentials(flags: &GlobalFlags) -> Result<Credentials, Error> {
-    if !flags.auth_jwt_token.is_empty() {
-        return Ok(Credentials::Token(flags.auth_jwt_token.clone()));
-    }
-    if flags.user.is_empty() {
-        return Ok(Credentials::Anonymous);
-    }
-    let (user, password) = match flags.user.split_once(':') {
-        _ if !flags.password.is_empty() => (flags.user.clone(), flags.password.clone()),
-        Some((user, password)) => (user.to_owned(), password.to_owned()),
-        None => (flags.user.clone(), terminal::ask_hidden("Password: ", &mut io::stdout())?),
-    };
-    if user.is_empty() || password.is_empty() {
-        return Ok(Credentials::Anonymous);
-    }
-    Ok(Credentials::Password { user, password })
 }

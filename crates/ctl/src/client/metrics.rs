@@ -7,15 +7,11 @@ use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
 use tokio::time::timeout;
 
-use crate::client::Client;
 use crate::client::dial::Dialer;
-use crate::error::Error;
+use crate::error::NO_LEADER;
 
 /// The metric whose labels describe a member of Quorate.
 pub(crate) const INFO: &str = "quorate_member_info";
-
-/// What a member without a leader reports in its status.
-pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// Members that take longer to send their page are left out.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
@@ -126,22 +122,7 @@ pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<Metri
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
 }
 
-/// The endpoints with a full disk, a line for each; `None` if there are none.
-pub(crate) async fn full_disks(client: &Client) -> Option<String> {
-    let pages = client.metrics().await;
-    let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
-    (!full.is_empty()).then(|| full.join("\n"))
-}
-
-/// Reads the status of the first endpoint from its page, if `error` means that a login failed for lack of a majority.
-pub(crate) async fn status_without_login(client: &Client, error: &Error) -> Option<StatusResponse> {
-    if !(client.has_password() && error.is_late()) {
-        return None;
-    }
-    Some(MetricsPage(client.page("/metrics").await.ok()?).status())
-}
-
-/// Whether a status comes from [`status_without_login`]. If so, calls that need a login would fail, too.
+/// Whether a status comes from `/metrics`, which has no term. If so, calls that need a login would fail, too.
 pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
     status.raft_term == 0
 }

@@ -7,8 +7,8 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
 
+use crate::client::range::{key_range, range};
 use crate::client::{Client, Repeat, Session};
-use crate::commands::keys::kv::{key_range, range};
 use crate::error::Error;
 
 /// Keys per page.

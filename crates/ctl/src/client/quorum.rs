@@ -8,8 +8,9 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{MemberListRequest, StatusRequest, StatusResponse};
 use tokio::time::timeout;
 
-use crate::client::metrics::{MetricsPage, NO_LEADER, TIMEOUT};
-use crate::client::{Client, Session};
+use crate::client::Session;
+use crate::client::metrics::{MetricsPage, TIMEOUT};
+use crate::error::NO_LEADER;
 
 /// What one member reports.
 struct Report {
@@ -26,10 +27,10 @@ impl Report {
 
     /// Requests the status from a member whose client port does not serve `/metrics`, as with
     /// `--listen-client-http-urls`. `None` if the member does not respond.
-    async fn from_call(client: &Client, session: &Session) -> Option<Report> {
+    async fn from_call(endpoint: &str, session: &Session) -> Option<Report> {
         let mut maintenance = MaintenanceClient::new(session.channel.clone());
         let status = timeout(TIMEOUT, maintenance.status(session.request(StatusRequest {}))).await;
-        let name = client.endpoints().nth(session.endpoint).unwrap_or_default().to_owned();
+        let name = endpoint.to_owned();
         Some(Report { name, status: status.ok()?.ok()?.into_inner(), members: None })
     }
 
@@ -42,31 +43,28 @@ impl Report {
     }
 }
 
-/// Prints warnings with the reasons for a timeout, as far as the endpoints know them.
-pub(crate) async fn explain(client: &Client) {
-    let pages = client.metrics().await;
+/// The causes of a timeout, as far as the members know them. `sessions` pairs each session with its endpoint.
+pub(super) async fn warnings(
+    pages: &[MetricsPage],
+    sessions: &[(&str, Session)],
+    has_password: bool,
+) -> Vec<String> {
     let mut reports: Vec<Report> = pages.iter().map(Report::from_page).collect();
+    if reports.is_empty() {
+        let calls = sessions.iter().map(|(endpoint, session)| Report::from_call(endpoint, session));
+        reports.extend(join_all(calls).await.into_iter().flatten());
+    }
     let mut voters = None;
-    if !client.has_password() {
-        let sessions = (0..client.endpoints().count()).map(|it| client.session_at(it));
-        let sessions = join_all(sessions.map(|session| timeout(TIMEOUT, session))).await;
-        let sessions: Vec<Session> = sessions.into_iter().flatten().flatten().collect();
-        if reports.is_empty() {
-            let calls = sessions.iter().map(|session| Report::from_call(client, session));
-            reports.extend(join_all(calls).await.into_iter().flatten());
-        }
-        for session in &sessions {
-            voters = voters.or(count_voters(session).await);
-        }
+    for (_, session) in sessions {
+        voters = voters.or(count_voters(session).await);
     }
-    for reason in reasons(&reports, voters) {
-        client.warn(reason);
-    }
-    if client.has_password() && !reports.is_empty() && !reports.iter().any(Report::has_leader) {
+    let mut warnings = reasons(&reports, voters);
+    if has_password && !reports.is_empty() && !reports.iter().any(Report::has_leader) {
         let text =
             "passwords can only be checked with a majority; client certificates work without one";
-        client.warn(text.to_owned());
+        warnings.push(text.to_owned());
     }
+    warnings
 }
 
 async fn count_voters(session: &Session) -> Option<usize> {

@@ -9,13 +9,12 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command, CommandFactory};
+use clap::{Arg, Args, Command};
 use clap_complete::{Shell, generate};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{AuthRoleListRequest, AuthUserListRequest, LeaseLeasesRequest};
 
-use crate::Cli;
 use crate::client::{Client, Repeat, Session};
 use crate::commands::cluster::member;
 use crate::commands::keys::browse;
@@ -171,11 +170,12 @@ struct Line {
 
 /// Runs `__complete`. Failures print nothing: they would end up in the command line.
 pub(crate) async fn complete(
+    command: Command,
     words: &[String],
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let line = parse(words);
+    let line = parse(command.clone(), words);
     let source = line.source();
     if source == Source::Files {
         writeln!(out, "{FILES}")?;
@@ -184,7 +184,7 @@ pub(crate) async fn complete(
     let mut flags = GlobalFlags {
         command_timeout: TIMEOUT,
         dial_timeout: TIMEOUT,
-        ..flags::of_words(words).unwrap_or_else(|| flags.clone())
+        ..flags::global_flags_in(command, words).unwrap_or_else(|| flags.clone())
     };
     if line.flag.as_deref() == Some("user") {
         // The user name is still being typed.
@@ -200,9 +200,8 @@ pub(crate) async fn complete(
     Ok(())
 }
 
-fn parse(words: &[String]) -> Line {
+fn parse(mut command: Command, words: &[String]) -> Line {
     let (last, before) = words.split_last().map_or(("", words), |(last, before)| (last, before));
-    let mut command = flags::with_pflag_syntax(Cli::command());
     // Adds the global flags to all commands.
     command.build();
     let mut path = Vec::new();
@@ -397,7 +396,7 @@ mod tests {
     use super::*;
 
     fn line(text: &str) -> Line {
-        parse(&text.split(' ').map(str::to_owned).collect::<Vec<_>>())
+        parse(crate::command(), &text.split(' ').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::commands::keys::{kv, txn};
+use crate::client::range::prefix_end;
+use crate::commands::keys::txn;
 use crate::fuzz::fuzz;
 use crate::go;
 
@@ -37,7 +38,7 @@ fn fuzz_go_texts() {
         let quoted = go::quote(input);
         let (unquoted, rest) = go::unquote_prefix(&quoted).expect("what we quote can be read");
         assert_eq!((&unquoted[..], rest), (input, ""));
-        drop(kv::prefix_end(input));
+        drop(prefix_end(input));
         let Ok(text) = str::from_utf8(input) else { return };
         drop(go::unquote_prefix(text));
         drop(txn::split_words(text));

@@ -21,3 +21,21 @@ mod fuzz_tests;
 pub(crate) mod keys;
 pub(crate) mod performance;
 pub(crate) mod zookeeper;
+
+use std::io::Write;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::print::{Format, Printer};
+
+/// Creates the client and parses the output format, with errors in etcdctl's order.
+fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
+    let format = Format::parse(&flags.write_out)?;
+    Ok((Client::new(flags)?, format))
+}
+
+/// Creates a printer according to the global flags.
+fn printer<'a>(format: Format, flags: &GlobalFlags, out: &'a mut dyn Write) -> Printer<'a> {
+    Printer { format, hex: flags.hex, value_only: false, out }
+}

@@ -9,20 +9,20 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Answer, Printer, alarm_type, auth, event_type, health_row};
-use crate::commands::cluster::endpoint::{EndpointHash, EndpointStatus};
+use super::output::{AuthOutput, EndpointHash, EndpointStatus, Output};
+use super::rows::{alarm_type, event_type, health_row};
 use crate::go::quote;
 
-pub(super) fn write(printer: &mut Printer<'_>, answer: &Answer<'_>) -> io::Result<()> {
-    let mut fields = Fields { out: printer.out, hex: printer.hex };
-    match answer {
-        Answer::Txn(response) => fields.txn(response),
-        Answer::MemberList(response) => {
+pub(super) fn write(out: &mut dyn Write, hex: bool, output: &Output<'_>) -> io::Result<()> {
+    let mut fields = Fields { out, hex };
+    match output {
+        Output::Txn(response) => fields.txn(response),
+        Output::MemberList(response) => {
             fields.header(response.header.as_ref())?;
             response.members.iter().try_for_each(|member| fields.member(member))
         }
-        Answer::EndpointStatus(list) => list.iter().try_for_each(|item| fields.status(item)),
-        Answer::EndpointHealth(list) => list.iter().try_for_each(|item| {
+        Output::EndpointStatus(list) => list.iter().try_for_each(|item| fields.status(item)),
+        Output::EndpointHealth(list) => list.iter().try_for_each(|item| {
             let [endpoint, healthy, took, error] = &health_row(item)[..] else { return Ok(()) };
             fields.field("Endpoint", quote(endpoint.as_bytes()))?;
             fields.field("Health", healthy)?;
@@ -30,32 +30,32 @@ pub(super) fn write(printer: &mut Printer<'_>, answer: &Answer<'_>) -> io::Resul
             fields.field("Error", error)?;
             fields.end()
         }),
-        Answer::EndpointHashKv(list) => list.iter().try_for_each(|item| fields.hash(item)),
-        Answer::Watch(response) => fields.watch(response),
-        Answer::Alarm(response) => {
+        Output::EndpointHashKv(list) => list.iter().try_for_each(|item| fields.hash(item)),
+        Output::Watch(response) => fields.watch(response),
+        Output::Alarm(response) => {
             fields.header(response.header.as_ref())?;
             response.alarms.iter().try_for_each(|member| fields.alarm(member))
         }
-        Answer::LeaseGrant(_)
-        | Answer::LeaseRevoke(..)
-        | Answer::LeaseKeepAlive(_)
-        | Answer::LeaseTimeToLive(..)
-        | Answer::Leases(_) => fields.lease(answer),
+        Output::LeaseGrant(_)
+        | Output::LeaseRevoke(..)
+        | Output::LeaseKeepAlive(_)
+        | Output::LeaseTimeToLive(..)
+        | Output::Leases(_) => fields.lease(output),
         // `has_fields` has refused them.
-        Answer::MoveLeader { .. } | Answer::MemberChange(_) | Answer::Downgrade(..) => Ok(()),
-        Answer::Auth(answer) => auth::fields(&mut fields, answer),
-        Answer::Get(_) | Answer::Put(_) | Answer::Delete(_) => fields.keys(answer),
+        Output::MoveLeader { .. } | Output::MemberChange(_) | Output::Downgrade(..) => Ok(()),
+        Output::Auth(output) => auth(&mut fields, output),
+        Output::Get(_) | Output::Put(_) | Output::Delete(_) => fields.keys(output),
     }
 }
 
 /// Writes lines of names and values.
-pub(super) struct Fields<'a> {
+struct Fields<'a> {
     out: &'a mut dyn Write,
     hex: bool,
 }
 
 impl Fields<'_> {
-    pub(super) fn field(&mut self, name: &str, value: impl Display) -> io::Result<()> {
+    fn field(&mut self, name: &str, value: impl Display) -> io::Result<()> {
         writeln!(self.out, "\"{name}\" : {value}")
     }
 
@@ -67,7 +67,7 @@ impl Fields<'_> {
         writeln!(self.out)
     }
 
-    pub(super) fn header(&mut self, header: Option<&ResponseHeader>) -> io::Result<()> {
+    fn header(&mut self, header: Option<&ResponseHeader>) -> io::Result<()> {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id)?;
         self.id("MemberID", header.member_id)?;
@@ -91,19 +91,19 @@ impl Fields<'_> {
         }
     }
 
-    fn keys(&mut self, answer: &Answer<'_>) -> io::Result<()> {
-        match answer {
-            Answer::Get(response) => {
+    fn keys(&mut self, output: &Output<'_>) -> io::Result<()> {
+        match output {
+            Output::Get(response) => {
                 self.header(response.header.as_ref())?;
                 response.kvs.iter().try_for_each(|kv| self.pair("", kv))?;
                 self.field("More", response.more)?;
                 self.field("Count", response.count)
             }
-            Answer::Put(response) => {
+            Output::Put(response) => {
                 self.header(response.header.as_ref())?;
                 response.prev_kv.iter().try_for_each(|kv| self.pair("Prev", kv))
             }
-            Answer::Delete(response) => {
+            Output::Delete(response) => {
                 self.header(response.header.as_ref())?;
                 self.field("Deleted", response.deleted)?;
                 response.prev_kvs.iter().try_for_each(|kv| self.pair("Prev", kv))
@@ -126,27 +126,27 @@ impl Fields<'_> {
         if self.hex { self.field("ID", format_args!("{id:016x}")) } else { self.field("ID", id) }
     }
 
-    fn lease(&mut self, answer: &Answer<'_>) -> io::Result<()> {
-        match answer {
-            Answer::LeaseGrant(response) => {
+    fn lease(&mut self, output: &Output<'_>) -> io::Result<()> {
+        match output {
+            Output::LeaseGrant(response) => {
                 self.header(response.header.as_ref())?;
                 self.lease_id(response.id)?;
                 self.field("TTL", response.ttl)
             }
-            Answer::LeaseRevoke(_, response) => self.header(response.header.as_ref()),
-            Answer::LeaseKeepAlive(response) => {
+            Output::LeaseRevoke(_, response) => self.header(response.header.as_ref()),
+            Output::LeaseKeepAlive(response) => {
                 self.header(response.header.as_ref())?;
                 self.lease_id(response.id)?;
                 self.field("TTL", response.ttl)
             }
-            Answer::LeaseTimeToLive(response, _) => {
+            Output::LeaseTimeToLive(response, _) => {
                 self.header(response.header.as_ref())?;
                 self.lease_id(response.id)?;
                 self.field("TTL", response.ttl)?;
                 self.field("GrantedTTL", response.granted_ttl)?;
                 response.keys.iter().try_for_each(|key| self.field("Key", quote(key)))
             }
-            Answer::Leases(response) => {
+            Output::Leases(response) => {
                 self.header(response.header.as_ref())?;
                 response.leases.iter().try_for_each(|lease| self.lease_id(lease.id))
             }
@@ -165,10 +165,10 @@ impl Fields<'_> {
         self.field("Succeeded", response.succeeded)?;
         for operation in &response.responses {
             match &operation.response {
-                Some(Response::ResponseRange(response)) => self.keys(&Answer::Get(response))?,
-                Some(Response::ResponsePut(response)) => self.keys(&Answer::Put(response))?,
+                Some(Response::ResponseRange(response)) => self.keys(&Output::Get(response))?,
+                Some(Response::ResponsePut(response)) => self.keys(&Output::Put(response))?,
                 Some(Response::ResponseDeleteRange(response)) => {
-                    self.keys(&Answer::Delete(response))?;
+                    self.keys(&Output::Delete(response))?;
                 }
                 Some(Response::ResponseTxn(response)) => self.txn(response)?,
                 None => {}
@@ -217,5 +217,39 @@ impl Fields<'_> {
         self.field("Hash", item.hash.hash)?;
         self.field("HashRevision", item.hash.hash_revision)?;
         self.end()
+    }
+}
+
+/// Whether etcdctl supports the format `fields` for this output.
+pub(super) fn has_fields(output: &Output<'_>) -> bool {
+    match output {
+        Output::MoveLeader { .. } | Output::MemberChange(_) | Output::Downgrade(..) => false,
+        Output::Auth(output) => {
+            matches!(output, AuthOutput::Changed(..) | AuthOutput::Role(..) | AuthOutput::Roles(_))
+        }
+        _ => true,
+    }
+}
+
+fn auth(fields: &mut Fields<'_>, output: &AuthOutput<'_>) -> io::Result<()> {
+    match output {
+        AuthOutput::Changed(header, _) => fields.header(header.as_ref()),
+        AuthOutput::Role(_, response) => {
+            fields.header(response.header.as_ref())?;
+            response.perm.iter().try_for_each(|permission| {
+                // etcdctl prints two spaces.
+                let kind = permission.perm_type().as_str_name();
+                fields.field("PermType", format_args!(" {kind}"))?;
+                fields.field("Key", quote(&permission.key))?;
+                fields.field("RangeEnd", quote(&permission.range_end))
+            })
+        }
+        AuthOutput::Roles(response) => {
+            fields.header(response.header.as_ref())?;
+            let roles = response.roles.iter().map(|role| quote(role.as_bytes()));
+            fields.field("Roles", roles.collect::<Vec<_>>().join(" "))
+        }
+        // `has_fields` has refused them.
+        AuthOutput::User(..) | AuthOutput::Users(_) | AuthOutput::Status(_) => Ok(()),
     }
 }

@@ -14,77 +14,76 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::{Event, KeyValue};
 
-use super::{Answer, auth};
-use crate::commands::cluster::endpoint::{EndpointHash, EndpointHealth, EndpointStatus};
+use super::output::{AuthOutput, EndpointHash, EndpointHealth, EndpointStatus, Output};
 use crate::go;
 
 /// Returns one line without its newline.
-pub(super) fn render(answer: &Answer<'_>, hex: bool) -> String {
-    match answer {
-        Answer::Get(response) => object(|o| get(o, response)),
-        Answer::Put(response) => object(|o| put(o, response)),
-        Answer::Delete(response) => object(|o| delete(o, response)),
-        Answer::Txn(response) => object(|o| txn(o, response)),
-        Answer::Watch(response) => object(|o| watch(o, response)),
-        Answer::LeaseGrant(response) => object(|o| {
+pub(super) fn render(output: &Output<'_>, hex: bool) -> String {
+    match output {
+        Output::Get(response) => object(|o| get(o, response)),
+        Output::Put(response) => object(|o| put(o, response)),
+        Output::Delete(response) => object(|o| delete(o, response)),
+        Output::Txn(response) => object(|o| txn(o, response)),
+        Output::Watch(response) => object(|o| watch(o, response)),
+        Output::LeaseGrant(response) => object(|o| {
             header_fields(o, response.header.as_ref());
             o.raw("ID", response.id);
             o.raw("TTL", response.ttl);
             o.raw("Error", string(&response.error));
         }),
-        Answer::LeaseRevoke(_, response) => object(|o| header(o, response.header.as_ref())),
-        Answer::LeaseKeepAlive(response) => object(|o| {
+        Output::LeaseRevoke(_, response) => object(|o| header(o, response.header.as_ref())),
+        Output::LeaseKeepAlive(response) => object(|o| {
             header_fields(o, response.header.as_ref());
             o.raw("ID", response.id);
             o.raw("TTL", response.ttl);
         }),
-        Answer::LeaseTimeToLive(response, _) => object(|o| time_to_live(o, response)),
-        Answer::Leases(response) => object(|o| {
+        Output::LeaseTimeToLive(response, _) => object(|o| time_to_live(o, response)),
+        Output::Leases(response) => object(|o| {
             header_fields(o, response.header.as_ref());
             let leases = response.leases.iter().map(|lease| object(|o| o.raw("id", lease.id)));
             o.raw("leases", format_args!("[{}]", leases.collect::<Vec<_>>().join(",")));
         }),
-        Answer::Alarm(response) => object(|o| alarm(o, response)),
-        Answer::MoveLeader { .. } => object(|_| {}),
-        Answer::Downgrade(_, response) => object(|o| {
+        Output::Alarm(response) => object(|o| alarm(o, response)),
+        Output::MoveLeader { .. } => object(|_| {}),
+        Output::Downgrade(_, response) => object(|o| {
             header(o, response.header.as_ref());
             o.text("version", &response.version);
         }),
-        Answer::Auth(answer) => auth::render_json(answer),
-        Answer::MemberList(response) if hex => object(|o| {
+        Output::Auth(output) => auth(output),
+        Output::MemberList(response) if hex => object(|o| {
             header_hex(o, response.header.as_ref());
             members_hex(o, &response.members);
         }),
-        Answer::MemberList(response) => object(|o| {
+        Output::MemberList(response) => object(|o| {
             header(o, response.header.as_ref());
             o.list("members", &response.members, member);
         }),
-        Answer::MemberChange(change) if hex => object(|o| {
+        Output::MemberChange(change) if hex => object(|o| {
             header_hex(o, change.header.as_ref());
             if let Some((_, added)) = &change.added {
                 o.raw("member", object(|o| member_hex(o, added)));
             }
             members_hex(o, &change.members);
         }),
-        Answer::MemberChange(change) => object(|o| {
+        Output::MemberChange(change) => object(|o| {
             header(o, change.header.as_ref());
             if let Some((_, added)) = &change.added {
                 o.raw("member", object(|o| member(o, added)));
             }
             o.list("members", &change.members, member);
         }),
-        Answer::EndpointStatus(list) => array(list, endpoint_status),
-        Answer::EndpointHealth(list) => array(list, endpoint_health),
-        Answer::EndpointHashKv(list) => array(list, endpoint_hash),
+        Output::EndpointStatus(list) => array(list, endpoint_status),
+        Output::EndpointHealth(list) => array(list, endpoint_health),
+        Output::EndpointHashKv(list) => array(list, endpoint_hash),
     }
 }
 
 /// Writes a JSON object. Fields with their default value are omitted.
-pub(super) struct Object {
+struct Object {
     text: String,
 }
 
-pub(super) fn object(fill: impl FnOnce(&mut Object)) -> String {
+fn object(fill: impl FnOnce(&mut Object)) -> String {
     let mut object = Object { text: String::from("{") };
     fill(&mut object);
     object.text.push('}');
@@ -106,31 +105,31 @@ impl Object {
         write!(self.text, "{comma}\"{name}\":{value}").expect("a String accepts every write");
     }
 
-    pub(super) fn number<N: Display + Default + PartialEq>(&mut self, name: &str, value: N) {
+    fn number<N: Display + Default + PartialEq>(&mut self, name: &str, value: N) {
         if value != N::default() {
             self.raw(name, value);
         }
     }
 
-    pub(super) fn flag(&mut self, name: &str, value: bool) {
+    fn flag(&mut self, name: &str, value: bool) {
         if value {
             self.raw(name, value);
         }
     }
 
-    pub(super) fn text(&mut self, name: &str, value: &str) {
+    fn text(&mut self, name: &str, value: &str) {
         if !value.is_empty() {
             self.raw(name, string(value));
         }
     }
 
-    pub(super) fn bytes(&mut self, name: &str, value: &[u8]) {
+    fn bytes(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
             self.raw(name, format_args!("\"{}\"", STANDARD.encode(value)));
         }
     }
 
-    pub(super) fn texts(&mut self, name: &str, values: &[String]) {
+    fn texts(&mut self, name: &str, values: &[String]) {
         if !values.is_empty() {
             let values: Vec<String> = values.iter().map(|value| string(value)).collect();
             self.raw(name, format_args!("[{}]", values.join(",")));
@@ -141,7 +140,7 @@ impl Object {
         self.raw(name, object(fill));
     }
 
-    pub(super) fn list<T>(&mut self, name: &str, items: &[T], fill: impl Fn(&mut Object, &T)) {
+    fn list<T>(&mut self, name: &str, items: &[T], fill: impl Fn(&mut Object, &T)) {
         if !items.is_empty() {
             self.raw(name, array(items, fill));
         }
@@ -165,7 +164,7 @@ fn string(text: &str) -> String {
     out
 }
 
-pub(super) fn header(object: &mut Object, header: Option<&ResponseHeader>) {
+fn header(object: &mut Object, header: Option<&ResponseHeader>) {
     let Some(header) = header else { return };
     object.object("header", |o| header_fields(o, Some(header)));
 }
@@ -354,6 +353,37 @@ fn endpoint_hash(object: &mut Object, item: &EndpointHash) {
     });
 }
 
+fn auth(output: &AuthOutput<'_>) -> String {
+    match output {
+        AuthOutput::Changed(changed, _) => object(|o| header(o, changed.as_ref())),
+        AuthOutput::Role(_, response) => object(|o| {
+            header(o, response.header.as_ref());
+            o.list("perm", &response.perm, |o, permission| {
+                o.number("permType", permission.perm_type);
+                o.bytes("key", &permission.key);
+                o.bytes("range_end", &permission.range_end);
+            });
+        }),
+        AuthOutput::Roles(response) => object(|o| {
+            header(o, response.header.as_ref());
+            o.texts("roles", &response.roles);
+        }),
+        AuthOutput::User(_, response) => object(|o| {
+            header(o, response.header.as_ref());
+            o.texts("roles", &response.roles);
+        }),
+        AuthOutput::Users(response) => object(|o| {
+            header(o, response.header.as_ref());
+            o.texts("users", &response.users);
+        }),
+        AuthOutput::Status(response) => object(|o| {
+            header(o, response.header.as_ref());
+            o.flag("enabled", response.enabled);
+            o.number("authRevision", response.auth_revision);
+        }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -381,15 +411,15 @@ mod tests {
             count: 2,
         };
         assert_eq!(
-            render(&Answer::Get(&response), false),
+            render(&Output::Get(&response), false),
             concat!(
                 r#"{"header":{"cluster_id":18446744073709551615,"revision":6},"kvs":["#,
                 r#"{"key":"Zm9v","create_revision":5,"mod_revision":6,"version":2,"value":"YmFy"},"#,
                 r#"{"create_revision":5,"mod_revision":6,"version":2}],"count":2}"#
             )
         );
-        assert_eq!(render(&Answer::Put(&PutResponse::default()), false), "{}");
-        assert_eq!(render(&Answer::EndpointStatus(&[]), false), "null");
+        assert_eq!(render(&Output::Put(&PutResponse::default()), false), "{}");
+        assert_eq!(render(&Output::EndpointStatus(&[]), false), "null");
     }
 
     #[test]
@@ -404,7 +434,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            render(&Answer::Txn(&response), false),
+            render(&Output::Txn(&response), false),
             r#"{"responses":[{"Response":{"response_txn":{"succeeded":true}}},{"Response":{}}]}"#
         );
     }

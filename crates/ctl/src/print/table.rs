@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal};
 
-use super::{Answer, hash_row, health_row, member_row, status_row};
+use super::output::Output;
+use super::rows::{hash_row, health_row, member_row, status_row};
 
 const MEMBER_COLUMNS: [&str; 6] =
     ["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
@@ -28,12 +29,12 @@ const STATUS_COLUMNS: [&str; 16] = [
 ];
 
 /// Formats a table; `None` if the output has no columns.
-pub(super) fn render(answer: &Answer<'_>) -> Option<String> {
-    match answer {
-        Answer::MemberList(response) => {
+pub(super) fn render(output: &Output<'_>) -> Option<String> {
+    match output {
+        Output::MemberList(response) => {
             Some(table(&MEMBER_COLUMNS, response.members.iter().map(member_row).collect()))
         }
-        Answer::EndpointStatus(list) => {
+        Output::EndpointStatus(list) => {
             let (mut columns, mut rows): (_, Vec<Vec<String>>) =
                 (STATUS_COLUMNS.to_vec(), list.iter().map(status_row).collect());
             // Scripts get the columns of etcdctl.
@@ -42,27 +43,27 @@ pub(super) fn render(answer: &Answer<'_>) -> Option<String> {
             }
             Some(table(&columns, rows))
         }
-        Answer::EndpointHealth(list) => {
+        Output::EndpointHealth(list) => {
             Some(table(&HEALTH_COLUMNS, list.iter().map(health_row).collect()))
         }
-        Answer::EndpointHashKv(list) => {
+        Output::EndpointHashKv(list) => {
             Some(table(&HASH_COLUMNS, list.iter().map(hash_row).collect()))
         }
-        Answer::Get(_)
-        | Answer::Put(_)
-        | Answer::Delete(_)
-        | Answer::Txn(_)
-        | Answer::Watch(_)
-        | Answer::LeaseGrant(_)
-        | Answer::LeaseRevoke(..)
-        | Answer::LeaseKeepAlive(_)
-        | Answer::LeaseTimeToLive(..)
-        | Answer::Leases(_)
-        | Answer::MoveLeader { .. }
-        | Answer::MemberChange(_)
-        | Answer::Downgrade(..)
-        | Answer::Auth(_)
-        | Answer::Alarm(_) => None,
+        Output::Get(_)
+        | Output::Put(_)
+        | Output::Delete(_)
+        | Output::Txn(_)
+        | Output::Watch(_)
+        | Output::LeaseGrant(_)
+        | Output::LeaseRevoke(..)
+        | Output::LeaseKeepAlive(_)
+        | Output::LeaseTimeToLive(..)
+        | Output::Leases(_)
+        | Output::MoveLeader { .. }
+        | Output::MemberChange(_)
+        | Output::Downgrade(..)
+        | Output::Auth(_)
+        | Output::Alarm(_) => None,
     }
 }
 

@@ -2,12 +2,14 @@
 //!
 //! - [`input`]: password prompts and single key presses
 //! - [`paint`]: colours, plurals, and escaping of untrusted bytes
+//! - [`progress`]: progress indicators
 //! - [`signals`]: SIGINT and SIGTERM
 //! - [`program`]: runs the programs of `watch` and `lock`
 
 mod input;
 pub(crate) mod paint;
 pub(crate) mod program;
+pub(crate) mod progress;
 pub(crate) mod signals;
 
 pub(crate) use self::input::{Keys, ask_hidden};

@@ -11,10 +11,10 @@ use quorate_proto::etcdserverpb::{
 };
 
 use crate::client::{Client, Repeat};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Answer, AuthAnswer};
-use crate::{client_and_format, printer};
+use crate::print::{AuthOutput, Output};
 
 /// Long help of `auth`.
 pub(crate) const HELP: &str = "\
@@ -88,7 +88,7 @@ pub(crate) async fn run(
                 AuthClient::new(session.channel).auth_status(request).await
             });
             let response = call.await?;
-            printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Status(&response)))?;
+            printer(format, flags, out).print(&Output::Auth(AuthOutput::Status(&response)))?;
         }
     }
     Ok(())

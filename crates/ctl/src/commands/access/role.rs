@@ -12,12 +12,12 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
 
+use crate::client::range::prefix_end;
 use crate::client::{Client, Repeat};
-use crate::commands::keys::kv::prefix_end;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
-use crate::print::{Answer, AuthAnswer};
-use crate::{client_and_format, printer};
+use crate::print::{AuthOutput, Output};
 
 /// `role` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -129,7 +129,7 @@ pub(crate) async fn run(
             let name = only(arguments, "role get command requires role name as its argument")?;
             let (client, format) = client_and_format(flags)?;
             let response = read(&client, name).await?;
-            printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Role(name, &response)))
+            printer(format, flags, out).print(&Output::Auth(AuthOutput::Role(name, &response)))
         }
         RoleVerb::List { arguments } => {
             if !arguments.is_empty() {
@@ -153,8 +153,8 @@ async fn add(name: &str, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(),
         AuthClient::new(session.channel).role_add(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("Role {name} created"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("Role {name} created"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 async fn delete(name: &str, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
@@ -164,8 +164,8 @@ async fn delete(name: &str, flags: &GlobalFlags, out: &mut dyn Write) -> Result<
         AuthClient::new(session.channel).role_delete(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("Role {name} deleted"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("Role {name} deleted"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 /// Reads the permissions of a role.
@@ -184,7 +184,7 @@ async fn list(flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
         AuthClient::new(session.channel).role_list(request).await
     });
     let response = call.await?;
-    printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Roles(&response)))
+    printer(format, flags, out).print(&Output::Auth(AuthOutput::Roles(&response)))
 }
 
 async fn grant_permission(
@@ -209,8 +209,8 @@ async fn grant_permission(
         AuthClient::new(session.channel).role_grant_permission(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("Role {name} updated"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("Role {name} updated"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 fn grant_usage() -> Error {
@@ -243,7 +243,7 @@ async fn revoke_permission(
         AuthClient::new(session.channel).role_revoke_permission(request).await
     });
     let header = call.await?.header;
-    printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Changed(header, text)))
+    printer(format, flags, out).print(&Output::Auth(AuthOutput::Changed(header, text)))
 }
 
 fn revoke_usage() -> Error {

@@ -13,10 +13,11 @@ use quorate_proto::etcdserverpb::{
 
 use crate::client::Repeat;
 use crate::commands::access::{rate_limit, role};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
-use crate::print::{Answer, AuthAnswer};
-use crate::{client_and_format, printer, terminal};
+use crate::print::{AuthOutput, Output};
+use crate::terminal;
 
 /// `user` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -184,8 +185,8 @@ async fn add(
         AuthClient::new(session.channel).user_add(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("User {name} created"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("User {name} created"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 async fn delete(name: &str, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
@@ -195,8 +196,8 @@ async fn delete(name: &str, flags: &GlobalFlags, out: &mut dyn Write) -> Result<
         AuthClient::new(session.channel).user_delete(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("User {name} deleted"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("User {name} deleted"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 async fn get(
@@ -212,15 +213,15 @@ async fn get(
     });
     let response = call.await?;
     if !detail {
-        let answer = AuthAnswer::User(name, &response);
-        return printer(format, flags, out).print(&Answer::Auth(answer));
+        let answer = AuthOutput::User(name, &response);
+        return printer(format, flags, out).print(&Output::Auth(answer));
     }
     // As in etcdctl, these lines are printed in every format.
     writeln!(out, "User: {name}")?;
     for name in &response.roles {
         writeln!(out)?;
         let role = role::read(&client, name).await?;
-        printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Role(name, &role)))?;
+        printer(format, flags, out).print(&Output::Auth(AuthOutput::Role(name, &role)))?;
     }
     Ok(())
 }
@@ -231,7 +232,7 @@ async fn list(flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
         AuthClient::new(session.channel).user_list(request).await
     });
     let response = call.await?;
-    printer(format, flags, out).print(&Answer::Auth(AuthAnswer::Users(&response)))
+    printer(format, flags, out).print(&Output::Auth(AuthOutput::Users(&response)))
 }
 
 async fn change_password(
@@ -250,8 +251,8 @@ async fn change_password(
         AuthClient::new(session.channel).user_change_password(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, "Password updated".to_owned());
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, "Password updated".to_owned());
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 async fn grant_role(
@@ -266,8 +267,8 @@ async fn grant_role(
         AuthClient::new(session.channel).user_grant_role(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("Role {role} is granted to user {user}"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("Role {role} is granted to user {user}"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }
 
 async fn revoke_role(
@@ -282,6 +283,6 @@ async fn revoke_role(
         AuthClient::new(session.channel).user_revoke_role(request).await
     });
     let header = call.await?.header;
-    let answer = AuthAnswer::Changed(header, format!("Role {role} is revoked from user {user}"));
-    printer(format, flags, out).print(&Answer::Auth(answer))
+    let answer = AuthOutput::Changed(header, format!("Role {role} is revoked from user {user}"));
+    printer(format, flags, out).print(&Output::Auth(answer))
 }

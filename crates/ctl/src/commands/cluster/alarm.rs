@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
 use crate::client::{Client, Repeat};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::Answer;
-use crate::{client_and_format, printer};
+use crate::print::Output;
 
 /// `alarm` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -56,7 +56,7 @@ pub(crate) async fn run(
         AlarmVerb::List { .. } => list(&client).await?,
         AlarmVerb::Disarm { .. } => disarm(&client).await?,
     };
-    printer(format, flags, out).print(&Answer::Alarm(&response))
+    printer(format, flags, out).print(&Output::Alarm(&response))
 }
 
 async fn list(client: &Client) -> Result<AlarmResponse, Error> {

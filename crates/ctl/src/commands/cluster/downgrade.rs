@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::client::Repeat;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::Answer;
-use crate::{client_and_format, printer};
+use crate::print::Output;
 
 /// `downgrade` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -65,7 +65,7 @@ pub(crate) async fn run(
         MaintenanceClient::new(session.channel).downgrade(request).await
     });
     let response = call.await?;
-    printer(format, flags, out).print(&Answer::Downgrade(name, &response))
+    printer(format, flags, out).print(&Output::Downgrade(name, &response))
 }
 
 fn release(arguments: &[String]) -> Result<String, Error> {

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
@@ -10,20 +9,18 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, RangeRequest, StatusRequest,
-    StatusResponse,
+    AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest,
 };
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{MemberOutlook, OutlookRequest};
 use tonic::Code;
 
-use crate::client::metrics;
-use crate::client::{Client, Repeat, now};
+use crate::client::{Client, Repeat, metrics, now};
 use crate::commands::cluster::member;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
-use crate::print::Answer;
-use crate::{client_and_format, printer};
+use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Output};
 
 /// Members that lag by more log entries than this are reported; a healthy member may lag a little for a moment.
 const BEHIND: u64 = 1000;
@@ -64,34 +61,6 @@ enum EndpointVerb {
     },
 }
 
-/// The status of an endpoint.
-pub(crate) struct EndpointStatus {
-    /// The endpoint as given on the command line.
-    pub(crate) endpoint: String,
-    /// The response.
-    pub(crate) status: StatusResponse,
-}
-
-/// The result of a health check.
-pub(crate) struct EndpointHealth {
-    /// The endpoint as given on the command line.
-    pub(crate) endpoint: String,
-    /// Whether it answered, no alarm is active and its disk is not full.
-    pub(crate) healthy: bool,
-    /// Duration of the read, even if it failed; `None` if it was not sent.
-    pub(crate) took: Option<Duration>,
-    /// Why it is unhealthy; otherwise empty.
-    pub(crate) error: String,
-}
-
-/// The checksum of an endpoint.
-pub(crate) struct EndpointHash {
-    /// The endpoint as given on the command line.
-    pub(crate) endpoint: String,
-    /// The response.
-    pub(crate) hash: HashKvResponse,
-}
-
 /// Runs `endpoint`.
 pub(crate) async fn run(
     args: &EndpointArgs,
@@ -112,7 +81,7 @@ pub(crate) async fn run(
     match args.verb {
         EndpointVerb::Status { .. } => {
             let (list, failure) = statuses(&clients).await;
-            printer.print(&Answer::EndpointStatus(&list))?;
+            printer.print(&Output::EndpointStatus(&list))?;
             if std::io::stderr().is_terminal() {
                 let answers = |endpoint: &String| {
                     let mut found = list.iter().filter(|found| found.endpoint == *endpoint);
@@ -125,7 +94,7 @@ pub(crate) async fn run(
         }
         EndpointVerb::Health { .. } => {
             let list = healths(&clients).await;
-            printer.print(&Answer::EndpointHealth(&list))?;
+            printer.print(&Output::EndpointHealth(&list))?;
             match list.iter().all(|health| health.error.is_empty()) {
                 true => Ok(()),
                 false => Err(Error::General("unhealthy cluster".to_owned())),
@@ -133,7 +102,7 @@ pub(crate) async fn run(
         }
         EndpointVerb::Hashkv { rev, .. } => {
             let (list, failure) = hashes(&clients, rev).await;
-            printer.print(&Answer::EndpointHashKv(&list))?;
+            printer.print(&Output::EndpointHashKv(&list))?;
             failure.map_or(Ok(()), Err)
         }
     }
@@ -183,7 +152,7 @@ async fn statuses(clients: &[(String, Client)]) -> (Vec<EndpointStatus>, Option<
         });
         match answer.await {
             Ok(status) => (Some(status), None),
-            Err(error) => (metrics::status_without_login(client, &error).await, Some(error)),
+            Err(error) => (client.status_without_login(&error).await, Some(error)),
         }
     });
     let mut list = Vec::new();
@@ -254,7 +223,7 @@ async fn alarms(client: &Client) -> String {
     let Ok(response) = answer.await else { return "Unable to fetch the alarm list".to_owned() };
     if response.alarms.is_empty() {
         // A full disk refuses writes without an alarm.
-        return metrics::full_disks(client).await.unwrap_or_default();
+        return client.full_disks().await.unwrap_or_default();
     }
     let names = response.alarms.iter().map(|member| match AlarmType::try_from(member.alarm) {
         Ok(AlarmType::Nospace) => "NOSPACE ",

@@ -20,10 +20,11 @@ use quorate_proto::quorate::operate::operate_client::OperateClient;
 use crate::client::dial::Address;
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Answer, Format, MemberChange};
-use crate::{client_and_format, go, printer};
+use crate::go;
+use crate::print::{Format, MemberChange, Output};
 
 /// Interval at which `replace` checks the new member.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -108,7 +109,7 @@ pub(crate) async fn run(
             let linearizable = !is_serializable(consistency)?;
             let (client, format) = client_and_format(flags)?;
             let response = list(&client, linearizable).await?;
-            return printer(format, flags, out).print(&Answer::MemberList(&response));
+            return printer(format, flags, out).print(&Output::MemberList(&response));
         }
         MemberVerb::Replace { peer_urls, name, no_wait, arguments } => {
             let id = id(arguments)?;
@@ -155,7 +156,7 @@ pub(crate) async fn run(
             (format, changed("promoted in", request.id, response.header, response.members))
         }
     };
-    printer(format, flags, out).print(&Answer::MemberChange(&change))
+    printer(format, flags, out).print(&Output::MemberChange(&change))
 }
 
 fn changed(
@@ -260,7 +261,7 @@ async fn replace(
     warn_of_local_urls(&members, &member);
     let added = Some((name.unwrap_or_default(), member));
     let change = MemberChange { what: "added to", id, header, added, members };
-    printer(format, flags, out).print(&Answer::MemberChange(&change))?;
+    printer(format, flags, out).print(&Output::MemberChange(&change))?;
     out.flush()?;
     if !waits {
         return Ok(());

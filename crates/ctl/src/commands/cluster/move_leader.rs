@@ -8,10 +8,11 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
 use crate::client::{Client, Repeat};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Answer, Format};
-use crate::{go, printer};
+use crate::go;
+use crate::print::{Format, Output};
 
 /// Arguments of `move-leader`.
 #[derive(Args, Clone, Debug)]
@@ -39,7 +40,7 @@ pub(crate) async fn move_leader(
             MaintenanceClient::new(session.channel).move_leader(request).await
         })
         .await?;
-    printer(format, flags, out).print(&Answer::MoveLeader { leader, target })
+    printer(format, flags, out).print(&Output::MoveLeader { leader, target })
 }
 
 /// Finds the leader among the endpoints; returns a client and its member ID.

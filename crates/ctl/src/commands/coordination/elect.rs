@@ -12,13 +12,13 @@ use quorate_proto::mvccpb::event::EventType;
 
 use crate::client::Client;
 use crate::client::candidate::{Candidate, TTL_SECONDS_DEFAULT, first_of, prefix_of, range};
+use crate::client::range::prefix_end;
 use crate::client::watcher::{Leader, Watcher};
-use crate::commands::keys::kv::prefix_end;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Answer, Printer};
+use crate::print::{Output, Printer};
 use crate::terminal::signals::Signals;
-use crate::{client_and_format, printer};
 
 /// Flags and arguments of `elect`.
 #[derive(Args, Clone, Debug)]
@@ -83,7 +83,7 @@ async fn lead(
         () = signals.next() => return Err(Error::General("context canceled".to_owned())),
     };
     let pair = candidate.read().await?;
-    printer.print(&Answer::Get(&pair))?;
+    printer.print(&Output::Get(&pair))?;
     printer.out.flush()?;
     tokio::select! {
         () = signals.next() => Ok(()),
@@ -171,7 +171,7 @@ fn show(printer: &mut Printer<'_>, header: ResponseHeader, kv: &KeyValue) -> Res
     // As in etcdctl, the count is missing.
     let response =
         RangeResponse { header: Some(header), kvs: vec![kv.clone()], more: false, count: 0 };
-    printer.print(&Answer::Get(&response))?;
+    printer.print(&Output::Get(&response))?;
     printer.out.flush()?;
     Ok(())
 }

@@ -5,18 +5,17 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_proto::etcdserverpb::LeaseLeasesRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-};
 
+use crate::client::Repeat;
 use crate::client::keep_alive::KeepAlive;
-use crate::client::{Client, Repeat};
+use crate::client::lease::{grant, revoke, time_to_live};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
-use crate::print::{Answer, Format};
-use crate::{client_and_format, go, printer};
+use crate::go;
+use crate::print::{Format, Output};
 
 /// Timeout of the first renewal of `keep-alive`, in addition to the time to connect, as in etcdctl. Later ones use the
 /// lease's TTL, which the first response contains.
@@ -99,7 +98,7 @@ async fn grant_verb(
     let response = grant(&client, ttl)
         .await
         .map_err(|error| Error::General(format!("failed to grant lease ({error})")))?;
-    printer(format, flags, out).print(&Answer::LeaseGrant(&response))
+    printer(format, flags, out).print(&Output::LeaseGrant(&response))
 }
 
 async fn revoke_verb(
@@ -112,7 +111,7 @@ async fn revoke_verb(
     let response = revoke(&client, id)
         .await
         .map_err(|error| Error::General(format!("failed to revoke lease ({error})")))?;
-    printer(format, flags, out).print(&Answer::LeaseRevoke(id, &response))
+    printer(format, flags, out).print(&Output::LeaseRevoke(id, &response))
 }
 
 async fn time_to_live_verb(
@@ -124,7 +123,7 @@ async fn time_to_live_verb(
     let id = only(arguments, "lease timetolive command needs lease ID as argument")?;
     let (client, format) = client_and_format(flags)?;
     let response = time_to_live(&client, parse_id(id)?, keys).await.map_err(connection)?;
-    printer(format, flags, out).print(&Answer::LeaseTimeToLive(&response, keys))
+    printer(format, flags, out).print(&Output::LeaseTimeToLive(&response, keys))
 }
 
 async fn list(flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
@@ -135,7 +134,7 @@ async fn list(flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
         lease.lease_leases(request).await
     });
     let response = answer.await.map_err(connection)?;
-    printer(format, flags, out).print(&Answer::Leases(&response))
+    printer(format, flags, out).print(&Output::Leases(&response))
 }
 
 async fn keep_alive(
@@ -158,50 +157,16 @@ async fn keep_alive(
             let text = "etcdserver: requested lease not found".to_owned();
             return Err(connection(Error::General(text)));
         }
-        return printer.print(&Answer::LeaseKeepAlive(&response));
+        return printer.print(&Output::LeaseKeepAlive(&response));
     }
     while let Some(response) = renewals.next().await {
-        printer.print(&Answer::LeaseKeepAlive(&response))?;
+        printer.print(&Output::LeaseKeepAlive(&response))?;
         printer.out.flush()?;
     }
     if format == Format::Simple {
         writeln!(printer.out, "lease {id:016x} expired or revoked.")?;
     }
     Ok(())
-}
-
-/// Reads the remaining time to live of a lease; -1 if the lease does not exist.
-pub(crate) async fn time_to_live(
-    client: &Client,
-    id: i64,
-    keys: bool,
-) -> Result<LeaseTimeToLiveResponse, Error> {
-    let limit = client.response_bytes_max;
-    let call = |session: crate::client::Session, request| async move {
-        let mut lease = LeaseClient::new(session.channel).max_decoding_message_size(limit);
-        lease.lease_time_to_live(request).await
-    };
-    client.call(Repeat::Safe, &LeaseTimeToLiveRequest { id, keys }, call).await
-}
-
-/// Creates a lease; the server chooses its ID.
-pub(crate) async fn grant(client: &Client, ttl: i64) -> Result<LeaseGrantResponse, Error> {
-    let request = LeaseGrantRequest { ttl, id: 0 };
-    client
-        .call(Repeat::Never, &request, |session, request| async move {
-            LeaseClient::new(session.channel).lease_grant(request).await
-        })
-        .await
-}
-
-/// Revokes a lease, which deletes its keys.
-pub(crate) async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeResponse, Error> {
-    let request = LeaseRevokeRequest { id };
-    client
-        .call(Repeat::Never, &request, |session, request| async move {
-            LeaseClient::new(session.channel).lease_revoke(request).await
-        })
-        .await
 }
 
 fn parse_id(text: &OsString) -> Result<i64, Error> {

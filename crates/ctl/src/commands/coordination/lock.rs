@@ -8,14 +8,15 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_proto::etcdserverpb::ResponseHeader;
 
+use crate::calendar;
 use crate::client::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 use crate::commands::coordination::locks;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
-use crate::print::{Answer, Printer};
+use crate::print::{Output, Printer};
 use crate::terminal::program;
 use crate::terminal::signals::Signals;
-use crate::{calendar, client_and_format, printer};
 
 /// Long help of `lock`.
 pub(crate) const HELP: &str = "\
@@ -100,7 +101,7 @@ async fn hold(
     }
     // The output does not depend on --owner.
     pair.kvs.iter_mut().for_each(|kv| kv.value.clear());
-    printer.print(&Answer::Get(&pair))?;
+    printer.print(&Output::Get(&pair))?;
     printer.out.flush()?;
     tokio::select! {
         () = signals.next() => Ok(()),

@@ -12,13 +12,14 @@ use clap::Args;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
+use crate::client::lease;
 use crate::client::pages::{Pages, read_keys};
-use crate::commands::coordination::lease;
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, aligned, table};
 use crate::terminal::paint::readable;
-use crate::{calendar, client_and_format, go};
+use crate::{calendar, go};
 
 /// Long help of `locks`.
 pub(crate) const HELP: &str = "\

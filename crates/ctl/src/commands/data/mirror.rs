@@ -3,8 +3,7 @@
 //! As in etcdctl, it ignores leases, and keeps keys that only the destination has; [`crate::commands::data::migrate`] handles both. All
 //! writes are idempotent, so it continues after a failure of either side.
 
-use std::io;
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -19,12 +18,13 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::client::range::{key_range, range};
 use crate::client::watcher::{End, Leader, Watcher};
 use crate::client::{Client, Repeat};
-use crate::commands::keys::kv::{key_range, range};
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int, parse_uint};
-use crate::{client_and_format, terminal};
+use crate::terminal;
 
 /// Interval at which the number of copied keys is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

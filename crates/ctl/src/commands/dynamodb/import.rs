@@ -12,7 +12,7 @@ use quorate_etcd_files::text::{self, Lines};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::call;
+use super::api::call;
 use super::files::{data_files, failed, open};
 use crate::client::Client;
 use crate::error::Error;

@@ -1,7 +1,10 @@
-//! `dynamodb`: the access keys of DynamoDB's clients, and their tables.
+//! `dynamodb`: access keys and tables of DynamoDB clients.
 //!
-//! - `import`: items of an export. `files`: its files. This file: everything else.
+//! - [`api`]: sends DynamoDB requests
+//! - [`import`]: writes the items of an export to a table
+//! - [`files`]: finds and verifies the files of an export
 
+mod api;
 mod files;
 mod import;
 
@@ -10,16 +13,15 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{
-    CallTablesRequest, CreateAccessKeyRequest, DeleteAccessKeyRequest, ListAccessKeysRequest,
+    CreateAccessKeyRequest, DeleteAccessKeyRequest, ListAccessKeysRequest,
 };
 use serde_json::{Value, json};
-use tonic::Code;
 
+use self::api::call;
 use crate::client::{Client, Repeat, Session};
-use crate::client_and_format;
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::hints::NO_ROLE_FOR_TABLE;
 use crate::print::aligned;
 use crate::terminal::paint::{harmless_json, readable};
 
@@ -196,26 +198,4 @@ async fn scan(
         }
     }
     Ok(())
-}
-
-/// Sends a request of DynamoDB's API. All operations that this command uses can be repeated.
-async fn call(client: &Client, operation: &str, parameters: &Value) -> Result<Value, Error> {
-    let limit = client.response_bytes_max;
-    let send = |session: Session, request| async move {
-        let mut operate = OperateClient::new(session.channel).max_decoding_message_size(limit);
-        operate.call_tables(request).await
-    };
-    let operation = operation.to_owned();
-    let parameters = parameters.to_string().into();
-    let request = CallTablesRequest { operation, parameters };
-    let response = client.call(Repeat::Safe, &request, send).await;
-    let result = response.map_err(|error| match error {
-        // The server's text is written for clients with an access key.
-        Error::Rpc(status) if status.code() == Code::PermissionDenied => {
-            Error::General(NO_ROLE_FOR_TABLE.to_owned())
-        }
-        error => error,
-    });
-    serde_json::from_slice(&result?.result)
-        .map_err(|error| Error::General(format!("the response is not JSON: {error}")))
 }

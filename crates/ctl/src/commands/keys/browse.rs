@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::pages::{Pages, read_keys};
-use crate::commands::keys::kv::{key_range, prefix_end, range};
+use crate::client::range::{key_range, prefix_end, range};
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
+use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint, readable};
-use crate::{client_and_format, go};
 
 /// Maximum depth of a tree; deeper paths are printed on one line.
 const LEVELS_MAX: usize = 100;

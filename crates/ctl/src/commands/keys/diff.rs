@@ -16,11 +16,12 @@ use similar::{ChangeTag, TextDiff};
 
 use crate::client::Client;
 use crate::client::pages::Pages;
-use crate::commands::keys::kv::range;
+use crate::client::range::range;
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::go;
 use crate::terminal::paint::{self, Paint, counted, harmless, readable};
-use crate::{client_and_format, go};
 
 /// Long help of `diff`.
 pub(crate) const HELP: &str = "\

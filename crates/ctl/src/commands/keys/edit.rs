@@ -19,13 +19,13 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use tokio::process::Command;
 
+use crate::client::range::range;
 use crate::client::{Client, Repeat};
-use crate::commands::keys::kv::range;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::Answer;
+use crate::print::Output;
 use crate::terminal::paint::readable;
-use crate::{client_and_format, printer};
 
 /// Long help of `edit`.
 pub(crate) const HELP: &str = "\
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     match save(&client, &request, old, text).await {
         Ok(Some(saved)) => {
             fs::remove_file(&file)?;
-            printer(format, flags, out).print(&Answer::Put(&saved))
+            printer(format, flags, out).print(&Output::Put(&saved))
         }
         Ok(None) => Err(Error::General(format!(
             "another client has changed {} meanwhile, so nothing was saved; your text is in {}",

@@ -8,10 +8,10 @@ use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRespons
 use crate::client::Client;
 use crate::client::watcher::{End, Leader, Watcher};
 use crate::commands::keys::kv::{self, GetArgs};
+use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Answer, Format};
-use crate::printer;
+use crate::print::{Format, Output};
 
 /// Flags and arguments of `get`, and `--watch`, which etcdctl lacks.
 #[derive(Args, Clone, Debug)]
@@ -48,7 +48,7 @@ pub(crate) async fn get(
     let mut printer = printer(Format::parse(&flags.write_out)?, flags, out);
     printer.value_only = args.get.print_value_only;
     let mut show = |response: WatchResponse| {
-        printer.print(&Answer::Watch(&response))?;
+        printer.print(&Output::Watch(&response))?;
         Ok(printer.out.flush()?)
     };
     follow(&client, watched, request.keys_only, &mut show).await

@@ -12,14 +12,16 @@ use clap::Args;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
 
+use crate::client::range::{bytes_of, key_range, range};
 use crate::client::{Client, Repeat};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
-use crate::print::{Answer, Format};
-use crate::{client_and_format, go, printer};
+use crate::go;
+use crate::print::{Format, Output};
 
 /// Long help of `put`.
 pub(crate) const PUT_HELP: &str = "\
@@ -152,44 +154,8 @@ pub(crate) async fn get(
     }
     let mut printer = printer(format, flags, out);
     printer.value_only = args.print_value_only;
-    printer.print(&Answer::Get(&response))?;
+    printer.print(&Output::Get(&response))?;
     Ok((client, response.header.map_or(0, |header| header.revision)))
-}
-
-/// Reads a range, with RangeStream if `stream` is set.
-pub(crate) async fn range(
-    client: &Client,
-    request: &RangeRequest,
-    stream: bool,
-) -> Result<RangeResponse, Error> {
-    let limit = client.response_bytes_max;
-    let unary = |session: crate::client::Session, request| async move {
-        KvClient::new(session.channel).max_decoding_message_size(limit).range(request).await
-    };
-    let streamed = |session: crate::client::Session, request| async move {
-        let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);
-        let mut parts = kv.range_stream(request).await?.into_inner();
-        let mut whole = RangeResponse::default();
-        while let Some(part) = parts.message().await? {
-            merge(&mut whole, part.range_response.unwrap_or_default());
-        }
-        Ok(tonic::Response::new(whole))
-    };
-    if stream {
-        client.call(Repeat::Safe, request, streamed).await
-    } else {
-        client.call(Repeat::Safe, request, unary).await
-    }
-}
-
-/// Merges a part of a streamed response as protobuf does: lists are appended, other fields replaced.
-fn merge(whole: &mut RangeResponse, part: RangeResponse) {
-    whole.kvs.extend(part.kvs);
-    whole.header = part.header.or(whole.header.take());
-    whole.more |= part.more;
-    if part.count != 0 {
-        whole.count = part.count;
-    }
 }
 
 /// Runs `put`.
@@ -206,7 +172,7 @@ pub(crate) async fn put(
             KvClient::new(session.channel).max_decoding_message_size(limit).put(request).await
         })
         .await?;
-    printer(format, flags, out).print(&Answer::Put(&response))
+    printer(format, flags, out).print(&Output::Put(&response))
 }
 
 /// Runs `del`.
@@ -224,7 +190,7 @@ pub(crate) async fn del(
             kv.delete_range(request).await
         })
         .await?;
-    printer(format, flags, out).print(&Answer::Delete(&response))
+    printer(format, flags, out).print(&Output::Delete(&response))
 }
 
 /// Runs `compaction`.
@@ -337,43 +303,6 @@ fn sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Error> {
     Ok((sort_order, sort_target))
 }
 
-/// The range that a key and its flags describe.
-pub(crate) fn key_range(
-    key: &OsString,
-    range_end: Option<&OsString>,
-    prefix: bool,
-    from_key: bool,
-) -> (Bytes, Bytes) {
-    let key = bytes_of(key);
-    match range_end {
-        Some(end) => (key, bytes_of(end)),
-        None if (prefix || from_key) && key.is_empty() => {
-            (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))
-        }
-        None if prefix => {
-            let end = prefix_end(&key);
-            (key, end)
-        }
-        None if from_key => (key, Bytes::from_static(b"\0")),
-        None => (key, Bytes::new()),
-    }
-}
-
-fn bytes_of(argument: &OsString) -> Bytes {
-    Bytes::copy_from_slice(argument.as_bytes())
-}
-
-/// The first key after all keys with this prefix. If there is none, `\0`, which means that the range has no end.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let length = prefix.iter().rposition(|byte| *byte < 0xff).map_or(0, |last| last + 1);
-    let mut end = prefix[..length].to_vec();
-    match end.last_mut() {
-        Some(last) => *last += 1,
-        None => end.push(0),
-    }
-    end.into()
-}
-
 /// Converts the flags of `put` to a request. The value may be read from `stdin`.
 pub(crate) fn put_request(args: &PutArgs, stdin: &mut dyn Read) -> Result<PutRequest, Error> {
     let arguments = || {
@@ -456,6 +385,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::client::range::prefix_end;
     use crate::{Cli, Verb};
 
     fn get_args(line: &[&str]) -> GetArgs {

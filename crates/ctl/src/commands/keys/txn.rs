@@ -16,10 +16,11 @@ use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use crate::client::Repeat;
 use crate::commands::keys::kv::{self, DelArgs, GetArgs, PutArgs};
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, with_pflag_syntax};
-use crate::print::Answer;
-use crate::{client_and_format, go, printer};
+use crate::go;
+use crate::print::Output;
 
 /// Long help of `txn`.
 pub(crate) const HELP: &str = "\
@@ -82,7 +83,7 @@ pub(crate) async fn txn(
             KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
         })
         .await?;
-    printer(format, flags, out).print(&Answer::Txn(&response))
+    printer(format, flags, out).print(&Output::Txn(&response))
 }
 
 /// Parses the three blocks from `input`.

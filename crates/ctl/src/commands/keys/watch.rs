@@ -14,14 +14,15 @@ use quorate_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRespo
 use tokio::sync::watch::{Receiver, channel};
 
 use crate::client::Client;
+use crate::client::range::key_range;
 use crate::client::watcher::{End, Leader, Watcher};
-use crate::commands::keys::kv::key_range;
 use crate::commands::keys::txn::split_words;
+use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{self, GlobalFlags, parse_int};
-use crate::print::{Answer, Printer, event_type};
+use crate::go;
+use crate::print::{Output, Printer, event_type};
 use crate::terminal::program;
-use crate::{client_and_format, go, printer};
 
 /// Long help of `watch`.
 pub(crate) const HELP: &str = "\
@@ -186,7 +187,7 @@ async fn follow(
                 eprintln!("watch was canceled ({error})");
                 let header = Some(ResponseHeader::default());
                 let last = WatchResponse { header, canceled: true, ..WatchResponse::default() };
-                return screen.borrow_mut().print(&Answer::Watch(&last));
+                return screen.borrow_mut().print(&Output::Watch(&last));
             }
         }
     }
@@ -207,7 +208,7 @@ async fn show(
         } else if response.events.is_empty() {
             writeln!(printer.out, "progress notify: {revision}")?;
         }
-        printer.print(&Answer::Watch(response))?;
+        printer.print(&Output::Watch(response))?;
         printer.out.flush()?;
     }
     if command.is_empty() {

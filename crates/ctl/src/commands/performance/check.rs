@@ -18,12 +18,13 @@ use quorate_proto::etcdserverpb::{
 };
 use tokio::time::{sleep_until, timeout};
 
+use crate::client::range::{key_range, range};
 use crate::client::{Client, Repeat, Session, now};
-use crate::commands::keys::kv::{key_range, range};
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::go;
 use crate::terminal::signals::Signals;
-use crate::{client_and_format, go};
 
 /// Timeout for deleting the keys, for compacting their history and for defragmenting an endpoint.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 
-use super::{hex, print_rows};
+use super::rows::{hex, print_rows};
 use crate::client::zookeeper::{Location, ask};
 use crate::error::Error;
 use crate::flags::GlobalFlags;

@@ -1,9 +1,12 @@
-//! `zookeeper`: znodes, sessions and watches of ZooKeeper's clients.
+//! `zookeeper`: znodes, sessions and watches of ZooKeeper clients.
 //!
-//! It speaks ZooKeeper's protocol ([`connection`]) and so works with any server, like `--from` and `--to` of `migrate`.
-//! [`clients`] reads the four-letter words of all servers.
+//! It uses the ZooKeeper protocol, so it works with any ZooKeeper server.
+//!
+//! - [`clients`]: `sessions` and `watches`, from the four-letter words of all servers
+//! - [`rows`]: tables and hexadecimal IDs
 
 mod clients;
+mod rows;
 
 use std::io::{IsTerminal, Write};
 
@@ -13,10 +16,11 @@ use clap::{Args, Subcommand};
 use quorate_zookeeper::{Acl, Code, Read, Request, Response, Stat, permission};
 use serde_json::{Value, json};
 
+use self::rows::{hex, print_rows};
 use crate::client::zookeeper::{Connection, Location};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Format, aligned};
+use crate::print::Format;
 use crate::terminal::paint::{harmless, harmless_json, readable};
 use crate::{calendar, go};
 
@@ -266,29 +270,6 @@ fn table(rows: &[(String, Option<Stat>)], out: &mut dyn Write) -> Result<(), Err
         &[3, 4, 5],
         out,
     )
-}
-
-/// Prints a table on a terminal, and tab-separated values otherwise.
-fn print_rows(
-    columns: &[&str],
-    rows: &[Vec<String>],
-    left: &[usize],
-    out: &mut dyn Write,
-) -> Result<(), Error> {
-    if std::io::stdout().is_terminal() {
-        for line in aligned(columns, rows, left) {
-            writeln!(out, "{line}")?;
-        }
-    } else {
-        for row in rows {
-            writeln!(out, "{}", row.join("\t"))?;
-        }
-    }
-    Ok(())
-}
-
-fn hex(number: i64) -> String {
-    format!("{number:#x}")
 }
 
 fn time(unix_ms: i64) -> String {

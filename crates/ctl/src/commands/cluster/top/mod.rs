@@ -1,8 +1,11 @@
 //! `top`: load, latency and problems of all members, updated every second.
 //!
-//! Each update requests the status, a linearizable read for the latency, and the metrics page from all members
-//! concurrently ([`reading`]). Rates are differences between two updates. A member that does not answer within a second
-//! is listed with the reason. [`screen`] prints the result.
+//! Each update polls all members concurrently. Rates are differences between two updates. A member that does not
+//! respond within a second is listed with the reason.
+//!
+//! - [`reading`]: polls one member: its status, its metrics, and the latency of a linearizable read
+//! - [`writers`]: write rates by API and user
+//! - [`screen`]: prints the result
 
 mod reading;
 mod screen;
@@ -20,12 +23,13 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
 use crate::client::Client;
+use crate::commands::client_and_format;
 use crate::commands::cluster::member;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
+use crate::go;
 use crate::terminal::Keys;
 use crate::terminal::signals::Signals;
-use crate::{client_and_format, go};
 
 /// Long help of `top`.
 pub(crate) const HELP: &str = "\

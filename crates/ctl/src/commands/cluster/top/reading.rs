@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
 
 use super::writers::{Totals, Writer};
 use crate::client::metrics::{self, INFO, MetricsPage};
+use crate::client::range::range;
 use crate::client::{Client, Repeat, now};
-use crate::commands::keys::kv::range;
 use crate::error::Error;
 
 /// The result of reading a member.
@@ -96,7 +96,7 @@ pub(super) async fn status(client: &Client) -> Result<StatusResponse, Error> {
         MaintenanceClient::new(session.channel).status(request).await
     };
     match client.call(Repeat::Safe, &StatusRequest {}, call).await {
-        Err(error) => metrics::status_without_login(client, &error).await.ok_or(error),
+        Err(error) => client.status_without_login(&error).await.ok_or(error),
         status => status,
     }
 }

@@ -7,9 +7,18 @@
 //! During a migration, a lease without keys marks the target ([`side::MARK`]). A target that has keys but not this
 //! lease is refused.
 //!
-//! [`redis`] copies Redis servers over connections of [`resp`]; [`shards`] finds the masters of a Redis Cluster, and
-//! [`streams`] copies streams. [`zookeeper`] copies ZooKeeper ensembles.
+//! - [`args`]: the flags
+//! - [`side`]: the requests to the source or the target
+//! - [`copy`]: compares and copies keys
+//! - [`leases`]: copies leases and renews the copies
+//! - [`redis`]: copies Redis servers
+//! - [`resp`]: a pipelining Redis connection
+//! - [`shards`]: finds the masters of a Redis Cluster
+//! - [`streams`]: copies Redis streams
+//! - [`target`]: batches the writes to a Redis server
+//! - [`zookeeper`]: copies ZooKeeper ensembles
 
+mod args;
 mod copy;
 mod leases;
 mod redis;
@@ -22,16 +31,13 @@ mod target;
 mod tests;
 mod zookeeper;
 
-use std::fmt::Display;
-use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::io::Write;
 use std::time::Duration;
 
-use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use tokio::time::{MissedTickBehavior, interval};
 
+use self::args::check_source;
 use self::copy::{Compared, Difference};
 use self::leases::Leases;
 use self::resp::Location;
@@ -41,7 +47,10 @@ use crate::commands::data::offline;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::paint::counted;
+use crate::terminal::progress::StatusLine;
 use crate::terminal::signals::Signals;
+
+pub(crate) use self::args::MigrateArgs;
 
 /// Interval at which leases are renewed and the progress is updated.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -62,38 +71,6 @@ port that --to names. It does not follow writes, and copies no users, scripts or
 
 With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and sequences, \
 to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
-
-/// Arguments of `migrate`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct MigrateArgs {
-    /// Members of the cluster to copy, separated by commas, or the URL of a Redis or ZooKeeper server
-    #[arg(long, value_delimiter = ',', required_unless_present = "data_dir")]
-    from: Vec<String>,
-    /// Log in to the source as NAME or NAME:PASSWORD
-    #[arg(long, default_value = "")]
-    from_user: String,
-    /// Where to copy a Redis or ZooKeeper server; by default port 6379 or 2181 of the endpoints
-    #[arg(long, value_name = "URL")]
-    to: Option<String>,
-    /// Data directory of a ZooKeeper server of the source; only its files identify container and TTL nodes
-    #[arg(long, value_name = "DIR")]
-    from_data_dir: Option<PathBuf>,
-    /// Replace keys that the target already has, and delete those that the source does not have
-    #[arg(long)]
-    overwrite: bool,
-    /// Exit when both sides are equal, instead of following writes until Ctrl-C
-    #[arg(long)]
-    once: bool,
-    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
-    #[arg(long)]
-    data_dir: Option<PathBuf>,
-    /// A version of etcd; used with --data-dir
-    #[arg(long, default_value = "")]
-    target_version: String,
-    /// Ignored; used with --data-dir
-    #[arg(long, hide = true)]
-    force: bool,
-}
 
 /// Runs `migrate`.
 pub(crate) async fn run(
@@ -128,7 +105,7 @@ async fn migrate_keys(
         to: &to,
         leases: Leases::new(&from, &to),
         signals: Signals::install()?,
-        screen: Screen::new(),
+        status: StatusLine::new(),
         is_ending: args.once,
     };
     let revision = loop {
@@ -147,7 +124,7 @@ async fn migrate_keys(
             break end;
         }
     };
-    migration.screen.clear();
+    migration.status.clear();
     let compared = tokio::select! {
         compared = copy::compare(&from, &to, revision) => compared?,
         () = migration.signals.next() => return Err(interrupted()),
@@ -181,22 +158,6 @@ fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
         discovery_srv: String::new(),
         ..flags.clone()
     }
-}
-
-/// Refuses an empty source if the target has data: a wrong address is more likely than the intention to delete
-/// everything.
-fn check_source<N: Default + Display + PartialEq>(
-    source: N,
-    target: N,
-    noun: &str,
-) -> Result<(), Error> {
-    if source != N::default() || target == N::default() {
-        return Ok(());
-    }
-    let target = counted(target, noun);
-    Err(Error::General(format!(
-        "the source has no {noun}s, but the target has {target} that would be deleted; nothing was changed"
-    )))
 }
 
 /// Maximum number of different keys that are printed.
@@ -239,7 +200,7 @@ struct Migration<'a> {
     to: &'a Side,
     leases: Leases<'a>,
     signals: Signals,
-    screen: Screen,
+    status: StatusLine,
     /// Whether to stop once all changes are copied: with `--once`, or after the first Ctrl-C.
     is_ending: bool,
 }
@@ -247,9 +208,9 @@ struct Migration<'a> {
 impl Migration<'_> {
     /// Makes the target equal to the source at `revision`. Returns the number of changed keys.
     async fn copy(&mut self, revision: i64) -> Result<u64, Error> {
-        let screen = &self.screen;
+        let status = &self.status;
         let mut report =
-            |keys| screen.report(|| format!("{} compared and copied", counted(keys, "key")));
+            |keys| status.report(|| format!("{} compared and copied", counted(keys, "key")));
         let copying = copy::copy(self.from, self.to, &mut self.leases, revision, &mut report);
         let mut copying = std::pin::pin!(copying);
         loop {
@@ -306,9 +267,9 @@ impl Migration<'_> {
                     self.leases.renew().await?;
                     latest = latest.max(self.from.revision().await?);
                     let behind = latest - copied;
-                    self.screen.report(|| format!("{} behind; Ctrl-C switches over", counted(behind, "revision")));
+                    self.status.report(|| format!("{} behind; Ctrl-C switches over", counted(behind, "revision")));
                     count += 1;
-                    if count % INTERVALS_PER_LOG == 0 && !self.screen.is_shown() {
+                    if count % INTERVALS_PER_LOG == 0 && !self.status.is_shown() {
                         eprintln!("{} behind.", counted(behind, "revision"));
                     }
                 }
@@ -322,34 +283,5 @@ impl Migration<'_> {
                 }
             }
         }
-    }
-}
-
-/// A line with the progress, on a terminal only.
-struct Screen(ProgressBar);
-
-impl Screen {
-    fn new() -> Screen {
-        if !std::io::stderr().is_terminal() {
-            return Screen(ProgressBar::hidden());
-        }
-        let style = ProgressStyle::with_template("{spinner} {msg}");
-        let bar = ProgressBar::new_spinner();
-        Screen(bar.with_style(style.expect("the template is well formed")))
-    }
-
-    fn is_shown(&self) -> bool {
-        !self.0.is_hidden()
-    }
-
-    fn report(&self, text: impl FnOnce() -> String) {
-        if self.is_shown() {
-            self.0.set_message(text());
-            self.0.tick();
-        }
-    }
-
-    fn clear(&self) {
-        self.0.finish_and_clear();
     }
 }

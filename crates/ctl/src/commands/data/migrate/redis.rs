@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
+use super::args::{MigrateArgs, check_source};
 use super::resp::{Command, Connection, Location, Reply, command};
 use super::target::{BYTES_MAX, Target};
-use super::{MigrateArgs, Screen, check_source, shards, streams};
+use super::{shards, streams};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::terminal::paint::{counted, harmless, readable};
+use crate::terminal::progress::StatusLine;
 
 /// Keys that are copied at a time, and elements of a collection that are read at a time.
 const KEYS: &[u8] = b"200";
@@ -33,7 +35,7 @@ struct Copy {
     /// The index of the shard that is being copied.
     current: usize,
     to: Target,
-    screen: Screen,
+    status: StatusLine,
     copied: u64,
     /// Whether fields of the source's hashes can expire, as in Redis since 7.4.
     has_field_expiry: bool,
@@ -64,7 +66,7 @@ pub(super) async fn run(
         shards,
         current: 0,
         to: Target::new(Connection::open(&to, flags).await?),
-        screen: Screen::new(),
+        status: StatusLine::new(),
         copied: 0,
         has_field_expiry: true,
         failed: Vec::new(),
@@ -88,7 +90,7 @@ pub(super) async fn run(
             copy.delete_extra().await?;
         }
     }
-    copy.screen.clear();
+    copy.status.clear();
     layout.check_unchanged(&mut copy.shards).await?;
     if args.overwrite && from.database.is_none() {
         copy.name_others(&databases, &from.address, out).await?;
@@ -224,7 +226,7 @@ impl Copy {
         loop {
             let (next, keys) = scan(self.source(), &cursor).await?;
             self.keys(keys).await?;
-            self.screen.report(|| format!("{} copied", counted(self.copied, "key")));
+            self.status.report(|| format!("{} copied", counted(self.copied, "key")));
             if next == b"0" {
                 return Ok(());
             }

@@ -4,8 +4,9 @@
 //! that a file contains the data of a member.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::File;
-use std::io::{Read, Seek, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use prost::Message;
@@ -13,10 +14,15 @@ use quorate_etcd_files::read::{BoltError, Reader, Source};
 use quorate_proto::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
 
-use super::{PIECE_BYTES, SUM_BYTES};
 use crate::error::{Error, at};
 use crate::go;
 use crate::print::{Format, table, unsupported};
+
+/// Size of the checksum at the end, in bytes.
+pub(super) const SUM_BYTES: usize = 32;
+
+/// Bytes of a file that are read at a time.
+pub(super) const PIECE_BYTES: usize = 1 << 20;
 
 /// The result of `status`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -264,6 +270,15 @@ fn revision_of(key: &[u8]) -> Option<i64> {
     key.first_chunk::<8>().map(|main| i64::from_be_bytes(*main))
 }
 
+/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    let created = match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
+    };
+    created.map_err(at(path))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,7 +343,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s.db");
         let read = |file: &[u8]| {
-            std::fs::write(&path, file).unwrap();
+            fs::write(&path, file).unwrap();
             read_status(&path).map(|status| status.revision).map_err(|error| error.to_string())
         };
         let data = whole(&[("meta", Vec::new())], &[("key", &[record(2, "a", false)])]);

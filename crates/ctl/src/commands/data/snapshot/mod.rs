@@ -2,6 +2,10 @@
 //!
 //! Snapshots have etcd's file format, followed by a SHA-256, so etcd's tools read and restore them. Unlike etcdctl,
 //! `save` verifies the checksum before it renames the file.
+//!
+//! - [`mod@file`]: reads and verifies snapshot files
+//! - [`restore`]: creates a data directory from a snapshot
+//! - [`advertised`]: validates the peer URLs of `restore`
 
 mod advertised;
 mod file;
@@ -10,13 +14,11 @@ mod restore;
 pub(crate) use file::Status;
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use indicatif::{ProgressBar, ProgressStyle};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
@@ -24,19 +26,15 @@ use quorate_proto::etcdserverpb::{
 };
 use sha2::{Digest, Sha256};
 
+use self::file::{SUM_BYTES, create_private};
 use crate::client::{Client, Repeat, Session, now};
 use crate::commands::cluster::endpoint;
 use crate::commands::data::offline;
 use crate::error::{Error, at};
 use crate::flags::{GlobalFlags, parse_int};
 use crate::print::Format;
+use crate::terminal::progress::byte_bar;
 use crate::{go, local};
-
-/// Size of the checksum at the end, in bytes.
-const SUM_BYTES: usize = 32;
-
-/// Bytes of a file that are read at a time.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// `snapshot` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -198,15 +196,6 @@ impl Drop for Part {
     }
 }
 
-/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
-fn create_private(path: &Path) -> io::Result<File> {
-    let created = match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
-    };
-    created.map_err(at(path))
-}
-
 /// Saves a snapshot of the selected member to `path`, and returns the version of the server.
 async fn save(flags: &GlobalFlags, path: &Path) -> Result<String, Error> {
     let client = Client::new(flags)?;
@@ -229,7 +218,7 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
     let mut version = String::new();
     let mut sum = Sha256::new();
     let mut last = Vec::new();
-    let progress = progress();
+    let progress = byte_bar();
     while let Some(part) = parts.message().await? {
         if version.is_empty() {
             version = part.version;
@@ -249,15 +238,6 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
     }
     file.sync_all()?;
     Ok(version)
-}
-
-/// A progress bar, hidden unless standard error is a terminal.
-fn progress() -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {bytes_per_sec}");
-    ProgressBar::new(0).with_style(style.expect("the template is well formed"))
 }
 
 /// Runs `defrag`. Quorate responds immediately, because it has nothing to defragment.

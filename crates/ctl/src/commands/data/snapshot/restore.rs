@@ -14,9 +14,11 @@ use quorate_etcd_files::read::BoltError;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{PIECE_BYTES, SUM_BYTES, advertised, create_private, file, progress};
+use super::advertised;
+use super::file::{self, PIECE_BYTES, SUM_BYTES, create_private};
 use crate::error::Error;
 use crate::flags::{parse_int, parse_uint};
+use crate::terminal::progress::byte_bar;
 
 /// The folder of an incomplete copy. The server knows the name, too.
 const PART: &str = "restore.part";
@@ -176,7 +178,7 @@ fn copy(from: &Path, to: &Path, may_lack_sum: bool) -> Result<String, Error> {
     let mut target = create_private(to)?;
     let mut sum = Sha256::new();
     let mut piece = vec![0; PIECE_BYTES];
-    let progress = progress();
+    let progress = byte_bar();
     progress.set_length(left);
     while left > 0 {
         let len = usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);

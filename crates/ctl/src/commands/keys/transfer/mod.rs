@@ -19,8 +19,8 @@ use quorate_etcd_files::text;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use self::plan::Plan;
-use crate::client_and_format;
-use crate::commands::keys::kv::{key_range, range};
+use crate::client::range::{key_range, range};
+use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;

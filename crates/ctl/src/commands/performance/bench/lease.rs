@@ -18,12 +18,12 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 use tonic::{Status, Streaming};
 
+use super::connect::connect;
 use super::report::{Errors, Latencies};
-use super::{connect, parse_positive};
 use crate::client::watcher::outgoing;
 use crate::client::{Client, Session, now};
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_int};
+use crate::flags::{GlobalFlags, parse_int, parse_positive};
 use crate::print::Format;
 use crate::terminal::paint::counted;
 

@@ -7,8 +7,16 @@
 //!
 //! The same seed produces the same keys and values, in the same order per client.
 //!
-//! [`watch`] and [`lease`] measure watchers and leases.
+//! - [`args`]: subcommands and flags
+//! - [`mod@connect`]: opens the connections
+//! - [`keys`]: names the keys, and deletes them at the end
+//! - [`workload`]: generates the requests
+//! - [`report`]: latencies, throughput and errors
+//! - [`watch`]: `bench watch`
+//! - [`lease`]: `bench lease`
 
+mod args;
+mod connect;
 mod keys;
 mod lease;
 mod report;
@@ -19,120 +27,29 @@ use std::cell::RefCell;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use tokio::time::{sleep_until, timeout};
 use tonic::transport::Channel;
 
-use self::keys::KeyArgs;
+use self::args::{LoadArgs, Workload};
+use self::connect::connect;
 use self::report::Report;
 use self::workload::{Operation, Script};
-use crate::client::{Client, Session, now};
+use crate::client::{Session, now};
+use crate::commands::client_and_format;
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_int};
+use crate::flags::GlobalFlags;
 use crate::print::Format;
 use crate::terminal::signals::Signals;
-use crate::{client_and_format, go};
 
 /// `bench` and its subcommand.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BenchArgs {
     #[command(subcommand)]
     workload: Workload,
-}
-
-/// The kinds of requests.
-#[derive(Clone, Debug, Subcommand)]
-enum Workload {
-    /// Write one key per request
-    Put(LoadArgs),
-    /// Read one key per request
-    Get(LoadArgs),
-    /// Read or write one key per request
-    Mixed(LoadArgs),
-    /// Compare, write and read one key in a transaction per request
-    Txn(LoadArgs),
-    /// Read a range of keys per request
-    Range(RangeArgs),
-    /// Write keys that many clients watch
-    Watch(watch::WatchLoadArgs),
-    /// Grant, renew and revoke leases
-    Lease(lease::LeaseLoadArgs),
-}
-
-/// Flags of `bench range`.
-#[derive(Args, Clone, Debug)]
-struct RangeArgs {
-    /// Number of adjacent keys in a range
-    #[arg(long, default_value = "1000", value_parser = parse_positive)]
-    range_keys: usize,
-    /// Return at most this many keys; 0 is unlimited
-    #[arg(long, default_value = "0", value_parser = parse_int)]
-    limit: i64,
-    /// Return keys without values
-    #[arg(long)]
-    keys_only: bool,
-    /// Return the number of keys only
-    #[arg(long)]
-    count_only: bool,
-    #[command(flatten)]
-    load: LoadArgs,
-}
-
-/// The amount of load, and the keys.
-#[derive(Args, Clone, Debug)]
-struct LoadArgs {
-    /// Number of clients, each with one request in flight
-    #[arg(long, default_value = "1", value_parser = parse_positive)]
-    clients: usize,
-    /// Number of connections that the clients share
-    #[arg(long, default_value = "1", value_parser = parse_positive)]
-    conns: usize,
-    /// Total number of requests
-    #[arg(long, default_value = "10000", value_parser = parse_positive)]
-    total: usize,
-    /// Run for this time instead of a number of requests
-    #[arg(long, value_parser = go::parse_duration)]
-    duration: Option<Duration>,
-    /// Digits of the number in a key
-    #[arg(long, default_value = "8", value_parser = parse_positive)]
-    key_size: usize,
-    /// Size of a value in bytes
-    #[arg(long, default_value = "256", value_parser = parse_int)]
-    val_size: i64,
-    /// Number of different keys
-    #[arg(long, default_value = "10000", value_parser = parse_positive)]
-    key_space_size: usize,
-    /// Use the keys in order instead of randomly
-    #[arg(long)]
-    sequential_keys: bool,
-    /// Write every key once before the measurement
-    #[arg(long)]
-    prefill: bool,
-    /// Linearizable(l) or Serializable(s) reads
-    #[arg(long, default_value = "l")]
-    consistency: String,
-    /// Total requests per second; 0 is unlimited
-    #[arg(long, default_value = "0", value_parser = parse_int)]
-    rate: i64,
-    /// Percentage of reads in `mixed`
-    #[arg(long, default_value = "90", value_parser = parse_int)]
-    read_percent: i64,
-    /// Seed of keys and values (default: random, see the report)
-    #[arg(long, value_parser = parse_int)]
-    seed: Option<i64>,
-    #[command(flatten)]
-    keys: KeyArgs,
-}
-
-fn parse_positive(text: &str) -> Result<usize, String> {
-    let number = parse_int(text)?;
-    usize::try_from(number)
-        .ok()
-        .filter(|number| *number > 0)
-        .ok_or_else(|| format!("want a number above zero, got {number}"))
 }
 
 /// Runs `bench`.
@@ -216,19 +133,6 @@ async fn delete_keys(
         return Ok(());
     }
     load.keys.delete(session, load.key_space_size, load.key_size, deadline).await
-}
-
-async fn connect(
-    client: &Client,
-    connections: usize,
-    deadline: Duration,
-) -> Result<Vec<Session>, Error> {
-    let mut sessions = Vec::with_capacity(connections);
-    for number in 0..connections {
-        let session = timeout(deadline, client.session_at(number)).await;
-        sessions.push(session.unwrap_or(Err(Error::Deadline))?);
-    }
-    Ok(sessions)
 }
 
 async fn prefill(

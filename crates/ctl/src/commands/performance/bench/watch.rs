@@ -20,13 +20,13 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep_until, timeout};
 use tonic::Streaming;
 
+use super::connect::connect;
 use super::keys::KeyArgs;
 use super::report::{Errors, Latencies};
-use super::{connect, parse_positive};
 use crate::client::watcher::outgoing;
 use crate::client::{Client, Session, now};
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_int};
+use crate::flags::{GlobalFlags, parse_int, parse_positive};
 use crate::go;
 use crate::print::Format;
 use crate::terminal::paint::counted;

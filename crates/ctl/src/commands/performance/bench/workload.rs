@@ -5,8 +5,8 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
+use super::args::{LoadArgs, Workload};
 use super::keys::KeyArgs;
-use super::{LoadArgs, Workload};
 use crate::commands::keys::kv::is_serializable;
 use crate::error::Error;
 

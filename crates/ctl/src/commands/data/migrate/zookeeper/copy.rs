@@ -12,8 +12,8 @@ use quorate_zookeeper::{
 
 use super::changes::Changes;
 use super::side::{Listing, Node, Side, sequence};
-use crate::commands::data::migrate::Screen;
 use crate::error::Error;
+use crate::terminal::progress::StatusLine;
 
 /// Directories, and children in them, that are compared at a time.
 const DIRECTORIES: usize = 500;
@@ -54,7 +54,7 @@ pub(super) struct Copy {
     pub(super) from: Side,
     pub(super) to: Side,
     pub(super) kinds: Kinds,
-    pub(super) screen: Screen,
+    pub(super) status: StatusLine,
     pub(super) report: Report,
     /// The znode of each queued write.
     writing: Vec<String>,
@@ -67,7 +67,7 @@ impl Copy {
     pub(super) fn new(from: Side, to: Side, kinds: Kinds) -> Copy {
         let report = Report::default();
         let writing = Vec::new();
-        Copy { from, to, kinds, screen: Screen::new(), report, writing }
+        Copy { from, to, kinds, status: StatusLine::new(), report, writing }
     }
 
     /// Compares everything, copies what differs, and returns what was found.
@@ -77,7 +77,7 @@ impl Copy {
             // Quotas come last, so that they do not apply to the copy before it is complete.
             self.tree(QUOTAS).await?;
         }
-        self.screen.clear();
+        self.status.clear();
         Ok(std::mem::take(&mut self.report))
     }
 
@@ -98,7 +98,7 @@ impl Copy {
             directories.sort_unstable();
             directories.dedup();
             self.directories(&directories, &mut pending).await?;
-            self.screen.report(|| format!("{} znodes compared and copied", self.report.nodes));
+            self.status.report(|| format!("{} znodes compared and copied", self.report.nodes));
         }
         Ok(())
     }
@@ -303,7 +303,7 @@ impl Copy {
             let writes = (0..count).flat_map(|_| step()).collect();
             self.queue(path, Write::Multi(writes)).await?;
             left -= count;
-            self.screen.report(|| format!("{path}: {left} steps to its version or sequence"));
+            self.status.report(|| format!("{path}: {left} steps to its version or sequence"));
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use quorate_zookeeper::{Code, Create, Request, Write, anyone, files, flag, op, p
 
 use self::copy::{Copy, Kinds, Report};
 use self::side::Side;
-use super::{MigrateArgs, check_source};
+use super::args::{MigrateArgs, check_source};
 use crate::client::zookeeper::Location;
 use crate::error::Error;
 use crate::flags::GlobalFlags;

@@ -1,0 +1,43 @@
+//! The user and password, or the token, with which a client logs in.
+
+use std::io;
+
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal;
+
+/// The credentials of the user.
+#[derive(Clone)]
+pub(super) enum Credentials {
+    Anonymous,
+    Token(String),
+    Password { user: String, password: String },
+}
+
+/// The flags with the password. Prompts for a missing password, so that the clients of a command do not prompt again.
+pub(crate) fn with_password(flags: &GlobalFlags) -> Result<GlobalFlags, Error> {
+    let (user, password) = match credentials(flags)? {
+        Credentials::Password { user, password } => (user, password),
+        Credentials::Token(_) | Credentials::Anonymous => Default::default(),
+    };
+    Ok(GlobalFlags { user, password, ..flags.clone() })
+}
+
+/// The credentials that the flags name. Prompts for a missing password.
+pub(super) fn credentials(flags: &GlobalFlags) -> Result<Credentials, Error> {
+    if !flags.auth_jwt_token.is_empty() {
+        return Ok(Credentials::Token(flags.auth_jwt_token.clone()));
+    }
+    if flags.user.is_empty() {
+        return Ok(Credentials::Anonymous);
+    }
+    let (user, password) = match flags.user.split_once(':') {
+        _ if !flags.password.is_empty() => (flags.user.clone(), flags.password.clone()),
+        Some((user, password)) => (user.to_owned(), password.to_owned()),
+        None => (flags.user.clone(), terminal::ask_hidden("Password: ", &mut io::stdout())?),
+    };
+    if user.is_empty() || password.is_empty() {
+        return Ok(Credentials::Anonymous);
+    }
+    Ok(Credentials::Password { user, password })
+}

@@ -1,0 +1,57 @@
+//! The flags of `migrate`, and the check against a mistaken `--from`. All kinds of sources share them.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::error::Error;
+use crate::terminal::paint::counted;
+
+/// Arguments of `migrate`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct MigrateArgs {
+    /// Members of the cluster to copy, separated by commas, or the URL of a Redis or ZooKeeper server
+    #[arg(long, value_delimiter = ',', required_unless_present = "data_dir")]
+    pub(super) from: Vec<String>,
+    /// Log in to the source as NAME or NAME:PASSWORD
+    #[arg(long, default_value = "")]
+    pub(super) from_user: String,
+    /// Where to copy a Redis or ZooKeeper server; by default port 6379 or 2181 of the endpoints
+    #[arg(long, value_name = "URL")]
+    pub(super) to: Option<String>,
+    /// Data directory of a ZooKeeper server of the source; only its files identify container and TTL nodes
+    #[arg(long, value_name = "DIR")]
+    pub(super) from_data_dir: Option<PathBuf>,
+    /// Replace keys that the target already has, and delete those that the source does not have
+    #[arg(long)]
+    pub(super) overwrite: bool,
+    /// Exit when both sides are equal, instead of following writes until Ctrl-C
+    #[arg(long)]
+    pub(super) once: bool,
+    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
+    #[arg(long)]
+    pub(super) data_dir: Option<PathBuf>,
+    /// A version of etcd; used with --data-dir
+    #[arg(long, default_value = "")]
+    pub(super) target_version: String,
+    /// Ignored; used with --data-dir
+    #[arg(long, hide = true)]
+    pub(super) force: bool,
+}
+
+/// Refuses an empty source if the target has data: a wrong address is more likely than the intention to delete
+/// everything.
+pub(super) fn check_source<N: Default + Display + PartialEq>(
+    source: N,
+    target: N,
+    noun: &str,
+) -> Result<(), Error> {
+    if source != N::default() || target == N::default() {
+        return Ok(());
+    }
+    let target = counted(target, noun);
+    Err(Error::General(format!(
+        "the source has no {noun}s, but the target has {target} that would be deleted; nothing was changed"
+    )))
+}
