@@ -149,55 +149,8 @@ fn parse_int(text: &str) -> Result<i64, ValueError> {
 
 /// Parses a duration such as `1h2m3.5s`. Except for 0, a number without a unit is invalid.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, ValueError> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return Err(ValueError::Parse);
-    }
-    let mut total: u128 = 0;
-    while !rest.is_empty() {
-        let (nanoseconds, tail) = parse_duration_part(rest).ok_or(ValueError::Parse)?;
-        total = total.checked_add(nanoseconds).ok_or(ValueError::Parse)?;
-        rest = tail;
-    }
-    if negative && total > 0 {
-        return Err(ValueError::Negative);
-    }
-    // Go stores nanoseconds in 63 bits, which is enough for 292 years.
-    let nanoseconds = i64::try_from(total).map_err(|_| ValueError::Parse)?;
-    Ok(Duration::from_nanos(nanoseconds.unsigned_abs()))
-}
-
-/// Parses one number with its unit. Returns the nanoseconds and the remaining text.
-fn parse_duration_part(text: &str) -> Option<(u128, &str)> {
-    let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, rest) = text.split_at(number_end);
-    let unit_end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-    let (unit, rest) = rest.split_at(unit_end);
-    let scale: u128 = match unit {
-        "ns" => 1,
-        "us" | "µs" | "μs" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return None,
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && fraction.is_empty() {
-        return None;
-    }
-    let digits = |d: &str| if d.is_empty() { Some(0) } else { d.parse::<u64>().ok() };
-    // Further digits are less than a nanosecond in every unit.
-    let fraction = fraction.get(..fraction.len().min(15))?;
-    let tenth_power = 10u128.pow(u32::try_from(fraction.len()).ok()?);
-    let below_one = u128::from(digits(fraction)?) * scale / tenth_power;
-    Some((u128::from(digits(whole)?) * scale + below_one, rest))
+    let nanos = quorate_go_duration::parse_nanos(text).map_err(|_| ValueError::Parse)?;
+    u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| ValueError::Negative)
 }
 
 /// The feature gates in `text`, which must be valid, and whether each is enabled.

@@ -40,6 +40,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("crates/redis/src/", &["f32", "f64"]),
     // Numbers in the JSON of requests. Those in the log are decimals.
     ("crates/dynamodb/src/tape.rs", &["f64"]),
+    // Fractions in flags are floating point, as in Go. The state does not use this crate.
+    ("crates/go-duration/src/", &["f64"]),
     // Looked up by key, and never iterated in a way that reaches a result.
     ("crates/redis/src/command.rs", &["HashMap"]),
     ("crates/redis/src/commands/combine.rs", &["HashMap", "HashSet"]),

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Days from 1 March of the year 0 to 1 January 1970. The calendar's cycles of 400 years are counted from that 1 March.
-const DAYS_BEFORE_1970: u64 = 719_468;
+use time::{Date, Month, OffsetDateTime};
+
+/// The calendar repeats every 400 years. Whole cycles are counted separately, because `time` stops at the year 9999.
+const CYCLE_SECONDS: u64 = 146_097 * 86_400;
 
 /// Reads the wall clock.
 #[expect(clippy::disallowed_methods, reason = "these texts tell people when something happened")]
@@ -14,24 +16,16 @@ pub(crate) fn now() -> SystemTime {
 /// Formats a time, in whole seconds.
 pub(crate) fn format(at: SystemTime) -> String {
     let seconds = at.duration_since(UNIX_EPOCH).map_or(0, |at| at.as_secs());
-    let days = seconds / 86_400 + DAYS_BEFORE_1970;
-    let second = seconds % 86_400;
-    // Cycles of 400 years; their years begin in March, so that a leap day is the last day of a year.
-    let cycle = days / 146_097;
-    let day = days % 146_097;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = cycle * 400 + year + u64::from(month <= 2);
-    let hour = second / 3600;
-    let minute = second / 60 % 60;
-    let second = second % 60;
+    let in_cycle = (seconds % CYCLE_SECONDS).cast_signed();
+    let at = OffsetDateTime::from_unix_timestamp(in_cycle).expect("the first cycle ends in 2370");
+    let year = u64::from(at.year().unsigned_abs()) + seconds / CYCLE_SECONDS * 400;
+    let month = u8::from(at.month());
+    let day = at.day();
+    let (hour, minute, second) = at.to_hms();
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// The inverse of [`format()`].
+/// The inverse of [`format()`]. Days beyond the end of a month carry over into the next one.
 pub(crate) fn parse(text: &str) -> Option<SystemTime> {
     let numbers: Vec<u64> = text
         .strip_suffix('Z')?
@@ -49,10 +43,10 @@ pub(crate) fn parse(text: &str) -> Option<SystemTime> {
     else {
         return None;
     };
-    let (year, month) =
-        if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
-    let seconds = days.checked_sub(DAYS_BEFORE_1970)? * 86_400 + hour * 3600 + minute * 60 + second;
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let first = Date::from_calendar_date(i32::try_from(year).ok()?, month, 1).ok()?;
+    let month_start = u64::try_from(first.midnight().assume_utc().unix_timestamp()).ok()?;
+    let seconds = month_start + (day - 1) * 86_400 + hour * 3600 + minute * 60 + second;
     UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
@@ -72,6 +66,8 @@ mod tests {
             assert_eq!(format(at), text);
             assert_eq!(parse(text), Some(at));
         }
+        let far = UNIX_EPOCH + Duration::from_secs(i64::MAX.unsigned_abs());
+        assert_eq!(format(far), "292277026596-12-04T15:30:07Z");
         for bad in [
             "",
             "2026-11-18",

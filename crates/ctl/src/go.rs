@@ -6,6 +6,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use quorate_go_duration::{Error, parse_nanos};
+
 /// Writes bytes as Go's `%q` does: a double-quoted string, unprintable parts escaped.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
@@ -162,60 +164,15 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
 /// Parses like `time.ParseDuration`; a negative duration becomes zero.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let quoted = quote(text.as_bytes());
-    let invalid = || format!("time: invalid duration {quoted}");
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if unsigned == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if unsigned.is_empty() {
-        return Err(invalid());
-    }
-    let mut rest = unsigned;
-    let mut nanos = 0_u64;
-    while !rest.is_empty() {
-        let (whole, tail) = split_digits(rest);
-        let (fraction, tail) = tail.strip_prefix('.').map_or(("", tail), split_digits);
-        if whole.is_empty() && fraction.is_empty() {
-            return Err(invalid());
+    match parse_nanos(text) {
+        Ok(nanos) => Ok(Duration::from_nanos(nanos.max(0).unsigned_abs())),
+        Err(Error::Invalid) => Err(format!("time: invalid duration {quoted}")),
+        Err(Error::MissingUnit) => Err(format!("time: missing unit in duration {quoted}")),
+        Err(Error::UnknownUnit(unit)) => {
+            let unit = quote(unit.as_bytes());
+            Err(format!("time: unknown unit {unit} in duration {quoted}"))
         }
-        let end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let unit_nanos = match &tail[..end] {
-            "" => return Err(format!("time: missing unit in duration {quoted}")),
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            unit => {
-                let unit = quote(unit.as_bytes());
-                return Err(format!("time: unknown unit {unit} in duration {quoted}"));
-            }
-        };
-        let part = multiplied(whole, fraction, unit_nanos);
-        nanos = part.and_then(|part| nanos.checked_add(part)).ok_or_else(invalid)?;
-        rest = &tail[end..];
     }
-    // Go's durations are signed 64-bit numbers of nanoseconds.
-    if nanos > i64::MAX.unsigned_abs() {
-        return Err(invalid());
-    }
-    Ok(if text.starts_with('-') { Duration::ZERO } else { Duration::from_nanos(nanos) })
-}
-
-/// Splits `text` after the digits at its start.
-fn split_digits(text: &str) -> (&str, &str) {
-    text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
-}
-
-/// Multiplies the number `whole.fraction` by `unit`; `None` if the result is too large. Either part may be empty.
-fn multiplied(whole: &str, fraction: &str, unit: u64) -> Option<u64> {
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    // Further digits are less than a nanosecond.
-    let fraction = &fraction[..fraction.len().min(18)];
-    let scale: f64 = fraction.bytes().fold(1.0, |scale, _| scale * 10.0);
-    let fraction = fraction.parse::<u64>().unwrap_or(0) as f64 * (unit as f64 / scale);
-    whole.checked_mul(unit)?.checked_add(fraction as u64)
 }
 
 /// Writes a duration as Go does: `1h2m3.5s`, `4.2ms`, `0s`.

@@ -1,5 +1,10 @@
 //! Times as text in ISO 8601.
 
+use time::{Date, Month, OffsetDateTime};
+
+/// The calendar repeats every 400 years. Whole cycles are counted separately, because `time` stops at the year 9999.
+const CYCLE_SECONDS: i64 = 146_097 * 86_400;
+
 /// Unix time of a text such as `20260131T235959Z`.
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if text.len() != 16 || !text.is_ascii() || &text[8..9] != "T" || !text.ends_with('Z') {
@@ -19,28 +24,21 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || !is_time {
         return None;
     }
-    // Years that begin in March have their leap day at the end.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
-    Some((days - 719_468) * 86_400 + hour * 3600 + minute * 60 + second)
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let first = Date::from_calendar_date(i32::try_from(year).ok()?, month, 1).ok()?;
+    // Add the rest as seconds, so that 31 February and leap seconds carry over instead of being refused.
+    let month_start = first.midnight().assume_utc().unix_timestamp();
+    Some(month_start + (day - 1) * 86_400 + hour * 3600 + minute * 60 + second)
 }
 
 /// The text of a Unix time, as [`parse_time`] reads it.
 pub(crate) fn show_time(time: i64) -> String {
-    let days = time.div_euclid(86_400) + 719_468;
-    let second = time.rem_euclid(86_400);
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    let year = year_of_era + era * 400 + next;
-    let hour = second / 3600;
-    let minute = second / 60 % 60;
-    let second = second % 60;
+    let in_cycle = time.rem_euclid(CYCLE_SECONDS);
+    let at = OffsetDateTime::from_unix_timestamp(in_cycle).expect("the first cycle ends in 2370");
+    let year = i64::from(at.year()) + time.div_euclid(CYCLE_SECONDS) * 400;
+    let month = u8::from(at.month());
+    let day = at.day();
+    let (hour, minute, second) = at.to_hms();
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 
@@ -69,6 +67,18 @@ mod tests {
         {
             assert_eq!(parse_time(text), None);
         }
+    }
+
+    #[test]
+    fn extreme_times_are_shown() {
+        assert_eq!(show_time(-1), "19691231T235959Z");
+        assert_eq!(show_time(i64::MAX), "2922770265961204T153007Z");
+        assert_eq!(show_time(i64::MIN), "-2922770226570127T082952Z");
+    }
+
+    #[test]
+    fn excess_days_and_leap_seconds_carry_over() {
+        assert_eq!(parse_time("20260231T235960Z"), parse_time("20260304T000000Z"));
     }
 
     #[test]

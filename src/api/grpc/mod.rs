@@ -159,14 +159,7 @@ pub(crate) fn read_status(fields: &HeaderMap) -> Status {
 
 /// The inverse of [`percent_encode`].
 pub(crate) fn percent_decode(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2).unwrap_or((part, ""));
-        bytes.extend(u8::from_str_radix(digits, 16).ok());
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).unwrap_or_default()
+    percent_encoding::percent_decode_str(text).decode_utf8().unwrap_or_default().into_owned()
 }
 
 /// Limits of a stream.
