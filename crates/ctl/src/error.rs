@@ -59,7 +59,7 @@ pub(crate) enum Error {
     /// A program run by `lock` or `watch` failed; its exit code is passed on.
     #[error("{text}")]
     Program {
-        /// How it ended, in Go's words.
+        /// How the program exited, in Go's words.
         text: String,
         /// The exit code to pass on.
         code: u8,
@@ -106,7 +106,7 @@ impl Error {
         }
     }
 
-    /// Whether the cluster did not respond in time, as without a majority.
+    /// Whether the cluster did not respond in time, for example because it has no majority.
     pub(crate) fn is_late(&self) -> bool {
         match self {
             Self::Deadline => true,
@@ -144,7 +144,7 @@ pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Texts of etcd's servers that are unknown to its client library, which prints them with their code.
+/// Server errors that etcd's client library does not know, and therefore prints with their gRPC code.
 const TEXTS_UNKNOWN_TO_CLIENTS: [&str; 6] = [
     "etcdserver: invalid client api version",
     "etcdserver: permission not given",

@@ -62,7 +62,7 @@ pub(crate) struct GlobalFlags {
     /// Skip verification of server certificates; for tests only
     #[arg(long, global = true)]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Verify server certificates with the authorities in this file
+    /// Verify server certificates with the CA certificates in this file
     #[arg(long, global = true)]
     pub(crate) cacert: Option<String>,
     /// Client certificate file
@@ -181,8 +181,7 @@ const ETCDCTL_COMMANDS: [&str; 25] = [
     "watch",
 ];
 
-/// Completes an abbreviation that is unambiguous in etcdctl, so that commands which only exist here do not change its
-/// meaning.
+/// Expands an abbreviation as etcdctl does, so that our additional commands do not make it ambiguous.
 fn unabbreviated(command: &Command, word: OsString) -> OsString {
     let Some(text) = word.to_str().filter(|text| !text.is_empty()) else { return word };
     let mut matches = ETCDCTL_COMMANDS.iter().filter(|name| name.starts_with(text));
@@ -392,8 +391,8 @@ pub(crate) fn usage(error: &clap::Error) -> Error {
     Error::Usage { text, hint: hints::for_command_line(error) }
 }
 
-/// The error for an unknown subcommand of `group`, if `error` is about one. etcdctl prints help and exits with 0, so
-/// that a script takes `auth enabel` for a success.
+/// The error for an unknown subcommand of `group`, if `error` is about one. etcdctl prints help and exits with 0, so a
+/// script would mistake `auth enabel` for a success.
 pub(crate) fn unknown_subcommand(error: &clap::Error, group: &Command) -> Option<Error> {
     let ContextValue::String(name) = error.get(ContextKind::InvalidSubcommand)? else {
         return None;

@@ -45,8 +45,8 @@ fn quote_char(out: &mut String, c: char) {
 
 /// Whether Go prints the character as itself.
 ///
-/// `str::escape_debug` uses the same table, but also escapes apostrophes, and a combining mark at the start. Hence the
-/// letter before it.
+/// `str::escape_debug` uses the same table, but also escapes apostrophes and a leading combining mark. A letter is
+/// prepended to avoid the latter.
 fn is_printable(c: char) -> bool {
     let mut text = String::from("a");
     text.push(c);

@@ -104,7 +104,7 @@ pub(crate) fn for_subcommand(error: &clap::Error, group: &clap::Command) -> Stri
     format!("Its commands are: {}.", names.join(", "))
 }
 
-/// The value of `kind` in `error`; of several suggestions, the best one, which is the last.
+/// The value of `kind` in `error`. If there are several suggestions, returns the last, which clap ranks highest.
 fn best(error: &clap::Error, kind: ContextKind) -> Option<String> {
     match error.get(kind)? {
         ContextValue::String(text) => Some(text.clone()),
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(hint(&["xyzzy"]), None);
     }
 
-    /// Regression: they printed help and exited with 0.
+    /// Regression: unknown subcommands printed help and exited with 0.
     #[test]
     fn unknown_subcommands_of_every_command_are_errors() {
         let command = flags::with_pflag_syntax(Cli::command());

@@ -1,7 +1,7 @@
 //! Refuses URLs where a file or a directory is expected.
 //!
 //! To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. A backup to it would succeed,
-//! and stay on the machine that it is meant to outlive.
+//! but stay on the local disk.
 
 use std::ffi::OsStr;
 
@@ -15,7 +15,7 @@ pub(crate) fn check(path: impl AsRef<OsStr>) -> Result<(), Error> {
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
     };
     match path.split_once(":/") {
-        // The rest of the URL is not repeated, because it may contain a password.
+        // The error omits the rest of the URL, because it may contain a password.
         Some((scheme, _)) if is_scheme(scheme) => Err(Error::BadArgs(format!(
             "{scheme}:// is not supported: name a local path, and copy the files with another tool. For a local \
              directory named {scheme}:, begin the path with ./"

@@ -77,7 +77,7 @@ enum Verb {
     /// Execute a transaction: conditions, and requests for both outcomes
     #[command(long_about = txn::HELP)]
     Txn(txn::TxnArgs),
-    /// List keys like files in folders
+    /// List keys like files in directories
     Ls(browse::LsArgs),
     /// Print keys as a tree
     Tree(browse::TreeArgs),
@@ -157,7 +157,7 @@ enum Verb {
     /// Copy a running etcd, Quorate, Redis or ZooKeeper into this cluster
     #[command(long_about = migrate::HELP)]
     Migrate(migrate::MigrateArgs),
-    /// Show znodes, sessions and watches of ZooKeeper's clients
+    /// Show znodes, sessions and watches of ZooKeeper clients
     #[command(name = "zookeeper", alias = "zk", long_about = zookeeper::HELP)]
     #[command(subcommand_required = true, arg_required_else_help = true)]
     ZooKeeper(zookeeper::ZooKeeperArgs),
@@ -276,7 +276,7 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_verb(cli, out));
-    // A thread may still be blocked on standard input.
+    // Do not wait for blocking threads: one may still be reading standard input.
     runtime.shutdown_background();
     result
 }
@@ -320,7 +320,7 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Defrag(args) => snapshot::defrag(&args, flags, out).await,
         Verb::Bench(args) => bench::run(&args, flags, out).await,
         Verb::Complete { words } => completion::complete(command(), &words, flags, out).await,
-        // `run` has handled them.
+        // Unreachable: `run` handles these without a runtime.
         Verb::Cert(_)
         | Verb::Completion(_)
         | Verb::Help { .. }

@@ -4,8 +4,8 @@
 //! attached to its lease, and the owner of the oldest key holds the lock. Others wait for the deletion of the key right
 //! before their own, so a release wakes only one of them.
 //!
-//! Create revisions grow from holder to holder, so they are fencing tokens: storage that remembers the largest one can
-//! refuse a holder that has lost the lock without noticing.
+//! Create revisions increase with each holder, so they serve as fencing tokens: a resource that remembers the largest
+//! one can reject a holder that has lost the lock without noticing.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -59,7 +59,7 @@ pub(crate) fn first_of(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-/// Reads a range; repeated if a member fails.
+/// Reads a range, and retries if a member fails.
 pub(crate) async fn range(client: &Client, request: &RangeRequest) -> Result<RangeResponse, Error> {
     let limit = client.response_bytes_max;
     client

@@ -1,7 +1,7 @@
 //! The connection to a cluster: endpoints, failover, deadlines, credentials.
 //!
 //! As in etcd's client library, a call uses the first endpoint that accepts a connection. Reads and idempotent writes
-//! are repeated on other endpoints if a member is unavailable. Other writes are repeated only if the first attempt
+//! are retried on other endpoints if a member is unavailable. Other writes are retried only if the first attempt
 //! certainly had no effect.
 
 use std::cell::RefCell;
@@ -31,16 +31,17 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::hints;
 
-/// etcd refuses more frequent pings. As in grpc-go, a shorter interval is raised silently.
+/// Minimum interval of keepalive pings; etcd refuses more frequent ones. As in grpc-go, a shorter interval is raised
+/// silently.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 
-/// Pause between attempts to connect, to repeat a read or to resume a stream.
+/// Pause between attempts to connect, to retry a read or to resume a stream.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 /// Delay before connecting to an endpoint that has failed, so that another one can accept first.
 const OTHERS_FIRST: Duration = Duration::from_millis(500);
 
-/// Attempts of one call, on all endpoints together.
+/// Maximum number of attempts of one call, over all endpoints.
 const ATTEMPTS_MAX: usize = 100;
 
 /// Errors for tokens that have expired.
@@ -66,7 +67,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Whether a call may be repeated.
+/// Whether a call may be retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
     /// Reads, and writes that are idempotent.
@@ -86,7 +87,7 @@ pub(crate) struct Client {
     /// Maximum size of a response in bytes. Callers pass it to the generated clients.
     pub(crate) response_bytes_max: usize,
     debug: bool,
-    /// Whether it has a client certificate.
+    /// Whether a client certificate is configured.
     has_certificate: bool,
     /// Whether failed calls print a warning with the likely reason. A refused client certificate is always reported.
     pub(crate) explains: bool,
@@ -102,7 +103,7 @@ struct Target {
     name: String,
     dialer: Dialer,
     settings: Endpoint,
-    /// Why the last attempt of the current call could not reach it.
+    /// Why the current call's last attempt could not reach this endpoint.
     failure: RefCell<Option<String>>,
 }
 
@@ -337,7 +338,7 @@ impl Client {
                 return Err(status.into());
             }
             if self.is_token_expired(&status) {
-                // The request had no effect, so a write may be repeated, too.
+                // The request had no effect, so even a write may be retried.
                 self.cached.take();
                 failed = None;
             } else if repeat == Repeat::Safe
@@ -345,7 +346,7 @@ impl Client {
                 && !self.is_refused(endpoint)
                 || is_learner(&status) && self.endpoints.len() > 1
             {
-                // The learner refused the request, which had no effect.
+                // Prefer another endpoint. Even a write may be retried if a learner refused it.
                 failed = Some(endpoint);
             } else {
                 return Err(status.into());
@@ -364,7 +365,7 @@ impl Client {
 
     /// Whether a new login may help. Tokens expire, and changes of users or roles invalidate all of them.
     ///
-    /// As in etcd's client, clients without a password repeat the request.
+    /// As in etcd's client, clients without credentials retry, too.
     pub(crate) fn is_token_expired(&self, status: &Status) -> bool {
         match (status.message(), &self.credentials) {
             (_, Credentials::Token(_)) => false,
@@ -407,9 +408,9 @@ impl Client {
 
     /// Connects to an endpoint, and logs in. Prefers others to the endpoint `failed`.
     ///
-    /// A login needs a majority. This member may be cut off from it, or the cluster may regain one soon, so a login
-    /// that times out is repeated until the command timeout. This limit applies to streams, too, which otherwise have
-    /// no deadline.
+    /// A login that times out is retried until the command timeout: it needs a majority, and this member may be
+    /// partitioned, or the cluster may recover soon. This limit applies to streams, too, which otherwise have no
+    /// deadline.
     async fn connect_any(&self, mut failed: Option<usize>) -> Result<Session, Error> {
         let mut left = self.command_timeout.max(self.dial_timeout);
         let mut login_timeout = self.dial_timeout;
@@ -422,7 +423,7 @@ impl Client {
                 return login;
             }
             failed = Some(endpoint);
-            // The member may just be slow.
+            // Double the timeout, in case the member is just slow.
             login_timeout = left.min(login_timeout * 2);
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -505,7 +506,7 @@ impl Client {
     }
 }
 
-/// Whether a repeated request may succeed, on another member or later.
+/// Whether a retry may succeed, on another member or later.
 fn is_unavailable(status: &Status) -> bool {
     let broken = status.code() == Code::Unknown
         && std::error::Error::source(status)

@@ -25,7 +25,7 @@ use tonic::transport::Endpoint;
 
 use crate::error::Error;
 
-/// Maximum size of a page in bytes; the rest is cut off.
+/// Maximum size of an HTTP response in bytes; the rest is cut off.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Whether the scheme of an endpoint decides on TLS.
@@ -41,7 +41,7 @@ pub(crate) enum TlsMode {
 
 /// The address of a socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum SocketAddress {
     Tcp { host: String, port: u16 },
     Unix(String),
 }
@@ -49,10 +49,10 @@ enum Place {
 /// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
-    place: Place,
+    socket: SocketAddress,
     /// Whether connections use TLS.
     pub(crate) tls_mode: TlsMode,
-    /// The name that its certificate must contain.
+    /// The name that the server's certificate must contain.
     pub(crate) name: String,
 }
 
@@ -68,7 +68,7 @@ impl Address {
             // As in etcd, the certificate must be for the last part of the path, up to a colon.
             let name = path.rsplit('/').next().unwrap_or_default();
             let name = name.split(':').next().unwrap_or_default().to_owned();
-            return Ok(Address { place: Place::Unix(path.to_owned()), tls_mode, name });
+            return Ok(Address { socket: SocketAddress::Unix(path.to_owned()), tls_mode, name });
         }
         let scheme = text.split_once("://").map(|(scheme, rest)| (scheme.to_lowercase(), rest));
         let (tls_mode, rest) = match &scheme {
@@ -96,15 +96,15 @@ impl Address {
         // As in Go, an empty host means this machine.
         let host = if host.is_empty() { "localhost" } else { host };
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        Ok(Address { place: Place::Tcp { host: name.clone(), port }, tls_mode, name })
+        Ok(Address { socket: SocketAddress::Tcp { host: name.clone(), port }, tls_mode, name })
     }
 
-    /// The authority of HTTP requests.
+    /// The `:authority` of HTTP requests.
     fn authority(&self) -> String {
-        match &self.place {
-            Place::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
-            Place::Tcp { host, port } => format!("{host}:{port}"),
-            Place::Unix(_) => "localhost".to_owned(),
+        match &self.socket {
+            SocketAddress::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
+            SocketAddress::Tcp { host, port } => format!("{host}:{port}"),
+            SocketAddress::Unix(_) => "localhost".to_owned(),
         }
     }
 }
@@ -130,7 +130,7 @@ impl Dialer {
         settings: Option<Arc<ClientConfig>>,
     ) -> Result<Self, Error> {
         let name = |address: &Address| {
-            // SRV records end names with a dot, certificates do not.
+            // Strip the trailing dot, which names have in SRV records but not in certificates.
             let name = address.name.trim_end_matches('.').to_owned();
             ServerName::try_from(name).map_err(|_| {
                 let text = format!("{:?} is not a valid server name for TLS", address.name);
@@ -153,20 +153,20 @@ impl Dialer {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let origin: Uri =
             format!("{scheme}://{authority}").parse().map_err(|error| invalid(&error))?;
-        // An `https` here would make tonic require its own TLS settings.
+        // Always use `http`: with `https`, tonic would require its own TLS settings.
         let endpoint = Endpoint::from_shared(format!("http://{authority}"));
         Ok(endpoint.map_err(|error| invalid(&error))?.origin(origin))
     }
 
-    /// Connects. With TLS, the server has to agree to `protocol` if there is one.
+    /// Connects. With TLS, `protocol` is offered through ALPN.
     pub(crate) async fn connect(&self, protocol: Option<&[u8]>) -> io::Result<Socket> {
-        let socket: Socket = match &self.address.place {
-            Place::Tcp { host, port } => {
+        let socket: Socket = match &self.address.socket {
+            SocketAddress::Tcp { host, port } => {
                 let socket = TcpStream::connect((host.as_str(), *port)).await?;
                 socket.set_nodelay(true)?;
                 Box::new(socket)
             }
-            Place::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            SocketAddress::Unix(path) => Box::new(UnixStream::connect(path).await?),
         };
         let Some((settings, name)) = &self.tls else { return Ok(socket) };
         let mut settings = ClientConfig::clone(settings);
@@ -190,7 +190,7 @@ impl Dialer {
         socket.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
         let read = (&mut socket).take(PAGE_BYTES_MAX).read_to_end(&mut answer).await;
-        // Some servers close TLS connections without an alert, which is fine after a complete response.
+        // Some servers close TLS connections without `close_notify`, which is fine after a complete response.
         if let Err(error) = read
             && error.kind() != io::ErrorKind::UnexpectedEof
         {
@@ -201,12 +201,12 @@ impl Dialer {
         let status = head.lines().next().unwrap_or_default();
         match status.split(' ').nth(1) {
             Some("200") => Ok(body.to_owned()),
-            _ => Err(io::Error::other(format!("{path} was answered with {status:?}"))),
+            _ => Err(io::Error::other(format!("{path} returned {status:?}"))),
         }
     }
 }
 
-/// Decodes `%40` and the like, as in the login of a URL.
+/// Percent-decodes the user or password of a URL; `None` if an escape or the resulting UTF-8 is invalid.
 pub(crate) fn percent_decoded(text: &str) -> Option<String> {
     // Validate the escapes first: `percent_decode_str` passes malformed ones through.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
@@ -274,7 +274,11 @@ mod tests {
             ("unix:s", "s"),
             ("unixs:///run/s", "/run/s"),
         ] {
-            assert_eq!(Address::parse(text).unwrap().place, Place::Unix(path.to_owned()), "{text}");
+            assert_eq!(
+                Address::parse(text).unwrap().socket,
+                SocketAddress::Unix(path.to_owned()),
+                "{text}"
+            );
         }
     }
 }

@@ -12,10 +12,10 @@ use crate::client::watcher::outgoing;
 use crate::client::{Client, now};
 use crate::error::Error;
 
-/// Delay before a failed renewal is repeated.
+/// Delay before a failed renewal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Minimum timeout of a renewal before another member is used.
+/// Minimum time to wait for the response to a renewal before trying another member.
 const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Renews a lease three times per TTL.

@@ -1,4 +1,4 @@
-//! The page `/metrics` of a member. Reading it needs no login, so it is available even without a majority, when
+//! Parses the `/metrics` page of a member. Reading it needs no login, so it is available even without a majority, when
 //! passwords cannot be checked.
 
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl MetricsPage {
         u64::from_str_radix(&id, 16).unwrap_or_default()
     }
 
-    /// The member's name, or its id for an etcd.
+    /// The member's name, or its ID if it runs etcd.
     pub(crate) fn name(&self) -> String {
         self.label(INFO, "name").unwrap_or_else(|| format!("{:x}", self.id()))
     }
@@ -62,7 +62,7 @@ impl MetricsPage {
         self.sum("etcd_network_known_peers").map(|count| count as usize)
     }
 
-    /// What the member reports about its disk if that is full, in the words of its status.
+    /// If the member's disk is full, the error that its status would report.
     pub(crate) fn full_disk(&self) -> Option<String> {
         let name = self.name();
         let is_full = self.is_set("quorate_disk_full");
@@ -122,7 +122,7 @@ pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<Metri
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
 }
 
-/// Whether a status comes from `/metrics`, which has no term. If so, calls that need a login would fail, too.
+/// Whether a status was reconstructed from `/metrics`, which lacks the term. If so, calls that need a login would fail.
 pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
     status.raft_term == 0
 }

@@ -1,6 +1,6 @@
-//! Finds the likely cause of a timeout: full disks, a member that is cut off from the others, or a lost majority.
+//! Finds the likely cause of a timeout: full disks, a partitioned member, or a lost majority.
 //!
-//! A login needs a majority itself, so the reasons come from the pages `/metrics`, which need no login.
+//! A login needs a majority itself, so the causes are read from `/metrics`, which needs no login.
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -92,13 +92,13 @@ fn reasons(reports: &[Report], voters: Option<usize>) -> Vec<String> {
     if running < majority {
         reasons.push(format!(
             "the cluster has no leader and accepts no writes: {majority} of its {voters} members must run. Start the \
-             other members, or repair the network if they run. If their disks are lost, see \"Survive a lost majority\" \
-             in docs/operations.md"
+             other members, or repair the network if they run. If their disks are lost, see \"Survive a lost \
+             majority\" in docs/operations.md"
         ));
     } else if reasons.is_empty() {
         reasons.push(format!(
-            "the cluster has no leader, although {running} of its {voters} members run. If this lasts longer than a few \
-             seconds, check the network between them"
+            "the cluster has no leader, although {running} of its {voters} members run. If this lasts longer than a \
+             few seconds, check the network between them"
         ));
     }
     reasons

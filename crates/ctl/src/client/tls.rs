@@ -1,4 +1,4 @@
-//! TLS settings from the flags: trusted authorities and the client certificate.
+//! TLS settings from the flags: trusted CAs and the client certificate.
 //!
 //! Errors have the texts of etcd's client library.
 
@@ -23,7 +23,7 @@ pub(crate) fn is_wanted(flags: &GlobalFlags) -> bool {
         || is_for_domain(flags)
 }
 
-/// Whether certificates must be valid for the domain of `--discovery-srv`. DNS answers can be forged, so the names in
+/// Whether certificates must be valid for the domain of `--discovery-srv`. DNS responses can be forged, so the names in
 /// them are not trusted.
 pub(crate) fn is_for_domain(flags: &GlobalFlags) -> bool {
     !flags.insecure_discovery && !flags.discovery_srv.is_empty()
@@ -80,7 +80,7 @@ fn refused(error: rustls::Error) -> Error {
     }
 }
 
-/// The authorities in `file`; if it is `None`, those of the operating system.
+/// The CA certificates in `file`; if it is `None`, those of the operating system.
 fn authorities(file: Option<&str>) -> Result<Authorities, Error> {
     let mut all = Authorities::default();
     let Some(file) = file else {
@@ -148,9 +148,9 @@ pub(crate) fn mismatch(cause: &str, uses_tls: bool) -> Option<String> {
     if uses_tls && cause.contains("InvalidContentType") {
         return Some("does not use TLS: use http://, without --cacert and --cert".to_owned());
     }
-    // A server with TLS answers plain HTTP/2 with an alert, or closes the connection.
+    // A server with TLS responds to plain HTTP/2 with an alert, or closes the connection.
     let is_refused = cause.contains("http2 error") || cause.contains("frame with invalid size");
-    let advice = "uses TLS: use https://, with --cacert=FILE for a private authority";
+    let advice = "uses TLS: use https://, with --cacert=FILE for a private CA";
     if !uses_tls && is_refused {
         return Some(advice.to_owned());
     }

@@ -23,9 +23,9 @@ const REQUESTS_MAX: usize = 16;
 /// Whether a watcher requires a leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leader {
-    /// It ends if its member has no leader.
+    /// The watch is canceled if its member has no leader.
     Required,
-    /// It waits for a leader.
+    /// The watch waits for a leader.
     Optional,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Watcher<'a> {
 
     /// Waits for the next response: events, progress, or a cancellation because of a compaction.
     ///
-    /// Cancel safe.
+    /// Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, End> {
         if self.canceled {
             return Err(End::Canceled);
@@ -135,10 +135,10 @@ impl<'a> Watcher<'a> {
         }
         let session = match self.client.session(self.failed).await {
             Ok(session) => session,
-            // A watcher that was connected before keeps waiting for the cluster, just as it would if no login were
-            // needed.
+            // On a reconnect, retry a login that failed temporarily, just as a watcher without a login would keep
+            // trying.
             Err(error) if pause && self.is_temporary(&error) => {
-                // Any endpoint may have refused the login, so each attempt prefers others.
+                // Rotate the endpoint to avoid, because it is unknown which one failed the login.
                 let count = self.client.endpoints().count();
                 self.failed = self.failed.map(|failed| (failed + 1) % count);
                 return Ok(());

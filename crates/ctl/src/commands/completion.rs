@@ -162,7 +162,7 @@ struct Line {
     flag: Option<String>,
     /// Arguments of the command before the last word.
     arguments: usize,
-    /// `--flag=` in front of the value, which candidates repeat.
+    /// The `--flag=` in front of the value. It is prepended to every candidate.
     prefix: String,
     /// The part of the word that was typed, with which all candidates begin.
     word: String,
@@ -187,11 +187,11 @@ pub(crate) async fn complete(
         ..flags::global_flags_in(command, words).unwrap_or_else(|| flags.clone())
     };
     if line.flag.as_deref() == Some("user") {
-        // The user name is still being typed.
+        // Do not log in: the user name is still being typed.
         flags.user.clear();
     }
     for (candidate, description) in line.candidates(source, &flags).await.unwrap_or_default() {
-        // A newline or a tab would end the candidate.
+        // Skip candidates with control characters: a newline or a tab is a separator in the output.
         if candidate.starts_with(&line.word) && !candidate.contains(char::is_control) {
             let description = crate::terminal::paint::readable(description.as_bytes());
             writeln!(out, "{}{candidate}\t{description}", line.prefix)?;
@@ -224,7 +224,7 @@ fn parse(mut command: Command, words: &[String]) -> Line {
     }
     let mut prefix = String::new();
     let mut word = last.to_owned();
-    // A key may contain a `=`, too.
+    // Split `--flag=value`, but not a key that contains `=`.
     if flag.is_none()
         && last.starts_with('-')
         && let Some((name, value)) = last.split_once('=')
@@ -325,7 +325,7 @@ impl Line {
             return Ok(Vec::new());
         }
         let mut client = Client::new(flags)?;
-        // Warnings would appear in the middle of the command line being completed.
+        // Suppress warnings, which would garble the command line being completed.
         client.explains = false;
         Ok(match source {
             Source::Keys => bare(browse::complete(&client, &self.word, CANDIDATES_MAX).await?),

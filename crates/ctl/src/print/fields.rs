@@ -41,7 +41,7 @@ pub(super) fn write(out: &mut dyn Write, hex: bool, output: &Output<'_>) -> io::
         | Output::LeaseKeepAlive(_)
         | Output::LeaseTimeToLive(..)
         | Output::Leases(_) => fields.lease(output),
-        // `has_fields` has refused them.
+        // Unreachable: `has_fields` is false for these.
         Output::MoveLeader { .. } | Output::MemberChange(_) | Output::Downgrade(..) => Ok(()),
         Output::Auth(output) => auth(&mut fields, output),
         Output::Get(_) | Output::Put(_) | Output::Delete(_) => fields.keys(output),
@@ -249,7 +249,7 @@ fn auth(fields: &mut Fields<'_>, output: &AuthOutput<'_>) -> io::Result<()> {
             let roles = response.roles.iter().map(|role| quote(role.as_bytes()));
             fields.field("Roles", roles.collect::<Vec<_>>().join(" "))
         }
-        // `has_fields` has refused them.
+        // Unreachable: `has_fields` is false for these.
         AuthOutput::User(..) | AuthOutput::Users(_) | AuthOutput::Status(_) => Ok(()),
     }
 }

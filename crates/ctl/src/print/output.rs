@@ -99,7 +99,7 @@ pub(crate) struct EndpointStatus {
 pub(crate) struct EndpointHealth {
     /// The endpoint as given on the command line.
     pub(crate) endpoint: String,
-    /// Whether it answered, no alarm is active and its disk is not full.
+    /// Whether the member responded, no alarm is active and its disk is not full.
     pub(crate) healthy: bool,
     /// Duration of the read, even if it failed; `None` if it was not sent.
     pub(crate) took: Option<Duration>,

@@ -27,7 +27,7 @@ pub(super) fn encode(output: &Output<'_>) -> Option<Vec<u8>> {
                 None => MemberRemoveResponse { header, members }.encode_to_vec(),
             })
         }
-        // As in etcdctl, fields for the client library are cleared.
+        // As in etcdctl, clear the fields that only its client library uses.
         Output::Watch(response) => {
             let response = WatchResponse {
                 watch_id: 0,
@@ -60,7 +60,7 @@ fn encode_header(header: Option<&ResponseHeader>) -> Option<Vec<u8>> {
 
 fn encode_auth(output: &AuthOutput<'_>) -> Vec<u8> {
     match output {
-        // Responses to changes contain only a header.
+        // All responses to changes contain only a header, so any of their types will do.
         AuthOutput::Changed(header, _) => AuthRoleAddResponse { header: *header }.encode_to_vec(),
         AuthOutput::Role(_, response) => response.encode_to_vec(),
         AuthOutput::Roles(response) => response.encode_to_vec(),

@@ -37,7 +37,7 @@ pub(super) fn render(output: &Output<'_>) -> Option<String> {
         Output::EndpointStatus(list) => {
             let (mut columns, mut rows): (_, Vec<Vec<String>>) =
                 (STATUS_COLUMNS.to_vec(), list.iter().map(status_row).collect());
-            // Scripts get the columns of etcdctl.
+            // Drop empty columns only on a terminal, so that scripts get the same columns as from etcdctl.
             if io::stdout().is_terminal() {
                 drop_empty(&mut columns, &mut rows);
             }

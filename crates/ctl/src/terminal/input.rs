@@ -33,8 +33,8 @@ fn interrupted() -> io::Error {
     io::Error::other("interrupted")
 }
 
-/// Signals that are blocked while the terminal does not echo. They would end the process and leave the terminal without
-/// echo.
+/// Signals that are blocked while the terminal does not echo. They would kill the process and leave the terminal
+/// without echo.
 ///
 /// Other threads would still receive the signals, so commands ask for passwords before they start threads.
 struct BlockedSignals {
@@ -62,13 +62,13 @@ impl BlockedSignals {
 
 impl Drop for BlockedSignals {
     fn drop(&mut self) {
-        // Only invalid arguments fail.
+        // This fails only for invalid arguments.
         self.before.thread_set_mask().ok();
     }
 }
 
 /// Reads a line while `terminal` does not echo; `None` if the user pressed Ctrl-C. Ctrl-C raises no signal meanwhile,
-/// because a signal would end the process before echo is restored.
+/// because a signal would kill the process before echo is restored.
 fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Option<String>> {
     let Ok(shown) = tcgetattr(terminal) else {
         // There is no terminal, and therefore no echo.
@@ -106,7 +106,7 @@ fn read_through(ends: &[u8], input: &mut impl BufRead) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Keys that the user presses, without waiting for Enter. The terminal is restored at the end.
+/// Keys that the user presses, without waiting for Enter. The terminal is restored on drop.
 pub(crate) struct Keys {
     before: Option<Termios>,
     /// The thread that waits for the next key.
@@ -116,7 +116,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Stops the terminal from collecting and echoing lines.
+    /// Turns off line buffering (canonical mode) and echo.
     pub(crate) fn new() -> Keys {
         let stdin = io::stdin();
         let before = tcgetattr(&stdin).ok();
@@ -129,7 +129,7 @@ impl Keys {
         Keys { before, reading: None, has_ended: false }
     }
 
-    /// Waits for a key; forever if standard input has ended. Cancel safe.
+    /// Waits for a key; forever if standard input has ended. Cancel-safe.
     pub(crate) async fn next(&mut self) -> u8 {
         if self.has_ended {
             return std::future::pending().await;

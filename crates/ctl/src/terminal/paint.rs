@@ -6,8 +6,8 @@ use std::{env, io};
 /// The meaning of a colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Paint {
-    /// Folders.
-    Folder,
+    /// Directories.
+    Directory,
     /// New or healthy things.
     Good,
     /// Deleted things, and problems.
@@ -22,11 +22,11 @@ pub(crate) fn is_wanted() -> bool {
 }
 
 impl Paint {
-    /// Colours `text`, if `is_wanted`.
+    /// Colours `text` if `is_wanted`.
     pub(crate) fn on(self, text: &str, is_wanted: bool) -> String {
         let code = match self {
             _ if !is_wanted => return text.to_owned(),
-            Self::Folder => "1;34",
+            Self::Directory => "1;34",
             Self::Good => "32",
             Self::Bad => "31",
             Self::Faint => "2",

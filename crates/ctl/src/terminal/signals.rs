@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGINT and SIGTERM, which no longer end the process by themselves.
+/// SIGINT and SIGTERM, which no longer terminate the process once they are handled here.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -18,19 +18,19 @@ use crate::client::tls;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 
-/// A session lives this long without a request.
+/// The session timeout.
 const SESSION: Duration = Duration::from_secs(30);
 
-/// Large listings have many megabytes. A longer frame is not ZooKeeper's protocol.
+/// Maximum size of a frame. Large listings take many megabytes; anything above this is another protocol.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Maximum size of the answer to a four-letter word, in bytes; the rest is cut off.
+/// Maximum size of the reply to a four-letter word, in bytes; the rest is cut off.
 const TEXT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The outcome of a request.
 pub(crate) type Outcome = Result<Response<'static>, Code>;
 
-/// A session that sends many requests at a time.
+/// A session with pipelining.
 pub(crate) struct Connection {
     socket: BufReader<Socket>,
     address: String,
@@ -76,7 +76,7 @@ impl Connection {
             timeout_ms: i32::try_from(SESSION.as_millis()).expect("it is short"),
             session: 0,
             password: None,
-            // A server without a quorum can still be copied.
+            // Accept read-only mode, so that a server without a quorum can still be copied.
             read_only: Some(true),
         };
         let mut frame = Vec::new();
@@ -129,7 +129,7 @@ impl Connection {
         let operations = std::mem::take(&mut self.operations);
         let failed = |error: io::Error| Error::General(format!("{}: {error}", self.address));
         let (mut reader, mut writer) = tokio::io::split(&mut self.socket);
-        // A server stops reading while too many of its replies are unread.
+        // Send and receive concurrently, because a server stops reading while too many of its replies are unread.
         let send = async {
             writer.write_all(&frames).await?;
             writer.flush().await
@@ -163,7 +163,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends the session.
+    /// Closes the session.
     pub(crate) async fn close(mut self) -> Result<(), Error> {
         self.call(&Request::CloseSession).await.map(drop)
     }
@@ -229,7 +229,7 @@ pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &Global
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }
 
-/// The answer of a server to a four-letter word.
+/// Sends a four-letter word to a server, and returns the reply.
 pub(crate) async fn ask(
     server: &str,
     word: &str,
@@ -245,7 +245,7 @@ pub(crate) async fn ask(
     };
     let failed = |error: &dyn Display| Error::General(format!("{server}: {word}: {error}"));
     let read = timeout(flags.command_timeout, ask).await.map_err(|_| failed(&"timed out"))?;
-    // Some servers reset the connection after the answer.
+    // Some servers reset the connection after the reply, so an error matters only without one.
     if let Err(error) = read
         && answer.is_empty()
     {

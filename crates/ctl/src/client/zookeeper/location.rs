@@ -58,7 +58,7 @@ impl Location {
         Ok(Location { uses_tls: scheme == "zookeepers", login, servers, root: root.to_owned() })
     }
 
-    /// ZooKeeper's port on the hosts of `--endpoints`.
+    /// The URL of the ZooKeeper port on the hosts of `--endpoints`.
     pub(crate) fn of_endpoints(flags: &GlobalFlags) -> String {
         let hosts = flags.endpoints.iter().map(|endpoint| {
             let address = endpoint.rsplit_once("//").map_or(&endpoint[..], |(_, address)| address);

@@ -20,8 +20,8 @@ use crate::print::{AuthOutput, Output};
 pub(crate) const HELP: &str = "\
 Enables and disables authentication.
 
-Before you enable it, create the administrator with `user add root`; the role `root` is granted automatically. From then \
-on, every command needs --user or a client certificate.";
+Before you enable it, create the administrator with `user add root`; the role `root` is granted automatically. From \
+then on, every command needs --user or a client certificate.";
 
 /// `auth` and its subcommand.
 #[derive(Args, Clone, Debug)]

@@ -1,11 +1,11 @@
-//! `cert init`: a certificate authority, and certificates for members, clients and Kubernetes.
+//! `cert init`: a certificate authority (CA), and certificates for members, clients and Kubernetes.
 //!
 //! ```text
-//! certs/ca.crt, ca.key             the authority; ca.key signs, and stays on the operator's machine
+//! certs/ca.crt, ca.key             the CA; ca.key signs, and stays on the operator's machine
 //!       m1/ca.crt, tls.crt, tls.key    everything that one member or client needs
 //! ```
 //! The files are named like the entries of a Kubernetes secret of type `kubernetes.io/tls`, so that `kubectl` can
-//! create one from each folder.
+//! create one from each directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -33,28 +33,28 @@ const INIT_HELP: &str = "\
 Creates a certificate authority, and certificates for members, clients and Kubernetes.
 
 Each MEMBER is a name and the addresses at which clients and other members reach it. If neither members nor clients \
-are named, there is one certificate for this machine. Run it again to add members or clients: the authority and all \
-certificates that exist are kept. With --renew, those that are named are replaced, and the others are listed.
+are named, there is one certificate for this machine. Run it again to add members or clients: the CA and all \
+existing certificates are kept. With --renew, those that are named are replaced, and the others are listed.
 
   quoratectl cert init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3,m3.example.com
   quoratectl cert init --kubernetes=default
   quoratectl cert init --client=alice --renew";
 
-/// The subject of the authority. Certificates refer to it, so it never changes.
-const AUTHORITY: &str = "Quorate CA";
+/// The subject of the CA. Certificates refer to it, so it never changes.
+const CA_NAME: &str = "Quorate CA";
 
-/// Validity of the authority. Certificates that it signs are valid for a year by default.
-const AUTHORITY_DAYS: u64 = 3650;
+/// Validity of the CA. Certificates that it signs are valid for a year by default.
+const CA_DAYS: u64 = 3650;
 
-/// The usage `serverAuth`, 1.3.6.1.5.5.7.3.1, in DER.
+/// The extended key usage `serverAuth`, 1.3.6.1.5.5.7.3.1, in DER.
 const SERVER_USAGE: &[u8] = b"\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01";
 
-/// Certificates are valid from this long ago, because the clocks of machines differ.
+/// `notBefore` is backdated by this much to allow for clock skew.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
 
-/// What to do with the certificates of members.
+/// Instructions for installing the member certificates.
 const MEMBER_STEPS: &str = "
-Copy each member's folder to /etc/quorate/tls on its machine, readable by the user `quorate`, and set there:
+Copy each member's directory to /etc/quorate/tls on its machine, readable by the user `quorate`, and set there:
 
   ETCD_CERT_FILE=/etc/quorate/tls/tls.crt         ETCD_PEER_CERT_FILE=/etc/quorate/tls/tls.crt
   ETCD_KEY_FILE=/etc/quorate/tls/tls.key          ETCD_PEER_KEY_FILE=/etc/quorate/tls/tls.key
@@ -82,10 +82,10 @@ enum CertVerb {
 /// Arguments of `cert init`.
 #[derive(Args, Clone, Debug)]
 struct InitArgs {
-    /// Folder of the authority and of all certificates
+    /// Directory of the CA and of all certificates
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
-    /// Clients to create certificates for, by default root; with authentication enabled, the name is that of the user
+    /// Clients to create certificates for, by default root; with authentication enabled, this is the user name
     #[arg(long, value_delimiter = ',')]
     client: Option<Vec<String>>,
     /// Create the secrets of deploy/kubernetes/quorate.yaml for this namespace
@@ -94,7 +94,7 @@ struct InitArgs {
     /// Days until the certificates expire
     #[arg(long, default_value = "365", value_parser = parse_uint)]
     days: u64,
-    /// Replace certificates that exist
+    /// Replace existing certificates
     #[arg(long)]
     renew: bool,
     /// Members, each as NAME=ADDRESS[,ADDRESS...]
@@ -125,9 +125,9 @@ impl InitArgs {
 /// One certificate to create.
 #[derive(Debug, PartialEq, Eq)]
 struct Wanted {
-    /// The folder, and usually the common name.
+    /// The directory, and usually the common name.
     name: String,
-    /// Names and addresses at which it serves; none for a client.
+    /// The subject alternative names; empty for a client.
     hosts: Vec<String>,
 }
 
@@ -145,27 +145,27 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
     crate::local::check(&args.dir)?;
     let wanted = wanted(args)?;
     create_dir(&args.dir)?;
-    let authority = authority(&args.dir, out)?;
-    let authority_pem = fs::read_to_string(args.dir.join("ca.crt"))?;
+    let ca = load_or_create_ca(&args.dir, out)?;
+    let ca_pem = fs::read_to_string(args.dir.join("ca.crt"))?;
     for certificate in &wanted {
-        let folder = args.dir.join(&certificate.name);
-        if !args.renew && exists(&folder.join("tls.crt"), &folder.join("tls.key"))? {
-            writeln!(out, "{} exists and is kept", folder.display())?;
+        let directory = args.dir.join(&certificate.name);
+        if !args.renew && exists(&directory.join("tls.crt"), &directory.join("tls.key"))? {
+            writeln!(out, "{} exists and is kept", directory.display())?;
             continue;
         }
-        if certificate.hosts.is_empty() && is_for_server(&folder.join("tls.crt"))? {
+        if certificate.hosts.is_empty() && is_for_server(&directory.join("tls.crt"))? {
             let text = format!(
                 "{} has the certificate of a member; choose another name for the client",
-                folder.display()
+                directory.display()
             );
             return Err(Error::General(text));
         }
-        let (pem, key) = issue(certificate, &authority, args.days).map_err(failed)?;
-        create_dir(&folder)?;
+        let (pem, key) = issue(certificate, &ca, args.days).map_err(failed)?;
+        create_dir(&directory)?;
         // Write the key first, so that a certificate never exists without its key.
-        replace(&folder.join("tls.key"), &key, 0o600)?;
-        replace(&folder.join("tls.crt"), &pem, 0o644)?;
-        replace(&folder.join("ca.crt"), &authority_pem, 0o644)?;
+        replace(&directory.join("tls.key"), &key, 0o600)?;
+        replace(&directory.join("tls.crt"), &pem, 0o644)?;
+        replace(&directory.join("ca.crt"), &ca_pem, 0o644)?;
         let hosts = match certificate.hosts.is_empty() {
             true => "a client".to_owned(),
             false => certificate.hosts.join(", "),
@@ -173,7 +173,7 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(
             out,
             "{}: for {hosts}; expires in {}",
-            folder.display(),
+            directory.display(),
             counted(args.days, "day")
         )?;
     }
@@ -186,11 +186,12 @@ pub(crate) fn run(args: &CertArgs, out: &mut dyn Write) -> Result<(), Error> {
 /// Lists the certificates in `dir` that were not renewed, with the time they have left.
 fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<(), Error> {
     let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let mut folders: Vec<_> = entries.map_err(at(dir))?.iter().map(fs::DirEntry::path).collect();
-    folders.retain(|path| !renewed.iter().any(|it| path.ends_with(&it.name)));
-    folders.sort();
-    for folder in folders {
-        let certificate = folder.join("tls.crt");
+    let mut directories: Vec<_> =
+        entries.map_err(at(dir))?.iter().map(fs::DirEntry::path).collect();
+    directories.retain(|path| !renewed.iter().any(|it| path.ends_with(&it.name)));
+    directories.sort();
+    for directory in directories {
+        let certificate = directory.join("tls.crt");
         // Files that are not certificates are skipped.
         let der = CertificateDer::from_pem_file(&certificate).ok();
         let Some(holder) = der.and_then(|der| CertificateInfo::read(&der)) else { continue };
@@ -200,13 +201,13 @@ fn list_others(dir: &Path, renewed: &[Wanted], out: &mut dyn Write) -> Result<()
             0 => "has expired".to_owned(),
             _ => format!("expires in {}", counted(days, "day")),
         };
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
         let argument = match &name[..] {
             KUBERNETES_SERVER | KUBERNETES_CLIENT => "--kubernetes=NAMESPACE".to_owned(),
             _ if is_for_server(&certificate)? => format!("{name}=ADDRESS"),
             _ => format!("--client={name}"),
         };
-        writeln!(out, "{}: not renewed, {end}; to renew it: {argument}", folder.display())?;
+        writeln!(out, "{}: not renewed, {end}; to renew it: {argument}", directory.display())?;
     }
     Ok(())
 }
@@ -220,7 +221,7 @@ fn wanted(args: &InitArgs) -> Result<Vec<Wanted>, Error> {
         check_name(name)?;
         let hosts = hosts.split(',').filter(|host| !host.trim().is_empty());
         let mut hosts = hosts.map(host).collect::<Result<Vec<String>, Error>>()?;
-        // A member often has the name of its machine.
+        // Add the member's name, which is often its host name, and the loopback addresses.
         hosts.extend(host(name).ok().into_iter().chain(local.clone()));
         let mut seen = BTreeSet::new();
         hosts.retain(|host| seen.insert(host.clone()));
@@ -254,7 +255,7 @@ fn wanted(args: &InitArgs) -> Result<Vec<Wanted>, Error> {
 
 fn check_name(name: &str) -> Result<(), Error> {
     if name.is_empty() || name.starts_with('.') || name.contains('/') {
-        return Err(Error::BadArgs(format!("{name:?} cannot be the name of a folder")));
+        return Err(Error::BadArgs(format!("{name:?} cannot be the name of a directory")));
     }
     Ok(())
 }
@@ -309,22 +310,20 @@ fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Reads the authority in `dir`, or creates it.
-fn authority(dir: &Path, out: &mut dyn Write) -> Result<Issuer<'static, KeyPair>, Error> {
+/// Reads the CA in `dir`, or creates it.
+fn load_or_create_ca(dir: &Path, out: &mut dyn Write) -> Result<Issuer<'static, KeyPair>, Error> {
     let certificate = dir.join("ca.crt");
     let key = dir.join("ca.key");
-    let parameters = authority_parameters()?;
+    let parameters = ca_parameters()?;
     if exists(&certificate, &key)? {
         let der = CertificateDer::from_pem_file(&certificate).map_err(failed)?;
-        if !der.windows(AUTHORITY.len()).any(|part| part == AUTHORITY.as_bytes()) {
+        if !der.windows(CA_NAME.len()).any(|part| part == CA_NAME.as_bytes()) {
             let text = format!("{} was not created by `cert init`", certificate.display());
             return Err(Error::General(text));
         }
         let pem = fs::read_to_string(&key).map_err(|error| {
             let key = key.display();
-            Error::General(format!(
-                "{key}: {error}; only the authority's key can sign certificates"
-            ))
+            Error::General(format!("{key}: {error}; only the CA's key can sign certificates"))
         })?;
         return Ok(Issuer::new(parameters, KeyPair::from_pem(&pem).map_err(failed)?));
     }
@@ -332,16 +331,16 @@ fn authority(dir: &Path, out: &mut dyn Write) -> Result<Issuer<'static, KeyPair>
     let pem = parameters.self_signed(&pair).map_err(failed)?.pem();
     replace(&key, &pair.serialize_pem(), 0o600)?;
     replace(&certificate, &pem, 0o644)?;
-    writeln!(out, "{}: the new authority; keep ca.key private", certificate.display())?;
+    writeln!(out, "{}: the new CA; keep ca.key private", certificate.display())?;
     Ok(Issuer::new(parameters, pair))
 }
 
-fn authority_parameters() -> Result<CertificateParams, Error> {
+fn ca_parameters() -> Result<CertificateParams, Error> {
     let mut parameters = CertificateParams::new(Vec::new()).map_err(failed)?;
-    parameters.distinguished_name = common_name(AUTHORITY);
+    parameters.distinguished_name = common_name(CA_NAME);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut parameters, AUTHORITY_DAYS);
+    set_validity(&mut parameters, CA_DAYS);
     Ok(parameters)
 }
 
@@ -365,7 +364,7 @@ fn exists(certificate: &Path, key: &Path) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// Whether there is a certificate with the usage `serverAuth`.
+/// Whether there is a certificate with the extended key usage `serverAuth`.
 fn is_for_server(certificate: &Path) -> Result<bool, Error> {
     if !certificate.exists() {
         return Ok(false);
@@ -377,7 +376,7 @@ fn is_for_server(certificate: &Path) -> Result<bool, Error> {
 /// Signs a certificate; returns it and its key as PEM.
 fn issue(
     wanted: &Wanted,
-    authority: &Issuer<'_, KeyPair>,
+    ca: &Issuer<'_, KeyPair>,
     days: u64,
 ) -> Result<(String, String), rcgen::Error> {
     let mut parameters = CertificateParams::new(wanted.hosts.clone())?;
@@ -391,7 +390,7 @@ fn issue(
     parameters.use_authority_key_identifier_extension = true;
     set_validity(&mut parameters, days);
     let key = KeyPair::generate()?;
-    let certificate = parameters.signed_by(&key, authority)?;
+    let certificate = parameters.signed_by(&key, ca)?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
@@ -410,7 +409,7 @@ fn since_epoch() -> Duration {
 fn set_validity(parameters: &mut CertificateParams, days: u64) {
     let now = since_epoch();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    // The calendar of X.509 ends with the year 9999.
+    // Cap the lifetime, because X.509 dates cannot exceed the year 9999.
     let lifetime = Duration::from_secs(days.min(1_000_000) * 24 * 3600);
     parameters.not_before = epoch + now.saturating_sub(CLOCK_TOLERANCE);
     parameters.not_after = epoch + now + lifetime;
@@ -420,7 +419,7 @@ fn next_steps(args: &InitArgs, out: &mut dyn Write) -> Result<(), Error> {
     let dir = args.dir.display();
     if let Some(namespace) = &args.kubernetes {
         let kubectl = format!("kubectl --namespace={namespace}");
-        // `create` fails for a secret that exists.
+        // Renewals go through `kubectl apply`, because `create` fails for an existing secret.
         let update = match args.renew {
             true => format!(" --dry-run=client -o yaml | {kubectl} apply -f -"),
             false => String::new(),
@@ -453,7 +452,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(at(dir))
 }
 
-/// Writes a new file in place of an old one, whose mode does not carry over.
+/// Deletes and recreates the file, so that it gets `mode` instead of keeping the old one.
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -486,13 +485,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
         init(dir.path(), &["m1=10.0.0.1"]).unwrap();
-        let authority = read("ca.crt");
+        let ca = read("ca.crt");
         let first = read("m1/tls.crt");
         let mode = dir.path().join("m1/tls.key").metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let text = init(dir.path(), &["m1=10.0.0.1", "m2=10.0.0.2"]).unwrap();
         assert!(text.contains("m1 exists and is kept"), "{text}");
-        assert_eq!((authority, first.clone()), (read("ca.crt"), read("m1/tls.crt")));
+        assert_eq!((ca, first.clone()), (read("ca.crt"), read("m1/tls.crt")));
         assert_eq!(read("m2/ca.crt"), read("ca.crt"));
         init(dir.path(), &["m1=10.0.0.1", "--renew"]).unwrap();
         assert_ne!(first, read("m1/tls.crt"));
@@ -513,7 +512,7 @@ mod tests {
             let error = init(dir.path(), &["m1=10.0.0.1"]).unwrap_err();
             assert!(error.contains(&certificate) && error.contains("move the key"), "{error}");
             assert_eq!(read(&key), before, "{key}");
-            // Otherwise, the next round would fail because of this key again.
+            // Remove the key, or the next iteration would fail on it again.
             fs::remove_file(dir.path().join(&key)).unwrap();
         }
     }
@@ -589,10 +588,13 @@ mod tests {
     }
 
     #[test]
-    fn names_outside_of_the_folder_are_refused() {
+    fn names_outside_of_the_directory_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["../m1=10.0.0.1", "=10.0.0.1", "a/b"] {
-            assert!(init(dir.path(), &[name]).unwrap_err().contains("name of a folder"), "{name}");
+            assert!(
+                init(dir.path(), &[name]).unwrap_err().contains("name of a directory"),
+                "{name}"
+            );
         }
     }
 

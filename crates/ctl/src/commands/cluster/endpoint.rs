@@ -44,7 +44,7 @@ enum EndpointVerb {
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },
-    /// Check whether each member answers a linearizable read
+    /// Check whether each member serves a linearizable read
     Health {
         /// Ignored, as in etcdctl
         #[arg(hide = true)]
@@ -143,7 +143,7 @@ pub(crate) async fn cluster_endpoints(client: &Client) -> Result<Vec<String>, Er
     Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// The status of all endpoints that answer, and the last failure. Without a majority, no login is possible, and the
+/// The status of all endpoints that respond, and the last failure. Without a majority, no login is possible, and the
 /// status is read from `/metrics`.
 async fn statuses(clients: &[(String, Client)]) -> (Vec<EndpointStatus>, Option<Error>) {
     let answers = clients.iter().map(|(_, client)| async move {
@@ -186,7 +186,7 @@ async fn hashes(clients: &[(String, Client)], revision: i64) -> (Vec<EndpointHas
     (list, failure)
 }
 
-/// Checks all endpoints concurrently. The results are in the order of their responses.
+/// Checks all endpoints concurrently. The results are in the order of completion.
 async fn healths(clients: &[(String, Client)]) -> Vec<EndpointHealth> {
     let questions: FuturesUnordered<_> =
         clients.iter().map(|(endpoint, client)| health(endpoint.clone(), client)).collect();
@@ -222,7 +222,7 @@ async fn alarms(client: &Client) -> String {
     });
     let Ok(response) = answer.await else { return "Unable to fetch the alarm list".to_owned() };
     if response.alarms.is_empty() {
-        // A full disk refuses writes without an alarm.
+        // Check the disks, too: a member with a full disk refuses writes without raising an alarm.
         return client.full_disks().await.unwrap_or_default();
     }
     let names = response.alarms.iter().map(|member| match AlarmType::try_from(member.alarm) {

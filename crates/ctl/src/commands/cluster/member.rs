@@ -229,7 +229,7 @@ fn only_local<'a>(members: &'a [Member], new: &Member) -> Vec<&'a Member> {
     if is_only_local(&new) { Vec::new() } else { members.iter().filter(is_only_local).collect() }
 }
 
-/// The member that takes the place of another one.
+/// The replacement for a member.
 struct NewMember {
     peer_urls: Vec<String>,
     /// `None` for the name of the old member.

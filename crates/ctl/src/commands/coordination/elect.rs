@@ -168,7 +168,7 @@ async fn first_put(
 }
 
 fn show(printer: &mut Printer<'_>, header: ResponseHeader, kv: &KeyValue) -> Result<(), Error> {
-    // As in etcdctl, the count is missing.
+    // As in etcdctl, the count stays 0.
     let response =
         RangeResponse { header: Some(header), kvs: vec![kv.clone()], more: false, count: 0 };
     printer.print(&Output::Get(&response))?;

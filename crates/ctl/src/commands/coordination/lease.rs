@@ -146,9 +146,9 @@ async fn keep_alive(
     let id = parse_id(only(arguments, "lease keep-alive command needs lease ID as argument")?)?;
     let (client, format) = client_and_format(flags)?;
     let mut printer = printer(format, flags, out);
-    // Otherwise, a slow or refused login would look like the end of the lease.
+    // Log in first, or a slow or refused login would look like an expired lease.
     client.log_in().await.map_err(connection)?;
-    // An attempt takes up to a third of the TTL.
+    // Assume a TTL of three times the timeout, because an attempt times out after a third of the TTL.
     let ttl = 3 * (flags.dial_timeout + FIRST_RENEWAL_EXTRA);
     let mut renewals = KeepAlive::new(&client, id, ttl);
     if once {

@@ -22,9 +22,9 @@ use crate::terminal::signals::Signals;
 pub(crate) const HELP: &str = "\
 Acquires a lock and holds it, or runs a program while holding it.
 
-Without COMMAND, the key of the lock is printed when it is acquired, and the lock is released on SIGINT or SIGTERM. With \
-COMMAND, it is held while that runs, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and the exit code is passed \
-on.
+Without COMMAND, the key of the lock is printed when it is acquired, and the lock is released on SIGINT or SIGTERM. \
+With COMMAND, it is held while the program runs, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and the exit \
+code is passed on.
 
 The create revision of the key is a fencing token: it grows with each holder. Let the resource that the lock protects \
 refuse smaller ones.";
@@ -99,7 +99,7 @@ async fn hold(
     if pair.kvs.is_empty() {
         return Err(Error::General("lock lost on init".to_owned()));
     }
-    // The output does not depend on --owner.
+    // Clear the value, so that the output does not depend on --owner.
     pair.kvs.iter_mut().for_each(|kv| kv.value.clear());
     printer.print(&Output::Get(&pair))?;
     printer.out.flush()?;

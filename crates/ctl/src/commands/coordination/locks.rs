@@ -1,7 +1,7 @@
 //! `locks`: lists locks and elections with their holders and the clients that wait.
 //!
-//! Locks and elections of etcd's clients are queues of keys `<name>/<lease in hexadecimal>`, each attached to that
-//! lease; the oldest key is the holder's. The form of the keys identifies them, whichever client created them.
+//! Locks and elections of etcd clients are queues of keys `<name>/<lease in hexadecimal>`, each attached to that lease;
+//! the oldest key is the holder's. The form of the keys identifies them, whichever client created them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -25,9 +25,9 @@ use crate::{calendar, go};
 pub(crate) const HELP: &str = "\
 Shows the locks and elections whose names begin with PREFIX: the holder or leader, then those that wait, in order.
 
-BY and AGE are known for clients of `quoratectl lock --owner`, which stores its user and the time at which it asked for \
-the lock. For elections, BY is the proposal. TTL is how long the key would stay if \
-its client were gone.";
+BY and AGE are known for clients of `quoratectl lock --owner`, which stores its user and the time at which it asked \
+for the lock. For elections, BY is the proposal. TTL is the time until the key expires if its client stops renewing \
+the lease.";
 
 /// Arguments of `locks`.
 #[derive(Args, Clone, Debug)]
@@ -113,7 +113,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Whether a key ends with the number of a lease. Pages do not contain the lease itself.
+/// Whether a key ends with what looks like a lease ID. Keys-only pages omit the lease, so this is only a first filter.
 fn has_lease_suffix(key: &[u8]) -> bool {
     let last = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     (1..=16).contains(&last.len())

@@ -22,7 +22,7 @@ use crate::terminal::paint::counted;
 use crate::terminal::signals::Signals;
 use crate::{calendar, go, local};
 
-/// Maximum delay before a failed snapshot is repeated.
+/// Maximum delay before a failed snapshot is retried.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// An incomplete file that has not been written to for this long is considered abandoned.
@@ -81,7 +81,7 @@ pub(crate) async fn run(
     }
     let mut has_failed = false;
     loop {
-        // If the directory cannot be read, the attempt fails and is repeated.
+        // If the directory cannot be read, the attempt fails and is retried.
         let newest = snapshots(&args.dir).ok().and_then(|mut all| all.pop());
         let age = newest.map(|(written, _)| written.elapsed().unwrap_or_default());
         let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
@@ -112,7 +112,7 @@ async fn attempt(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Re
 
 /// Saves one snapshot, reads it back, and deletes old ones.
 async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
-    // Without separators, which some file systems do not allow.
+    // Remove the separators: some file systems do not allow colons.
     let now = calendar::format(calendar::now()).replace(['-', ':'], "");
     let saved = args.dir.join(format!("snapshot-{now}.db"));
     let status = snapshot::save_verified(flags, &saved).await?;
@@ -126,7 +126,7 @@ async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Resul
 /// Keeps `saved` and the newest other snapshots, `keep` in total. Also deletes incomplete files of killed processes.
 fn delete_old(dir: &Path, saved: &Path, keep: usize) -> io::Result<()> {
     let mut old = snapshots(dir)?;
-    // `saved` may not be the newest by its time: the clock may have been set back since the others were saved.
+    // Never delete `saved`, even if it looks older than the others because the clock was set back.
     old.retain(|(_, path)| path != saved);
     old.truncate((old.len() + 1).saturating_sub(keep.max(1)));
     let mut incomplete = files(dir, "Z.db.part")?;

@@ -1,6 +1,6 @@
 //! `make-mirror`: copies keys to another cluster, and then their changes.
 //!
-//! As in etcdctl, it ignores leases, and keeps keys that only the destination has; [`crate::commands::data::migrate`] handles both. All
+//! As in etcdctl, it ignores leases, and keeps keys that only the destination has; `migrate` handles both. All
 //! writes are idempotent, so it continues after a failure of either side.
 
 use std::io::{self, Write};
@@ -59,7 +59,7 @@ pub(crate) struct MirrorArgs {
     /// Private key file of --dest-cert
     #[arg(long)]
     dest_key: Option<String>,
-    /// Verify certificates of the destination with the authorities in this file
+    /// Verify certificates of the destination with the CA certificates in this file
     #[arg(long)]
     dest_cacert: Option<String>,
     /// Connect to the destination without TLS
@@ -93,8 +93,8 @@ pub(crate) async fn run(
                     choose one";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    // If --rev is set, etcdctl ignores the prefix and so writes to different keys than without --rev. This command does
-    // not.
+    // If --rev is set, etcdctl ignores the prefix and so writes to different keys than without --rev. This command uses
+    // the same keys in both cases.
     let prefix = match args.no_dest_prefix || !args.dest_prefix.is_empty() {
         true => &args.dest_prefix,
         false => &args.prefix,
@@ -243,7 +243,7 @@ impl Mirror<'_> {
         [self.prefix, &key[self.old_prefix_bytes..]].concat().into()
     }
 
-    /// Writes the changes, and repeats that until the destination accepts them.
+    /// Writes the changes, and retries after timeouts.
     async fn write(&self, changes: Vec<RequestOp>) -> Result<(), Error> {
         let count = changes.len() as u64;
         let request = TxnRequest { success: changes, ..TxnRequest::default() };

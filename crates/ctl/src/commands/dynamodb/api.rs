@@ -9,7 +9,7 @@ use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
 use crate::hints::NO_ROLE_FOR_TABLE;
 
-/// Sends a request of DynamoDB's API. All operations that this command uses can be repeated.
+/// Sends a DynamoDB request. All operations that this command uses are safe to retry.
 pub(super) async fn call(
     client: &Client,
     operation: &str,
@@ -25,7 +25,7 @@ pub(super) async fn call(
     let request = CallTablesRequest { operation, parameters };
     let response = client.call(Repeat::Safe, &request, send).await;
     let result = response.map_err(|error| match error {
-        // The server's text is written for clients with an access key.
+        // Replace the server's message, which is meant for clients with an access key.
         Error::Rpc(status) if status.code() == Code::PermissionDenied => {
             Error::General(NO_ROLE_FOR_TABLE.to_owned())
         }

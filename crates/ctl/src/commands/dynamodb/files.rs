@@ -24,8 +24,7 @@ const MANIFEST: &str = "manifest-files.json";
 /// An empty file that DynamoDB writes to test its access to the bucket.
 const STARTED: &str = "_started";
 
-/// The maximum depth of folders that are searched. The data of an export is three levels below the folder it is written
-/// to.
+/// The maximum depth of directories that are searched. An export stores its data three levels below its destination.
 const DEPTH_MAX: usize = 5;
 
 /// An error about a file, with the line if there is one.
@@ -34,8 +33,8 @@ pub(super) fn failed(path: &Path, line: Option<usize>, reason: impl std::fmt::Di
     Error::General(format!("{}{line}: {reason}", path.display()))
 }
 
-/// The data files in `paths`, which are files or folders. Of a folder with a manifest, these are exactly the files that
-/// it lists, after their verification. `ignore` is called with the other files that may be mistaken for data.
+/// The data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files that it
+/// lists are verified and returned. `ignore` is called with the other files that may be mistaken for data.
 pub(super) fn data_files(
     paths: &[PathBuf],
     ignore: &mut dyn FnMut(&Path),
@@ -64,7 +63,7 @@ pub(super) fn data_files(
                 return Err(failed(
                     path,
                     None,
-                    "there are several exports; name the folder of one",
+                    "there are several exports; name the directory of one",
                 ));
             }
         };
@@ -78,13 +77,13 @@ pub(super) fn data_files(
     Ok(all)
 }
 
-/// The data files among the files `found` in a `folder` without a manifest.
-fn json_files(folder: &Path, found: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
+/// The data files among the files `found` in a `directory` without a manifest.
+fn json_files(directory: &Path, found: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
     let files: Vec<PathBuf> =
         found.iter().filter(|file| has_format(file, "json")).cloned().collect();
     if files.is_empty() {
         found.iter().try_for_each(|file| refuse_ion(file))?;
-        return Err(failed(folder, None, "no .json or .json.gz files"));
+        return Err(failed(directory, None, "no .json or .json.gz files"));
     }
     Ok(files)
 }
@@ -103,9 +102,13 @@ fn refuse_ion(file: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Visits the files in a folder, with their names.
-fn search(folder: &Path, depth: usize, visit: &mut dyn FnMut(PathBuf, &str)) -> Result<(), Error> {
-    let entries = fs::read_dir(folder).map_err(|error| failed(folder, None, error))?;
+/// Visits the files in a directory, with their names.
+fn search(
+    directory: &Path,
+    depth: usize,
+    visit: &mut dyn FnMut(PathBuf, &str),
+) -> Result<(), Error> {
+    let entries = fs::read_dir(directory).map_err(|error| failed(directory, None, error))?;
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() && depth > 0 {
@@ -155,7 +158,7 @@ fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 /// The file with the S3 key `key`: in `data/` next to the manifest, where DynamoDB writes it, or else the only file of
-/// that name below the manifest's folder.
+/// that name below the manifest's directory.
 fn locate(manifest: &Path, key: &str) -> Result<Option<PathBuf>, Error> {
     let wanted = key.rsplit('/').next().unwrap_or_default();
     let usual = manifest.with_file_name("data").join(wanted);
@@ -212,11 +215,12 @@ mod tests {
 
     #[test]
     fn a_manifest_reveals_missing_and_damaged_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("AWSDynamoDB/1/data");
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("AWSDynamoDB/1/data");
         fs::create_dir_all(&data).unwrap();
         let find = || {
-            data_files(&[folder.path().to_owned()], &mut |_| {}).map_err(|error| error.to_string())
+            data_files(&[directory.path().to_owned()], &mut |_| {})
+                .map_err(|error| error.to_string())
         };
         assert!(find().unwrap_err().contains("no .json"));
         fs::write(data.join("b.json"), "b").unwrap();
@@ -246,8 +250,8 @@ mod tests {
     /// Regression: an old copy next to the exported files replaced their items.
     #[test]
     fn files_that_are_not_imported_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
         let find = || {
             let mut ignored = Vec::new();
             let files = data_files(&[at("")], &mut |file| ignored.push(file.to_owned()));

@@ -21,11 +21,11 @@ use crate::terminal::paint::{counted, readable};
 
 /// Long help of `dynamodb import`.
 pub(super) const HELP: &str = "\
-Writes the items of files to a table. Items that the table has with the same keys are replaced, so an import can be \
+Writes the items of files to a table. Existing items with the same keys are replaced, so an import can be \
 repeated.
 
-FILE is a folder with an export of DynamoDB to S3 in the format DYNAMODB_JSON, or a file of it. If the folder has a \
-manifest, only its files are imported, and their checksums and numbers of items are verified first. \
+FILE is a directory with a DynamoDB export to S3 in the format DYNAMODB_JSON, or one of its files. If the directory \
+has a manifest, only the listed files are imported, and their checksums and item counts are verified first. \
 Each line is an item, as `dynamodb scan` prints it or as {\"Item\": …}.
 
   aws s3 cp --recursive s3://BUCKET/AWSDynamoDB/ID export
@@ -34,10 +34,10 @@ Each line is an item, as `dynamodb scan` prints it or as {\"Item\": …}.
 
 /// The largest batch that DynamoDB accepts.
 const BATCH_ITEMS_MAX: usize = 25;
-/// A batch is closed once it has this much text, because small requests do not hold up others. A single item can be
+/// A batch is closed once it has this much text, because large requests would delay other clients. A single item can be
 /// several MB.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Batches that are being written at a time.
+/// Maximum number of batches in flight.
 const BATCHES_AT_ONCE: usize = 8;
 
 /// Arguments of `dynamodb import`.
@@ -45,7 +45,7 @@ const BATCHES_AT_ONCE: usize = 8;
 pub(super) struct ImportArgs {
     /// Name of the table
     table: String,
-    /// Files or folders
+    /// Files or directories
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Create the table, unless it exists, with the keys and indexes in this output of `aws dynamodb describe-table`
@@ -236,7 +236,7 @@ async fn put_all(client: &Client, table: &str, batch: &[Sourced]) -> Result<(), 
     Ok(())
 }
 
-/// Whether the items themselves may be at fault: they are invalid, too large, or too many for the memory of the tables.
+/// Whether the items themselves may be at fault: they are invalid, too large, or exceed the memory limit for tables.
 fn is_refusal(code: Code) -> bool {
     matches!(code, Code::InvalidArgument | Code::ResourceExhausted | Code::OutOfRange)
 }
@@ -318,8 +318,8 @@ mod tests {
 
     #[test]
     fn files_of_powershell_are_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("orders.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("orders.json");
         let item = r#"{"id": {"S": "ä"}}"#;
         let utf16: Vec<u8> = format!("\u{feff}{item}\r\n{item}\r\n")
             .encode_utf16()

@@ -27,14 +27,14 @@ use crate::terminal::paint::{harmless_json, readable};
 
 /// Long help of `dynamodb`.
 pub(crate) const HELP: &str = "\
-Manages the access keys with which DynamoDB's clients sign requests, shows tables, imports items, and drops streams.
+Manages the access keys with which DynamoDB clients sign requests, shows tables, imports items, and drops streams.
 
 An access key belongs to a user and has its permissions. The table T corresponds to the key dynamodb/T: a role with \
 `grant-permission ROLE readwrite dynamodb/T` may use it. A user can have two access keys, so that one can replace the \
 other without an interruption.";
 
-/// The maximum size of a request to DynamoDB's API. The default for etcd's API is too small for some items: a 400 KB
-/// item can take several MB as JSON.
+/// The maximum size of a request to the DynamoDB API. The default for the etcd API is too small for some items: a 400
+/// KB item can take several MB as JSON.
 const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// `dynamodb` and its subcommand.
@@ -44,7 +44,7 @@ pub(crate) struct DynamoDbArgs {
     verb: DynamoDbVerb,
 }
 
-/// Subcommands of `dynamodb`, with the names that AWS's command-line client uses.
+/// Subcommands of `dynamodb`, named as in the AWS CLI.
 #[derive(Clone, Debug, Subcommand)]
 enum DynamoDbVerb {
     /// Create an access key for a user, and print its secret, which cannot be read again
@@ -70,7 +70,7 @@ enum DynamoDbVerb {
         #[arg(long, value_name = "COUNT")]
         limit: Option<usize>,
     },
-    /// Disable the stream of a table and delete its records at once, also if the table was deleted
+    /// Disable the stream of a table and delete its records immediately, even if the table was deleted
     DropStream {
         /// Name of the table
         table: String,
@@ -130,7 +130,7 @@ async fn create_key(
     if is_json {
         writeln!(out, "{}", json!({ "AccessKeyId": id, "SecretAccessKey": secret }))?;
     } else {
-        // The form of the environment variables that all SDKs read.
+        // Print the environment variables that all AWS SDKs read.
         writeln!(out, "AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")?;
     }
     Ok(())

@@ -1,6 +1,6 @@
-//! `ls` and `tree`: show keys like files in folders.
+//! `ls` and `tree`: show keys like files in directories.
 //!
-//! etcd has no folders. A folder is a common prefix of keys that ends with `/`.
+//! etcd has no directories. A directory is a common prefix of keys that ends with `/`.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -32,7 +32,7 @@ pub(crate) struct LsArgs {
     /// Show number of keys, revision, version and lease
     #[arg(short = 'l', long)]
     long: bool,
-    /// Folder to list; all keys by default
+    /// Directory to list; all keys by default
     #[arg(value_name = "PATH")]
     path: Option<OsString>,
 }
@@ -43,15 +43,15 @@ pub(crate) struct TreeArgs {
     /// Maximum depth; 0 is unlimited
     #[arg(long, default_value = "0", value_parser = parse_uint)]
     depth: u64,
-    /// Folder to start from; all keys by default
+    /// Directory to start from; all keys by default
     #[arg(value_name = "PATH")]
     path: Option<OsString>,
 }
 
-/// An entry of a folder.
+/// An entry of a directory.
 enum Entry {
-    /// A folder with its path and the number of keys in it.
-    Folder(Vec<u8>, i64),
+    /// A directory with its path and the number of keys in it.
+    Directory(Vec<u8>, i64),
     /// A key, without its value.
     Key(KeyValue),
 }
@@ -59,7 +59,7 @@ enum Entry {
 impl Entry {
     fn path(&self) -> &[u8] {
         match self {
-            Self::Folder(path, _) => path,
+            Self::Directory(path, _) => path,
             Self::Key(kv) => &kv.key,
         }
     }
@@ -73,19 +73,19 @@ pub(crate) async fn ls(
 ) -> Result<(), Error> {
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
-    let (folder, mut entries) = folder(&client, args.path.as_ref()).await?;
+    let (directory, mut entries) = directory(&client, args.path.as_ref()).await?;
     if args.long || is_json {
         complete_entries(&client, &mut entries).await?;
     }
-    let name = |entry: &Entry| match &entry.path()[folder.len()..] {
-        // The path of the folder may also be a key.
+    let name = |entry: &Entry| match &entry.path()[directory.len()..] {
+        // A key that equals the directory's own path is listed as `.`.
         b"" => ".".to_owned(),
         name => readable(name),
     };
     if is_json {
         let entries: Vec<Value> =
             entries.iter().map(|entry| described(name(entry), entry)).collect();
-        writeln!(out, "{}", json!({ "path": readable(&folder), "entries": entries }))?;
+        writeln!(out, "{}", json!({ "path": readable(&directory), "entries": entries }))?;
         return Ok(());
     }
     let is_painted = paint::is_wanted();
@@ -95,7 +95,7 @@ pub(crate) async fn ls(
     for entry in &entries {
         let name = name(entry);
         let name = match entry {
-            Entry::Folder(..) => Paint::Folder.on(&name, is_painted),
+            Entry::Directory(..) => Paint::Directory.on(&name, is_painted),
             Entry::Key(_) => name,
         };
         writeln!(out, "{name}")?;
@@ -103,12 +103,12 @@ pub(crate) async fn ls(
     Ok(())
 }
 
-/// Adds the number of keys to folders, and value and lease to keys.
+/// Fills in the key count of each directory, and the value and lease of each key.
 async fn complete_entries(client: &Client, entries: &mut [Entry]) -> Result<(), Error> {
     let mut keys = Vec::new();
     for entry in entries.iter_mut() {
         match entry {
-            Entry::Folder(path, count) => *count = count_keys(client, path).await?,
+            Entry::Directory(path, count) => *count = count_keys(client, path).await?,
             Entry::Key(kv) => keys.push(kv.key.clone()),
         }
     }
@@ -132,7 +132,7 @@ fn long(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let rows = entries.iter().map(|entry| match entry {
-        Entry::Folder(_, keys) => {
+        Entry::Directory(_, keys) => {
             let mut row = vec![String::new(); 6];
             row[0] = keys.to_string();
             row[5] = name(entry);
@@ -163,7 +163,7 @@ fn long(
 
 fn described(name: String, entry: &Entry) -> Value {
     match entry {
-        Entry::Folder(_, keys) => json!({ "name": name, "keys": keys }),
+        Entry::Directory(_, keys) => json!({ "name": name, "keys": keys }),
         Entry::Key(kv) => json!({
             "name": name,
             "key": STANDARD.encode(&kv.key),
@@ -176,22 +176,25 @@ fn described(name: String, entry: &Entry) -> Value {
     }
 }
 
-async fn count_keys(client: &Client, folder: &[u8]) -> Result<i64, Error> {
-    let (key, range_end) = key_range(&OsString::from_vec(folder.to_vec()), None, true, false);
+async fn count_keys(client: &Client, directory: &[u8]) -> Result<i64, Error> {
+    let (key, range_end) = key_range(&OsString::from_vec(directory.to_vec()), None, true, false);
     let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     Ok(range(client, &request, false).await?.count)
 }
 
-/// Finds the folder at `path` and its entries. A key that is not a folder is listed as the only entry.
-async fn folder(client: &Client, path: Option<&OsString>) -> Result<(Vec<u8>, Vec<Entry>), Error> {
+/// Finds the directory at `path` and its entries. A key that is not a directory is listed as the only entry.
+async fn directory(
+    client: &Client,
+    path: Option<&OsString>,
+) -> Result<(Vec<u8>, Vec<Entry>), Error> {
     let path = path.map(|path| path.as_bytes()).unwrap_or_default();
-    let mut folder = path.to_vec();
+    let mut directory = path.to_vec();
     if !path.is_empty() && !path.ends_with(b"/") {
-        folder.push(b'/');
+        directory.push(b'/');
     }
-    let entries = entries(client, &folder, usize::MAX).await?;
+    let entries = entries(client, &directory, usize::MAX).await?;
     if !entries.is_empty() || path.is_empty() {
-        return Ok((folder, entries));
+        return Ok((directory, entries));
     }
     let (key, _) = key_range(&OsString::from_vec(path.to_vec()), None, false, false);
     let request = RangeRequest { key, keys_only: true, ..RangeRequest::default() };
@@ -203,7 +206,7 @@ async fn folder(client: &Client, path: Option<&OsString>) -> Result<(Vec<u8>, Ve
     Ok((path[..parent].to_vec(), vec![Entry::Key(kv)]))
 }
 
-/// Keys and folders that begin with `word`, up to the next `/` after it, and at most `count` of them.
+/// At most `count` completions of `word`: the keys that begin with it, each cut after the next `/`.
 pub(crate) async fn complete(
     client: &Client,
     word: &str,
@@ -215,33 +218,33 @@ pub(crate) async fn complete(
     Ok(names.filter_map(Result::ok).collect())
 }
 
-/// The entries of `folder`, which ends with a `/` or is a prefix of names. Reads pages until there are `count` entries.
-/// If a page ends within a subfolder, the rest of that subfolder is skipped.
-async fn entries(client: &Client, folder: &[u8], count: usize) -> Result<Vec<Entry>, Error> {
+/// The entries of `directory`, which ends with a `/` or is a prefix of names. Reads pages until there are `count`
+/// entries. If a page ends within a subdirectory, the rest of that subdirectory is skipped.
+async fn entries(client: &Client, directory: &[u8], count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries: Vec<Entry> = Vec::new();
-    let mut pages = Pages::of_prefix(client, &OsString::from_vec(folder.to_vec()), 0);
+    let mut pages = Pages::of_prefix(client, &OsString::from_vec(directory.to_vec()), 0);
     while entries.len() < count
         && let Some(kvs) = pages.next().await?
     {
         for kv in kvs {
-            let slash = kv.key[folder.len()..].iter().position(|byte| *byte == b'/');
+            let slash = kv.key[directory.len()..].iter().position(|byte| *byte == b'/');
             let Some(slash) = slash else {
                 entries.push(Entry::Key(kv));
                 continue;
             };
-            let inner = &kv.key[..=folder.len() + slash];
+            let inner = &kv.key[..=directory.len() + slash];
             if entries.last().is_none_or(|last| last.path() != inner) {
-                entries.push(Entry::Folder(inner.to_vec(), 0));
+                entries.push(Entry::Directory(inner.to_vec(), 0));
             }
         }
-        if let Some(Entry::Folder(path, _)) = entries.last() {
+        if let Some(Entry::Directory(path, _)) = entries.last() {
             pages.skip_to(prefix_end(path));
         }
     }
     Ok(entries)
 }
 
-/// A node of the tree: a folder, a key, or both.
+/// A node of the tree: a directory, a key, or both.
 #[derive(Default)]
 struct Node {
     name: Vec<u8>,
@@ -281,7 +284,7 @@ impl Node {
                 if is_last { ("└── ", "    ") } else { ("├── ", "│   ") };
             let mut name = readable(&child.name);
             if child.name.ends_with(b"/") {
-                name = Paint::Folder.on(&name, is_painted);
+                name = Paint::Directory.on(&name, is_painted);
             }
             if depth == 1 && child.name.ends_with(b"/") {
                 let keys = if child.keys == 1 { "key" } else { "keys" };
@@ -314,19 +317,19 @@ pub(crate) async fn tree(
 ) -> Result<(), Error> {
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
-    let mut folder = args.path.clone().unwrap_or_default().into_vec();
-    if !folder.is_empty() && !folder.ends_with(b"/") {
-        folder.push(b'/');
+    let mut directory = args.path.clone().unwrap_or_default().into_vec();
+    if !directory.is_empty() && !directory.ends_with(b"/") {
+        directory.push(b'/');
     }
-    let mut root = Node { name: folder.clone(), ..Node::default() };
-    let mut pages = Pages::of_prefix(&client, &OsString::from_vec(folder.clone()), 0);
+    let mut root = Node { name: directory.clone(), ..Node::default() };
+    let mut pages = Pages::of_prefix(&client, &OsString::from_vec(directory.clone()), 0);
     while let Some(kvs) = pages.next().await? {
-        kvs.iter().for_each(|kv| root.add(&kv.key[folder.len()..], 1));
+        kvs.iter().for_each(|kv| root.add(&kv.key[directory.len()..], 1));
     }
-    if root.keys == 0 && !folder.is_empty() {
-        return Err(Error::General(format!("there is no key below {}", readable(&folder))));
+    if root.keys == 0 && !directory.is_empty() {
+        return Err(Error::General(format!("there is no key below {}", readable(&directory))));
     }
-    // In JSON, the root is a level of its own.
+    // In JSON, the root counts as a level, so the depth is one higher.
     let depth = args.depth;
     if is_json {
         let depth = if depth == 0 { 0 } else { depth + 1 };
@@ -334,8 +337,8 @@ pub(crate) async fn tree(
         return Ok(());
     }
     let is_painted = paint::is_wanted();
-    if !folder.is_empty() {
-        writeln!(out, "{}", Paint::Folder.on(&readable(&folder), is_painted))?;
+    if !directory.is_empty() {
+        writeln!(out, "{}", Paint::Directory.on(&readable(&directory), is_painted))?;
     }
     root.write("", depth, is_painted, out)
 }

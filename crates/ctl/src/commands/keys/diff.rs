@@ -27,8 +27,8 @@ use crate::terminal::paint::{self, Paint, counted, harmless, readable};
 pub(crate) const HELP: &str = "\
 Compares the keys that begin with PREFIX at two revisions, in the format of `diff -u`.
 
-Without NEW, the second revision is the current one. `get KEY -w fields` and `watch` print revisions. Revisions before the \
-last compaction are not available.";
+Without NEW, the second revision is the current one. `get KEY -w fields` and `watch` print revisions. Revisions before \
+the last compaction are not available.";
 
 /// Number of unchanged lines printed around a change.
 const CONTEXT_LINES: usize = 3;
@@ -193,7 +193,7 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
     let is_painted = paint::is_wanted();
     let name = readable(difference.key());
     let head = |kv: &Option<KeyValue>| match kv {
-        // An import has not written it yet.
+        // A key that `import` is about to write has no revision yet.
         Some(kv) if kv.mod_revision == 0 => name.clone(),
         Some(kv) => format!("{name}\trevision {}", kv.mod_revision),
         None => "/dev/null".to_owned(),

@@ -70,7 +70,7 @@ pub(crate) async fn run(
         let text = format!("{error}, so nothing was saved; your text is in {file}");
         return Err(Error::General(text));
     }
-    // Editors add a final newline, which most values do not have.
+    // Strip the final newline that editors add, unless the value had one.
     if text.ends_with(b"\n") && !value.ends_with(b"\n") {
         text.pop();
     }
@@ -130,7 +130,7 @@ async fn save(
     old: Option<KeyValue>,
     value: Vec<u8>,
 ) -> Result<Option<PutResponse>, Error> {
-    // The connection may have been closed during the edit. A read reconnects, because it can be repeated.
+    // Read first, to reconnect if the connection was closed during the edit: unlike the write, a read is retried.
     range(client, &RangeRequest { keys_only: true, ..read.clone() }, false).await?;
     let revision = old.as_ref().map_or(0, |kv| kv.mod_revision);
     let compare = Compare {

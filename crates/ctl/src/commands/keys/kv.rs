@@ -1,6 +1,6 @@
 //! `get`, `put`, `del` and `compaction`.
 //!
-//! Flags are converted to requests in functions of their own, because the lines of `txn` have the same flags.
+//! Separate functions convert flags to requests, because the lines of `txn` take the same flags.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -27,8 +27,8 @@ use crate::print::{Format, Output};
 pub(crate) const PUT_HELP: &str = "\
 Writes a key.
 
-Without VALUE, the value is read from standard input, unless --ignore-value keeps the current one. If VALUE begins with a \
-dash, write `--` before KEY: `put -- KEY -1`.";
+Without VALUE, the value is read from standard input, unless --ignore-value keeps the current one. If VALUE begins \
+with a dash, write `--` before KEY: `put -- KEY -1`.";
 
 /// Flags and arguments of `get`.
 #[derive(Args, Clone, Debug)]
@@ -296,7 +296,7 @@ fn sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Error> {
         "VERSION" => SortTarget::Version,
         _ => return Err(Error::BadFeature(format!("bad sort target {target}"))),
     };
-    // As in etcd's client: keys are returned in ascending order anyway, and without sorting the limit applies early.
+    // As in etcd's client, omit this sort order: keys are ascending anyway, and the server can then stop at the limit.
     if (sort_order, sort_target) == (SortOrder::Ascend, SortTarget::Key) {
         return Ok((SortOrder::None, sort_target));
     }

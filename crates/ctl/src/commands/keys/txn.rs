@@ -210,7 +210,7 @@ struct CompareParts {
     value: Vec<u8>,
 }
 
-/// Parses `"key") operator "value"`. Errors contain the parts before them.
+/// Parses `"key") operator "value"`. On failure, returns the parts that were parsed so far.
 fn scan_compare(text: &str) -> Result<CompareParts, CompareParts> {
     let mut parts = CompareParts::default();
     let Some((key, rest)) = go::unquote_prefix(text.trim_start()) else { return Err(parts) };

@@ -28,7 +28,7 @@ use crate::terminal::program;
 pub(crate) const HELP: &str = "\
 Prints changes of keys as they happen.
 
-KEY and RANGE_END may also be set by ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END. After `--` follows a program that is \
+KEY and RANGE_END may also be set by ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END. A program after `--` is \
 run for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE in its \
 environment.
 
@@ -286,7 +286,7 @@ enum Entry {
     Invalid(String),
 }
 
-/// Parses a line. As in etcdctl, only some errors end the program.
+/// Parses a line. As in etcdctl, only some errors are fatal.
 fn parse_line(line: &str, environment: &Environment) -> Result<Entry, Error> {
     let words = split_words(line)?;
     let Some((verb, words)) = words.split_first() else {

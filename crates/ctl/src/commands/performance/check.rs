@@ -1,4 +1,4 @@
-//! `check perf` and `check datascale`: the performance of a cluster, and the memory for its keys.
+//! `check perf` and `check datascale`: the performance of a cluster, and the memory that its keys use.
 //!
 //! Loads, limits and texts are those of etcdctl.
 
@@ -29,7 +29,7 @@ use crate::terminal::signals::Signals;
 /// Timeout for deleting the keys, for compacting their history and for defragmenting an endpoint.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The metric with the memory of a member.
+/// The metric with a member's resident memory.
 const MEMORY: &str = "process_resident_memory_bytes";
 
 /// `check` and its subcommand.
@@ -145,7 +145,7 @@ fn size(name: &str) -> Result<Size, Error> {
     }
 }
 
-/// The load.
+/// The writes that a check sends.
 struct Load<'a> {
     prefix: &'a str,
     /// Length of a key without its prefix.
@@ -161,7 +161,7 @@ struct Load<'a> {
     duration: Duration,
 }
 
-/// The results.
+/// What a check measured.
 #[derive(Default)]
 struct Outcome {
     /// Latencies of successful writes in seconds.
@@ -280,7 +280,7 @@ async fn refuse_keys(client: &Client, prefix: &str, command: &str, end: &str) ->
     Err(Error::InvalidInput(text))
 }
 
-/// Reads the memory of the first endpoint.
+/// Reads the resident memory of the first endpoint, in bytes.
 async fn resident_bytes(client: &Client, when: &str, out: &mut dyn Write) -> Result<f64, Error> {
     let found = match client.page("/metrics").await {
         Ok(page) => {

@@ -91,7 +91,7 @@ pub(super) async fn watches(
     print_rows(&["PATH", "SESSION", "SERVER"], &rows.collect::<Vec<_>>(), &[0, 1, 2], out)
 }
 
-/// The answers of all servers that can be reached; an error if there is none.
+/// The replies of all servers that can be reached; an error if there is none.
 async fn ask_all(
     location: &Location,
     word: &str,

@@ -26,15 +26,15 @@ use crate::{calendar, go};
 
 /// Long help of `zookeeper`.
 pub(crate) const HELP: &str = "\
-Shows znodes, sessions and watches of ZooKeeper's clients.
+Shows znodes, sessions and watches of ZooKeeper clients.
 
-It connects to port 2181 on the hosts of --endpoints, or to --server=zookeeper://[USER:PASSWORD@]HOST:PORT,... and works \
-with any ZooKeeper server. It logs in with the scheme digest.";
+It connects to port 2181 on the hosts of --endpoints, or to --server=zookeeper://[USER:PASSWORD@]HOST:PORT,... and \
+works with any ZooKeeper server. It logs in with the scheme digest.";
 
 /// Arguments of `zookeeper`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ZooKeeperArgs {
-    /// Servers for ZooKeeper's clients; by default port 2181 of the endpoints
+    /// ZooKeeper servers to connect to; by default port 2181 of the endpoints
     #[arg(long, global = true, value_name = "URL")]
     server: Option<String>,
     #[command(subcommand)]
@@ -99,12 +99,12 @@ pub(crate) async fn run(
 
 /// Completes `word` with the children of its parent znode.
 pub(crate) async fn complete(flags: &GlobalFlags, word: &str) -> Result<Vec<String>, Error> {
-    let folder = word.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let directory = word.rsplit_once('/').map_or("", |(directory, _)| directory);
     let location = Location::parse(&Location::of_endpoints(flags))?;
     let mut reader = Reader { connection: Connection::open(&location, flags).await?, location };
-    let names = reader.children(if folder.is_empty() { "/" } else { folder }).await?;
+    let names = reader.children(if directory.is_empty() { "/" } else { directory }).await?;
     reader.connection.close().await?;
-    let paths = names.iter().map(|name| format!("{folder}/{name}"));
+    let paths = names.iter().map(|name| format!("{directory}/{name}"));
     Ok(paths.filter(|path| path.starts_with(word)).collect())
 }
 
@@ -159,10 +159,10 @@ impl Reader {
             }
             return Ok(());
         }
-        let folder = self.absolute(path);
+        let directory = self.absolute(path);
         let mut rows = Vec::new();
         for names in names.chunks(STATS) {
-            let path = |name| format!("{}/{name}", folder.trim_end_matches('/'));
+            let path = |name| format!("{}/{name}", directory.trim_end_matches('/'));
             let paths: Vec<String> = names.iter().map(path).collect();
             for path in &paths {
                 self.connection.queue(&Request::Read(Read::Exists { path, watch: false }));
@@ -203,7 +203,7 @@ impl Reader {
             return Ok(writeln!(out, "{value}")?);
         }
         let data = data.unwrap_or_default();
-        // Scripts get the exact bytes.
+        // Escape only on a terminal, so that scripts get the exact bytes.
         let is_terminal = std::io::stdout().is_terminal();
         out.write_all(&if is_terminal { harmless(&data).into_bytes() } else { data })?;
         Ok(writeln!(out)?)

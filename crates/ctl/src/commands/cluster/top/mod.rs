@@ -35,12 +35,13 @@ use crate::terminal::signals::Signals;
 pub(crate) const HELP: &str = "\
 Shows load, latency and problems of all members, until you press q.
 
-LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. Without \
-a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, watchers, memory \
-and data directory come from /metrics; a dash means that the member does not serve that page to clients. A terminal and -w json also \
-show who writes, by API and user; APPLY TIME is the share of the time that the members spend on those writes.";
+LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. \
+Without a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, \
+watchers, memory and data directory come from /metrics; a dash means that the member does not serve that page to \
+clients. A terminal and -w json also show who writes, by API and user; APPLY TIME is the share of the time that the \
+members spend on those writes.";
 
-/// Members that take longer count as down.
+/// Members that take longer to respond are shown as down.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `top`.
@@ -131,7 +132,7 @@ impl<'a> Top<'a> {
                 top.endpoints.insert(header.member_id, endpoint.clone());
             }
         }
-        // Fails if no member answers.
+        // Fail if the members cannot be listed, unless a member responds and only the login timed out.
         if let Err(error) = top.refresh().await {
             if top.endpoints.is_empty() || !client.has_password() || !error.is_late() {
                 return Err(error);
@@ -156,7 +157,7 @@ impl<'a> Top<'a> {
     fn client_of(&self, endpoint: &str) -> Result<Client, Error> {
         let endpoints = vec![endpoint.to_owned()];
         let mut client = self.client.like(&GlobalFlags { endpoints, ..self.flags.clone() })?;
-        // The table shows which members do not answer.
+        // Suppress warnings: the table shows which members do not respond.
         client.explains = false;
         Ok(client)
     }
@@ -185,7 +186,7 @@ impl<'a> Top<'a> {
     }
 
     async fn read_state(&mut self) -> ClusterState {
-        // If that fails, the members are those of the last update.
+        // If the refresh fails, keep the members of the last update.
         let refreshed = timeout(TIMEOUT, self.refresh()).await.unwrap_or(Err(Error::Deadline));
         let failure = refreshed.err();
         let readings = join_all(self.members.values().map(|it| reading::read(&it.client))).await;

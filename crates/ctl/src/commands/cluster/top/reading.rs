@@ -16,11 +16,11 @@ use crate::error::Error;
 pub(super) struct Reading {
     /// When it was read.
     at: Instant,
-    /// The member's answer, or why there is none.
+    /// What the member reported, or why it did not respond.
     pub(super) answer: Result<Answer, String>,
 }
 
-/// A member that answered.
+/// What a member reported.
 pub(super) struct Answer {
     pub(super) status: StatusResponse,
     /// How long a linearizable read took; `None` if it failed, for example without a majority.
@@ -67,7 +67,7 @@ impl Metrics {
 }
 
 impl Reading {
-    /// Those who have written since `last`, through any member.
+    /// The writers that were active since `last`, through any member.
     pub(super) fn writers_since(&self, last: &Reading) -> Vec<Writer> {
         let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return Vec::new() };
         let seconds = self.at.duration_since(last.at).as_secs_f64();

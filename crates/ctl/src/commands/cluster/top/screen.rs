@@ -50,7 +50,7 @@ pub(super) struct Row {
     role: &'static str,
     /// The version of etcd whose API the member implements.
     version: String,
-    /// Quorate's release; empty for an etcd.
+    /// Quorate's release; empty for an etcd member.
     release: String,
     data_dir: String,
     calls_per_second: Option<f64>,
@@ -60,7 +60,7 @@ pub(super) struct Row {
     db_bytes_in_use: Option<i64>,
     watchers: Option<u64>,
     memory_bytes: Option<u64>,
-    /// Why the member does not answer; otherwise empty.
+    /// Why the member does not respond; otherwise empty.
     error: String,
 }
 

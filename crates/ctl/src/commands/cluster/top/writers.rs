@@ -45,7 +45,7 @@ impl Totals {
         totals
     }
 
-    /// Those who have written in the `seconds` since `before`, by descending apply time.
+    /// The writers that were active in the `seconds` since `before`, by descending apply time.
     pub(super) fn writers_since(&self, before: &Totals, seconds: f64) -> Vec<Writer> {
         let mut writers = Vec::new();
         for (writer, now) in &self.0 {

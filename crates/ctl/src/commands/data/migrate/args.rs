@@ -29,7 +29,7 @@ pub(crate) struct MigrateArgs {
     /// Exit when both sides are equal, instead of following writes until Ctrl-C
     #[arg(long)]
     pub(super) once: bool,
-    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
+    /// For scripts that call etcdutl: the data directory of a stopped member. Only checks the directory
     #[arg(long)]
     pub(super) data_dir: Option<PathBuf>,
     /// A version of etcd; used with --data-dir

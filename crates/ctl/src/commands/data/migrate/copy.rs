@@ -138,7 +138,7 @@ pub(super) async fn copy(
     let mut seen = 0;
     let mut written = 0;
     while let Some(step) = step(&mut source, &mut target).await? {
-        // Reading a page can take longer than the TTL of a lease that the pending changes need.
+        // Renew first: reading a page can take longer than the TTL of a lease that the pending changes need.
         leases.renew_due().await?;
         seen += 1;
         if seen % CHANGES as u64 == 0 {

@@ -13,7 +13,7 @@ const LIST: Duration = Duration::from_secs(10);
 /// Leases that are due are renewed together, at most this often. The shortest TTL is two seconds.
 const RENEW: Duration = Duration::from_millis(500);
 
-/// Leases that are renewed in one call, few enough for the command timeout.
+/// Maximum number of leases per renewal call, small enough to finish within the command timeout.
 const RENEWALS_PER_CALL: usize = 500;
 
 /// The copied leases, with the times of their renewals.
@@ -32,13 +32,13 @@ impl<'a> Leases<'a> {
         Leases { from, to, granted: BTreeMap::new(), listed_at: now, renewed_at: now }
     }
 
-    /// The lease for a copied key: the same ID, or 0 if it no longer exists. In that case, the source has deleted the
-    /// key, too, and the deletion is copied later.
+    /// The lease for a copied key: the same ID, or 0 if the lease no longer exists. In that case, the source has
+    /// deleted the key, too, and the deletion is copied later.
     pub(super) async fn of_copy(&mut self, id: i64) -> Result<i64, Error> {
         if id == 0 || self.granted.contains_key(&id) {
             return Ok(id);
         }
-        // Many leases may be copied in succession, which can take longer than the TTL of the first ones.
+        // Renew first: copying many leases can take longer than the TTL of the first ones.
         self.renew_due().await?;
         let lease = self.from.time_to_live(id).await?;
         // A lease in its last second reports a TTL of 0, and may still be renewed.
@@ -47,7 +47,7 @@ impl<'a> Leases<'a> {
         }
         let is_new = self.to.grant(id, lease.granted_ttl).await?;
         let ttl = Duration::from_secs(lease.granted_ttl.unsigned_abs());
-        // A lease left behind by an interrupted migration may expire soon.
+        // Renew an existing lease immediately: an interrupted migration left it, and it may expire soon.
         let renew_at = if is_new { now() + ttl / 3 } else { now() };
         self.granted.insert(id, (ttl, renew_at));
         Ok(id)

@@ -2,7 +2,7 @@
 //!
 //! Each side may be etcd or Quorate; only their API is used. The keys of both sides are read in order and compared, and
 //! only differences are written, so an interrupted migration continues where it stopped. Leases keep their ids and
-//! keys. Revisions are not copied; snapshots keep them.
+//! keys. Revisions are not preserved; use a snapshot for that.
 //!
 //! During a migration, a lease without keys marks the target ([`side::MARK`]). A target that has keys but not this
 //! lease is refused.
@@ -62,15 +62,15 @@ const INTERVALS_PER_LOG: u32 = 10;
 pub(crate) const HELP: &str = "\
 Copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its writes.
 
-To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If both \
-sides are equal, start the clients with the new endpoints. The same command with the sides exchanged moves everything \
-back. It can be interrupted and repeated at any time.
+To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If \
+both sides are equal, start the clients with the new endpoints. The same command with the sides swapped is the \
+rollback. It can be interrupted and repeated at any time.
 
-With --from=redis://HOST:PORT it copies the keys of a Redis server, or of all masters of its Redis Cluster, to the Redis \
-port that --to names. It does not follow writes, and copies no users, scripts or settings.
+With --from=redis://HOST:PORT it copies the keys of a Redis server, or of all masters of its Redis Cluster, to the \
+Redis port that --to names. It does not follow writes, and copies no users, scripts or settings.
 
-With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and sequences, \
-to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
+With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and \
+sequences, to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
 
 /// Runs `migrate`.
 pub(crate) async fn run(
@@ -163,7 +163,7 @@ fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
 /// Maximum number of different keys that are printed.
 const DIFFERENCES_SHOWN: usize = 20;
 
-/// Prints what differs, which is an error.
+/// Prints the differences, and fails if there are any.
 fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Error> {
     for difference in compared.differences.iter().take(DIFFERENCES_SHOWN) {
         match difference {

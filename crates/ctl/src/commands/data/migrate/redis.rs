@@ -19,7 +19,7 @@ use crate::terminal::progress::StatusLine;
 const KEYS: &[u8] = b"200";
 const ELEMENTS: &[u8] = b"1000";
 
-/// A command with more elements, or more than [`BYTES_MAX`], is split.
+/// Maximum number of words in a command. Longer commands, and those above [`BYTES_MAX`], are split.
 const WORDS_MAX: usize = 2000;
 
 /// Maximum number of keys that are named if they cannot be copied.
@@ -28,7 +28,7 @@ const FAILURES_SHOWN: usize = 20;
 /// Why a hash is not copied: without their times to live, its fields would be permanent.
 const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
 
-/// Both sides, and what was done.
+/// The connections to both sides, and the progress of the copy.
 struct Copy {
     /// The source, or the masters of a Redis Cluster.
     shards: Vec<Connection>,
@@ -112,7 +112,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Redis's port on the first endpoint.
+/// The URL of the Redis port on the host of the first endpoint.
 fn default_target(flags: &GlobalFlags) -> String {
     let endpoint = flags.endpoints.first().map(String::as_str).unwrap_or_default();
     let address = endpoint.rsplit_once("//").map_or(endpoint, |(_, address)| address);
@@ -135,7 +135,7 @@ impl Copy {
     /// refuses the commands.
     async fn is_same_server(&mut self) -> Result<bool, Error> {
         let key = format!("quoratectl-{:016x}", fastrand::u64(..)).into_bytes();
-        // It expires if the connection breaks before it is deleted.
+        // Set a TTL, in case the connection breaks before the key is deleted.
         let set = command(&[b"SET", &key, b"", b"PX", b"10000"]);
         self.to.connection.pipeline(&[set]).await?;
         let mut is_found = false;
@@ -159,8 +159,8 @@ impl Copy {
         Ok(databases)
     }
 
-    /// Names databases in which only the target has keys. They may belong to other programs, or may have been emptied
-    /// in the source since they were copied.
+    /// Prints the databases that have keys only on the target. They may belong to other programs, or may have been
+    /// emptied in the source since they were copied.
     async fn name_others(
         &mut self,
         copied: &BTreeSet<u32>,
@@ -262,7 +262,7 @@ impl Copy {
             for (key, reply) in keys.iter().zip(shard.pipeline(&exist).await?) {
                 match reply {
                     Reply::Integer(0) => missing.push(&key[..]),
-                    // Only the master of a key's slot replies with a number.
+                    // Ignore MOVED: only the master of a key's slot replies with a number.
                     Reply::Error(text) if !text.starts_with("MOVED ") => {
                         return Err(Error::General(format!("the source refuses EXISTS: {text}")));
                     }
@@ -324,7 +324,7 @@ impl Copy {
         let mut written = Vec::new();
         for (key, kind) in &keys {
             let (Some(ttl), Some(piece)) = (replies.next(), replies.next()) else { break };
-            // It was deleted, or has expired, since it was listed.
+            // Skip a key that was deleted or has expired since it was listed.
             if kind == "none" || ttl == Reply::Integer(-2) || piece == Reply::Nil {
                 continue;
             }
@@ -401,7 +401,7 @@ impl Copy {
         loop {
             let (cursor, mut elements) = page(piece);
             if kind == "zset" {
-                // Scores are returned after their members, and written before them.
+                // Swap the pairs: ZSCAN returns the member first, but ZADD takes the score first.
                 elements.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
             }
             for command in adding(&[verb, key], &elements, if kind == "set" { 1 } else { 2 }) {
@@ -412,7 +412,7 @@ impl Copy {
             }
             piece = self.source().call(command(&[scan, key, &cursor, b"COUNT", ELEMENTS])).await?;
             if kind == "hash" && !self.with_expiring_fields(&[(key, &piece)]).await?.is_empty() {
-                // Earlier fields may already have been written.
+                // Delete the partial copy: earlier fields may already have been written.
                 self.to.write(key, command(&[b"DEL", key])).await?;
                 return Ok(false);
             }
@@ -457,7 +457,7 @@ async fn scan(
 ) -> Result<(Vec<u8>, Vec<Vec<u8>>), Error> {
     let (next, mut keys) =
         page(connection.call(command(&[b"SCAN", cursor, b"COUNT", KEYS])).await?);
-    // A key may be returned twice.
+    // SCAN may return a key twice.
     keys.sort();
     keys.dedup();
     Ok((next, keys))

@@ -1,4 +1,4 @@
-//! A connection to a Redis server that sends many commands at a time.
+//! A connection to a Redis server, with pipelining.
 
 use std::io;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) fn command(words: &[&[u8]]) -> Command {
     words.iter().map(|word| word.to_vec()).collect()
 }
 
-/// A reply in RESP2, the second version of Redis's protocol.
+/// A reply in RESP2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     /// `+OK` and the like.
@@ -206,13 +206,13 @@ impl Connection {
         let failed = |error: io::Error| Error::General(format!("{}: {error}", self.address));
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no reply within {limit:?}"));
         let (reader, mut writer) = tokio::io::split(&mut self.socket);
-        // A server may stop reading until its replies are read.
+        // Send and receive concurrently, because a server may stop reading until its replies are read.
         let send = async {
             writer.write_all(&request).await?;
             writer.flush().await
         };
         let receive = async {
-            // Nothing is buffered after the last reply: a server sends nothing by itself.
+            // Dropping this buffer loses nothing: the server sends no unsolicited data after the last reply.
             let mut reader = BufReader::new(reader);
             let mut replies = Vec::with_capacity(commands.len());
             while replies.len() < commands.len() {

@@ -33,7 +33,7 @@ pub(super) async fn connect(
     flags: &GlobalFlags,
 ) -> Result<(Vec<Connection>, Layout), Error> {
     let mut named = Connection::open(location, flags).await?;
-    // A user may lack the permission for INFO, and a proxy may lack HELLO.
+    // Try both commands: a user may lack the permission for INFO, and a proxy may lack HELLO.
     let questions = [command(&[b"INFO"]), command(&[b"HELLO", b"2"])];
     let mut replies = named.pipeline(&questions).await?.into_iter();
     let info = replies.next().map(Reply::bytes).unwrap_or_default();
@@ -54,7 +54,7 @@ pub(super) async fn connect(
     let layout = Layout::read(&mut named).await?;
     let own_id = named.call(command(&[b"CLUSTER", b"MYID"])).await?.text();
     let masters: BTreeMap<_, _> = layout.0.iter().map(|it| (&it.id, &it.address)).collect();
-    // The address that the user named works, even if the node announces one of another network.
+    // Reuse the first connection, because the node may announce an address that is unreachable from here.
     let mut shards = if masters.contains_key(&own_id) { vec![named] } else { Vec::new() };
     for (_, address) in masters.into_iter().filter(|(id, _)| **id != own_id) {
         let master = Connection::open(&location.with_address(address), flags).await;
@@ -68,7 +68,7 @@ pub(super) async fn connect(
 }
 
 impl Layout {
-    /// Asks a node. Fails unless every slot has a master.
+    /// Reads the layout from a node. Fails unless every slot has a master.
     async fn read(node: &mut Connection) -> Result<Layout, Error> {
         let ranges = node.call(command(&[b"CLUSTER", b"SLOTS"])).await?.array();
         let own_host = node.address().rsplit_once(':').map_or("", |(host, _)| host);

@@ -19,7 +19,7 @@ use crate::terminal::paint::counted;
 /// ID of the lease that marks a target: "quorate!" in ASCII.
 pub(super) const MARK: i64 = 0x7175_6f72_6174_6521;
 
-/// A migration that is interrupted for longer needs `--overwrite` to continue.
+/// TTL of the mark. A migration that is interrupted for longer needs `--overwrite` to continue.
 const MARK_TTL_SECONDS: i64 = 30 * 24 * 3600;
 
 /// The source or the target of a migration.

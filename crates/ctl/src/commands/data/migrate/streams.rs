@@ -10,8 +10,8 @@ const ENTRIES: &[u8] = b"1000";
 /// The consumer group with which an empty stream is created. It is destroyed immediately.
 const TEMPORARY_GROUP: &[u8] = b"quoratectl";
 
-/// Writes the `first` entries of a stream, and all that follow. Entries keep their ids; groups keep their
-/// position and what their consumers have not acknowledged.
+/// Writes the `first` entries of a stream, and all that follow. Entries keep their ids; groups keep their position and
+/// their pending entries.
 pub(super) async fn copy(
     from: &mut Connection,
     to: &mut Target,
@@ -36,7 +36,7 @@ pub(super) async fn copy(
     let info = fields(from.call(command(&[b"XINFO", b"STREAM", key])).await?);
     let groups = from.call(command(&[b"XINFO", b"GROUPS", key])).await?.array();
     if is_empty && groups.is_empty() {
-        // No single command creates such a stream.
+        // No command creates an empty stream without groups, so create a group with MKSTREAM and destroy it.
         let create = [b"XGROUP", b"CREATE", key, TEMPORARY_GROUP, b"0", b"MKSTREAM"];
         to.write(key, command(&create)).await?;
         to.write(key, command(&[b"XGROUP", b"DESTROY", key, TEMPORARY_GROUP])).await?;
@@ -50,7 +50,7 @@ pub(super) async fn copy(
         to.write(key, create).await?;
         pending(from, to, key, &name).await?;
     }
-    // The last entries may have been deleted, and their ids must not be used again.
+    // Set the last ID explicitly: the newest entries may have been deleted, and their IDs must not be reused.
     let mut set_id = command(&[b"XSETID", key, &value(&info, "last-generated-id")]);
     set_id.extend(counter(&info, "entries-added", b"ENTRIESADDED"));
     if set_id.len() > 3 {
@@ -89,7 +89,7 @@ async fn pending(
     }
 }
 
-/// A reply that alternates names and values.
+/// Parses a reply that alternates names and values.
 fn fields(reply: Reply) -> Vec<(String, Reply)> {
     let parts = reply.array();
     parts.chunks_exact(2).map(|pair| (pair[0].text(), pair[1].clone())).collect()

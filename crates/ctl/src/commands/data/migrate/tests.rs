@@ -1,4 +1,4 @@
-//! Copies between servers that reply like Redis to a few commands.
+//! Tests of `migrate`, mostly against mock Redis servers.
 
 use std::cell::{Cell, RefCell};
 
@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::flags::of_words;
 use crate::{Cli, Verb};
 
-/// Replies to the commands of one connection. `answer` gets their words in one string.
+/// Replies to the commands of one connection. `answer` receives each command as one string.
 async fn serve(listener: &TcpListener, answer: impl Fn(&str) -> String) {
     let (mut socket, _): (TcpStream, _) = listener.accept().await.unwrap();
     let (reader, mut writer) = socket.split();
@@ -178,7 +178,7 @@ async fn malformed_pending_entries_are_an_error() {
     assert!(result.unwrap_err().contains("XPENDING: ERR Invalid stream ID"));
 }
 
-/// Regression: a restart of the target ended the migration, because renewals of leases were not repeated.
+/// Regression: a restart of the target aborted the migration, because lease renewals were not retried.
 #[tokio::test]
 async fn renewals_are_repeated_until_the_command_timeout() {
     let dir = tempfile::tempdir().unwrap();

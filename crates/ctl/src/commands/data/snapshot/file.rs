@@ -60,7 +60,7 @@ struct Hash {
     compact_revision: i64,
 }
 
-/// Opens a file. The error names it if it is damaged.
+/// Opens a snapshot without verifying its checksum. Errors include the path.
 pub(super) fn open(path: &Path) -> Result<Reader<File>, Error> {
     Reader::new(File::open(path).map_err(at(path))?).map_err(|error| damaged(path, &error))
 }
@@ -73,7 +73,7 @@ pub(super) fn damaged(path: &Path, error: &BoltError) -> Error {
 fn open_verified(path: &Path) -> Result<Reader<File>, Error> {
     let mut file = File::open(path).map_err(at(path))?;
     let bytes = file.metadata()?.len();
-    // The database consists of whole pages.
+    // The database consists of whole pages, so any remainder must be the checksum.
     match bytes % 512 {
         0 => eprintln!("{} has no checksum, so damage may go unnoticed.", path.display()),
         rest if rest == SUM_BYTES as u64 => {
@@ -308,7 +308,7 @@ mod tests {
             status_of(&Reader::new(&file[..]).unwrap()).unwrap().other_data()
         };
         let (table, key, node) = (b"d00000000....", b"k00000000....", b"l00000000....");
-        // Every snapshot has these.
+        // Every snapshot has these records, so they do not count as data.
         assert_eq!(of(&[b"level", b"mredis"]), None);
         assert_eq!(of(&[key, b"level"]).unwrap(), "data of clients of Redis");
         let all = "data of clients of DynamoDB, Redis and ZooKeeper";
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!((status.revision, status.keys, status.bytes), (4, 1, file.len() as u64));
     }
 
-    /// Regression: cut and damaged files were accepted, because the checksum was not read.
+    /// Regression: truncated and damaged files were accepted, because the checksum was not read.
     #[test]
     fn damaged_files_are_refused() {
         let dir = tempfile::tempdir().unwrap();

@@ -80,7 +80,7 @@ pub(crate) struct DefragArgs {
     /// Use all members of the cluster instead of --endpoints
     #[arg(long)]
     cluster: bool,
-    /// For scripts that call etcdutl: the data directory of a stopped member. Nothing has to be done
+    /// For scripts that call etcdutl: the data directory of a stopped member. Only checks the directory
     #[arg(long)]
     data_dir: Option<PathBuf>,
     /// Ignored, as in etcdctl
@@ -156,12 +156,12 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
     Err(Error::NoEndpoints)
 }
 
-/// Saves a snapshot of the only member that `client` connects to, unless its state is behind.
+/// Saves a snapshot of the only member that `client` connects to. Fails if that member's state is stale.
 async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let part = Part(path.with_added_extension("part"));
     let mut file = create_private(&part.0)?;
-    // Members answer `Snapshot` from their own state, even if they are isolated or learners. This read needs a
-    // majority, and returns the revision that the snapshot has to include.
+    // Get the revision that the snapshot must include with a linearizable read. Members serve `Snapshot` from their own
+    // state, even if they are partitioned or learners.
     let read = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = client.call(Repeat::Safe, &read, |session, request| async move {
         KvClient::new(session.channel).range(request).await
@@ -169,7 +169,7 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let revision = read.await?.header.map_or(0, |header| header.revision);
     receive(client, &mut file).await?;
     let saved = part.0.clone();
-    // On a thread, so that signals are handled meanwhile.
+    // Verify on another thread, so that signals are handled meanwhile.
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
     let verified = tokio::task::spawn_blocking(move || file::read_status(&saved));
     let status = verified.await.map_err(io::Error::other)??;
@@ -180,7 +180,7 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
         )));
     }
     fs::rename(&part.0, path).map_err(at(path))?;
-    // The parent of a file name is an empty path.
+    // The parent of a bare file name is the empty path, which cannot be opened.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir)?.sync_all()?;
     Ok(status)
@@ -191,7 +191,7 @@ struct Part(PathBuf);
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // It may never have been created.
+        // Ignore errors: the file may have been renamed, or never created.
         fs::remove_file(&self.0).ok();
     }
 }
@@ -200,7 +200,8 @@ impl Drop for Part {
 async fn save(flags: &GlobalFlags, path: &Path) -> Result<String, Error> {
     let client = Client::new(flags)?;
     let mut file = create_private(path)?;
-    // A member must answer within the command timeout. The snapshot itself may take much longer, even to begin.
+    // Check first that the member responds within the command timeout. The snapshot itself may take much longer, even
+    // to begin.
     let status = |session: Session, request| async move {
         MaintenanceClient::new(session.channel).status(request).await
     };
@@ -233,7 +234,7 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
     }
     progress.finish_and_clear();
     if sum.finalize().as_slice() != last {
-        let text = "the checksum of the snapshot does not match: it was damaged on its way";
+        let text = "the checksum of the snapshot does not match: it was damaged in transit";
         return Err(Error::General(text.to_owned()));
     }
     file.sync_all()?;

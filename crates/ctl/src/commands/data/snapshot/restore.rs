@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::flags::{parse_int, parse_uint};
 use crate::terminal::progress::byte_bar;
 
-/// The folder of an incomplete copy. The server knows the name, too.
+/// The directory of an incomplete copy. The server checks for the same name.
 const PART: &str = "restore.part";
 
 /// Revisions are positive 64-bit integers. This leaves room for the snapshot's revisions and for all later writes.
@@ -95,7 +95,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         return Err(Error::General(text));
     }
     if part.exists() {
-        // Left by a restore that was killed.
+        // Remove what a killed restore left behind.
         fs::remove_dir_all(&part)?;
     }
     let owner = owner_for(&data_dir);
@@ -119,7 +119,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         Ok(file.sync_all()?)
     });
     if let Err(error) = restored {
-        // The member refuses to start while an incomplete copy exists.
+        // Remove the incomplete copy, or the member would refuse to start.
         fs::remove_dir_all(&part).ok();
         return Err(error);
     }
@@ -134,7 +134,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// When running as root: the user and group of the nearest existing directory, which are taken to be the service's.
+/// When running as root: the user and group of the nearest existing directory, which are assumed to be those of the
+/// service.
 fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
     let parents =
         data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });
@@ -215,7 +216,7 @@ mod tests {
     use crate::commands::data::snapshot::SnapshotVerb;
     use crate::{Cli, Verb};
 
-    /// Restores `file` to `data_dir`. Errors are texts.
+    /// Restores `file` to `data_dir`. Errors are returned as strings.
     fn run(file: &str, data_dir: &Path, more: &str) -> Result<(), String> {
         let dir = format!("--data-dir={}", data_dir.display());
         let parsed = Cli::try_parse_from(["quoratectl", "snapshot", "restore", file, &dir, more]);

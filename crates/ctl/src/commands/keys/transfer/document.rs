@@ -20,7 +20,7 @@ use saphyr_parser::{Event, Parser, ScanError, Span, StrInput};
 use crate::error::Error;
 use crate::terminal::paint::readable;
 
-/// The name in the mapping of a value that is not text.
+/// The key of the mapping that wraps a binary value.
 const BASE64: &str = "base64";
 
 /// YAML requires a `?` before longer keys. The limit is 1024 characters.

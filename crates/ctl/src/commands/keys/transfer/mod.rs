@@ -37,9 +37,9 @@ lease are left out, because they would never expire after an import. Use `snapsh
 pub(crate) const IMPORT_HELP: &str = "\
 Writes the keys of exported files, after showing what changes and asking for confirmation.
 
-FILE may be a folder, of which all .yaml, .yml and .json files are read, also in subfolders, or - for standard input. \
-Keys that are not in the files are kept, unless --prune names a prefix. Up to 100 changes are one transaction. If another client changes one \
-of the keys meanwhile, nothing of that transaction is applied.
+FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively. Keys that \
+are not in the files are kept, unless --prune names a prefix. Up to 100 changes are one transaction. If another client \
+changes one of the keys meanwhile, nothing of that transaction is applied.
 
   quoratectl export /app/ > app.yaml
   quoratectl import app.yaml --prune=/app/";
@@ -70,7 +70,7 @@ pub(crate) struct ImportArgs {
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Exported files, folders, or - for standard input
+    /// Exported files, directories, or - for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 }
@@ -98,13 +98,13 @@ pub(crate) async fn export(
         limit: PAGE_KEYS,
         ..RangeRequest::default()
     };
-    // Written only when it is complete, because `import --prune` deletes keys that are not in the file.
+    // Buffer the whole export: `import --prune` would delete the keys that a truncated file lacks.
     let mut text = Vec::new();
     let mut writer = document::Writer::new(style, &mut text);
     let mut leased = 0_u64;
     loop {
         let page = range(&client, &request, false).await?;
-        // Later pages show the same revision.
+        // Read later pages at the revision of the first.
         if request.revision == 0 {
             request.revision = page.header.map_or(0, |header| header.revision);
         }
@@ -195,7 +195,7 @@ fn read_all(paths: &[PathBuf]) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     Ok(all)
 }
 
-/// The file itself, or the exported files in a folder and its subfolders.
+/// The file itself, or the exported files in a directory and its subdirectories.
 fn files_of(path: &Path) -> Result<Vec<PathBuf>, Error> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -210,18 +210,18 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(files)
 }
 
-/// Adds the exported files below `folder`. Hidden folders, such as `.git`, are skipped. Links are followed, but no
-/// folder is read twice.
+/// Adds the exported files below `directory`. Hidden directories, such as `.git`, are skipped. Links are followed, but
+/// no directory is read twice.
 fn search(
-    folder: &Path,
+    directory: &Path,
     seen: &mut BTreeSet<PathBuf>,
     files: &mut Vec<PathBuf>,
 ) -> Result<(), Error> {
-    let failed = |error| Error::General(format!("{}: {error}", folder.display()));
-    if !seen.insert(folder.canonicalize().map_err(failed)?) {
+    let failed = |error| Error::General(format!("{}: {error}", directory.display()));
+    if !seen.insert(directory.canonicalize().map_err(failed)?) {
         return Ok(());
     }
-    for entry in fs::read_dir(folder).map_err(failed)? {
+    for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let path = entry.path();
         if path.is_dir() {
@@ -256,11 +256,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_read_with_their_subfolders() {
-        let folder = tempfile::tempdir().unwrap();
-        let keys = || read_all(&[folder.path().to_owned()]).map(|all| all.into_keys().collect());
+    fn directories_are_read_recursively() {
+        let directory = tempfile::tempdir().unwrap();
+        let keys = || read_all(&[directory.path().to_owned()]).map(|all| all.into_keys().collect());
         let write = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
@@ -271,8 +271,8 @@ mod tests {
         write("team/b.YML", "/b: 1");
         write("team/deep/c.json", r#"{"/c": "1"}"#);
         write(".git/d.yaml", "/d: 1");
-        // A link to the folder itself.
-        std::os::unix::fs::symlink(folder.path(), folder.path().join("team/all")).unwrap();
+        // A link to the directory itself.
+        std::os::unix::fs::symlink(directory.path(), directory.path().join("team/all")).unwrap();
         assert_eq!(keys().unwrap(), ["/a", "/b", "/c"]);
     }
 

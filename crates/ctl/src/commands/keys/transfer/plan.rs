@@ -94,8 +94,8 @@ impl Plan {
             if !write(client, now).await?.succeeded {
                 let first = readable(now[0].key());
                 let text = format!(
-                    "another client changed a key meanwhile, so {} from {first} on did not take effect. Run the command \
-                     again to see the current difference",
+                    "another client changed a key meanwhile, so {} from {first} on did not take effect. Run the \
+                     command again to see the current difference",
                     counted(rest.len(), "change")
                 );
                 return Err(Error::General(text));

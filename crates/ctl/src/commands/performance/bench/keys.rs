@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::client::Session;
 use crate::error::Error;
 
-/// Keys that one request deletes.
+/// Number of keys that one request deletes.
 const KEYS_PER_DELETE: usize = 1000;
 
 /// Requests in flight while keys are deleted.

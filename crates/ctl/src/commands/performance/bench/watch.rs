@@ -1,8 +1,7 @@
 //! `bench watch`: the time from sending a write to receiving its events, and whether all events arrive.
 //!
 //! Watchers are spread evenly over the watched keys and the streams. Every value begins with the index of its put,
-//! which connects an event with the time at which its put was sent. Puts to keys beyond the watched ones have no
-//! events.
+//! which maps an event to the time at which its put was sent. Puts to unwatched keys cause no events.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -184,7 +183,7 @@ async fn open(
         let request = WatchCreateRequest {
             key: key(args, watcher % args.watched_keys),
             prev_kv: args.prev_kv,
-            // 0 would let the server choose.
+            // Start at 1, because 0 would let the server choose the ID.
             watch_id: i64::try_from(number + 1).unwrap_or(i64::MAX),
             ..WatchCreateRequest::default()
         };
@@ -193,7 +192,7 @@ async fn open(
     }
     let mut watch =
         WatchClient::new(session.channel.clone()).max_decoding_message_size(i32::MAX as usize);
-    // The request stream stays open as long as the response stream.
+    // Never end the request stream, so that the watchers stay open.
     let requests_end = outgoing(queue).chain(futures_util::stream::pending());
     drop(requests);
     let mut stream = watch.watch(session.request(requests_end)).await?.into_inner();

@@ -80,7 +80,7 @@ impl Script {
         let value_size = usize::try_from(load.val_size).expect("checked against the bounds above");
         let seed = match load.seed {
             Some(seed) => seed.cast_unsigned(),
-            // `--seed` takes a signed number.
+            // Stay below `i64::MAX`, so that the seed can be passed to `--seed`.
             None => fastrand::u64(..i64::MAX.cast_unsigned()),
         };
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -176,7 +176,7 @@ impl Script {
         TxnRequest { compare: vec![compare], success: operations.to_vec(), failure: Vec::new() }
     }
 
-    /// The first key after the one with this index.
+    /// The smallest possible key after the one with this index, for use as a range end.
     fn key_after(&self, index: usize) -> Bytes {
         [&self.key(index)[..], b"\0"].concat().into()
     }

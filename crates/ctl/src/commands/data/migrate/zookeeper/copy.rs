@@ -24,10 +24,10 @@ const DATA_BYTES: usize = 4 * 1024 * 1024;
 /// Requests, and bytes of them, that are written at a time.
 const WRITES: usize = 1000;
 const WRITE_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes of one `multi` that only raises counters. Servers execute it atomically, so it should be short.
+/// Bytes of one `multi` that only raises counters. It is kept small, because servers execute it atomically.
 const RAISE_BYTES: usize = 128 * 1024;
 
-/// A child that exists only within a `multi`.
+/// The child that is created and deleted within one `multi` to raise a sequence number.
 const RAISING: &str = "/.quorate-sequence";
 
 /// The parent of all quotas.
@@ -36,7 +36,7 @@ const QUOTAS: &str = "/zookeeper/quota";
 /// Containers and TTL nodes of the source, by path and czxid.
 pub(super) type Kinds = HashMap<(String, i64), IdleKind>;
 
-/// What a pass has found.
+/// The results of one pass.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// Znodes that were compared.
@@ -151,7 +151,7 @@ impl Copy {
                     self.report.ephemerals.push(path.clone());
                     continue;
                 }
-                // It was deleted since it was listed.
+                // The znode was deleted since it was listed.
                 Err(Code::NoNode) => continue,
                 Err(code) => {
                     self.fail(path, code);
@@ -195,7 +195,7 @@ impl Copy {
             if target.as_ref().is_some_and(|target| target.has_children) && !source.has_children {
                 pending.push((path.clone(), 0));
             }
-            // Servers count the usage of quotas themselves.
+            // Do not overwrite the usage of a quota: servers maintain it themselves.
             let is_usage = path.starts_with(QUOTAS) && path.ends_with("/zookeeper_stats");
             let is_root = path.is_empty() || path == QUOTAS;
             let changes = Changes::between(&source, target.as_ref(), is_root);
@@ -232,7 +232,7 @@ impl Copy {
             self.queue(path, Write::Create(create)).await?;
         }
         if changes.raises > 0 && self.to.has_raise {
-            // Setting the data raises the version once more.
+            // Stop one short, because setting the data raises the version once more.
             let version = node.version - 1;
             self.queue(path, Write::RaiseCounters { path: &target, version, creates: 0 }).await?;
         } else {
@@ -287,7 +287,7 @@ impl Copy {
         self.write().await
     }
 
-    /// Queues the writes that `step` returns, `times` times.
+    /// Queues `times` repetitions of the writes that `step` returns.
     async fn repeat<'w>(
         &mut self,
         path: &str,

@@ -7,7 +7,7 @@
 //! | `changes` | the changes that make a znode of the target equal to that of the source |
 //! | `copy` | compares both trees and writes the changes |
 //!
-//! Reads and writes use ZooKeeper's protocol, in which clients cannot set versions and sequence numbers. Quorate has a
+//! Reads and writes use ZooKeeper protocol, in which clients cannot set versions and sequence numbers. Quorate has a
 //! request for that; on other servers, the numbers are raised step by step.
 //!
 //! While a migration is unfinished, a znode ([`MARK`]) marks the target. A target that has znodes but no mark is
@@ -47,7 +47,7 @@ pub(super) async fn run(
     flags: &GlobalFlags,
     out: &mut dyn std::io::Write,
 ) -> Result<(), Error> {
-    // `--from` was split at commas, which also separate the servers in the URL.
+    // Rejoin `--from`, which clap split at the commas between the servers of the URL.
     let from = args.from.join(",");
     let to = args.to.clone().unwrap_or_else(|| Location::of_endpoints(flags));
     let source = Location::parse(&from)?;
@@ -168,12 +168,12 @@ async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
         return Err(Error::General(text));
     }
     let connection = &mut copy.to.connection;
-    // A migration that was killed has left its mark.
+    // Replace the mark of a killed migration to another root, if there is one.
     if !is_marked {
         connection.queue(&delete);
         connection.queue(&create(MARK, Some(root.as_bytes())));
     }
-    // The nodes above the root of the URL. The root itself is copied like all others.
+    // Create the ancestors of the URL's root. The root itself is copied like any other znode.
     for (end, _) in root.match_indices('/').skip(1) {
         connection.queue(&create(&root[..end], None));
     }
@@ -192,30 +192,30 @@ async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
 /// Reads a server's data files to find out which nodes are containers or have a TTL.
 fn kinds(data_dir: &Path) -> Result<Kinds, Error> {
     let nested = data_dir.join("version-2");
-    let folder = if nested.is_dir() { &nested } else { data_dir };
+    let directory = if nested.is_dir() { &nested } else { data_dir };
     let failed = |path: &Path, error: &dyn std::fmt::Display| {
         Error::General(format!("cannot read {}: {error}", path.display()))
     };
     let mut kinds = Kinds::new();
     let mut files = 0;
-    for entry in fs::read_dir(folder).map_err(|error| failed(folder, &error))? {
+    for entry in fs::read_dir(directory).map_err(|error| failed(directory, &error))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if !name.starts_with("snapshot.") && !name.starts_with("log.") {
             continue;
         }
         let file = fs::read(&path).map_err(|error| failed(&path, &error))?;
-        // As in ZooKeeper: a server that was killed may leave an empty file.
+        // As in ZooKeeper, skip empty files, which a killed server may leave.
         if file.is_empty() {
             continue;
         }
         let nodes = files::idle_nodes(&file)
-            .ok_or_else(|| failed(&path, &"it is compressed, or no file of ZooKeeper"))?;
+            .ok_or_else(|| failed(&path, &"it is compressed, or not a ZooKeeper file"))?;
         kinds.extend(nodes.into_iter().map(|node| ((node.path, node.czxid), node.kind)));
         files += 1;
     }
     if files == 0 {
-        return Err(failed(folder, &"it has no snapshots and logs of ZooKeeper"));
+        return Err(failed(directory, &"it has no ZooKeeper snapshots or logs"));
     }
     Ok(kinds)
 }

@@ -40,7 +40,7 @@ impl Side {
     /// permit it only to `super`.
     pub(super) async fn find_raise(&mut self, flags: &GlobalFlags) -> Result<(), Error> {
         if is_quorate(self.connection.address(), &self.location, flags).await {
-            // Changes nothing.
+            // Probe with a request that changes nothing.
             let raise = Write::RaiseCounters { path: "/", version: 0, creates: 0 };
             self.has_raise = self.connection.call(&Request::Write(raise)).await?.is_ok();
         }
@@ -143,7 +143,7 @@ fn node(data: Response<'_>, acl: Response<'_>) -> Result<Node, Code> {
 /// How many children the node ever had: the number that the next sequential one gets.
 ///
 /// Every creation and every deletion of a child raises `cversion` by one, so `cversion` plus the children that exist is
-/// twice that count. The sum has 32 bits, which is enough for ZooKeeper's sequence numbers: they end at 2³¹.
+/// twice that count. The sum has 32 bits, which is enough for ZooKeeper's sequence numbers: they are below 2³¹.
 pub(super) fn sequence(stat: &Stat) -> i64 {
     let twice = stat.cversion.cast_unsigned().wrapping_add(stat.num_children.cast_unsigned());
     i64::from(twice / 2)

@@ -1,4 +1,4 @@
-//! Copies between two servers in this process, which store their znodes in Quorate's `Tree`.
+//! Tests of migrations between two in-process servers, which store their znodes in Quorate's `Tree`.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::flags;
 
-/// A server that ends each connection after a number of requests.
+/// A server that closes each connection after a number of requests.
 #[derive(Clone)]
 struct Server {
     tree: Arc<Mutex<Tree>>,
@@ -165,7 +165,7 @@ async fn a_copy_that_is_interrupted_again_and_again_comes_to_its_end() {
     assert_eq!(&*path, "/queue/n-0000000300");
 }
 
-/// Regression: sequence numbers above 2^30 were taken for lower ones.
+/// Regression: sequence numbers above 2^30 were mistaken for lower ones.
 #[tokio::test]
 async fn quorate_raises_versions_and_sequences_in_one_request() {
     let from = Server::start(u32::MAX).await;
