@@ -4,7 +4,31 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::help::TOPICS;
+/// All commands by topic, in the order in which new users need them.
+pub(crate) const TOPICS: [(&str, &[&str]); 6] = [
+    (
+        "Keys",
+        &[
+            "get",
+            "put",
+            "del",
+            "txn",
+            "watch",
+            "ls",
+            "tree",
+            "edit",
+            "diff",
+            "export",
+            "import",
+            "compaction",
+        ],
+    ),
+    ("Coordination", &["lock", "locks", "elect", "lease"]),
+    ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
+    ("Access", &["auth", "user", "role", "cert", "dynamodb"]),
+    ("Backup", &["snapshot", "backup", "migrate", "make-mirror", "hashkv"]),
+    ("Other", &["zookeeper", "check", "bench", "completion", "options", "version", "help"]),
+];
 
 /// Commands of other tools (redis-cli, consul, kubectl, zkCli, etcd's v2 API), and ours for the same purpose.
 const OTHER_TOOLS: [(&str, &str); 38] = [
@@ -80,7 +104,7 @@ pub(crate) fn for_subcommand(error: &clap::Error, group: &clap::Command) -> Stri
     format!("Its commands are: {}.", names.join(", "))
 }
 
-/// The value of `kind` in `error`; of several suggestions, the best one, which is the last.
+/// The value of `kind` in `error`. If there are several suggestions, returns the last, which clap ranks highest.
 fn best(error: &clap::Error, kind: ContextKind) -> Option<String> {
     match error.get(kind)? {
         ContextValue::String(text) => Some(text.clone()),
@@ -147,7 +171,7 @@ mod tests {
         assert_eq!(hint(&["xyzzy"]), None);
     }
 
-    /// Regression: they printed help and exited with 0.
+    /// Regression: unknown subcommands printed help and exited with 0.
     #[test]
     fn unknown_subcommands_of_every_command_are_errors() {
         let command = flags::with_pflag_syntax(Cli::command());

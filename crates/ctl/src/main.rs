@@ -1,78 +1,35 @@
 //! `quoratectl`: the command-line client.
 //!
 //! It uses the etcd v3 API, so it works with Quorate and etcd. Scripts can use it in place of etcdctl: commands, flags,
-//! variables, standard output and exit codes are the same to the byte (`tests/interop/ctl_compare.sh`). Commands that
-//! etcdctl lacks are for operators ([`backup`], [`mod@bench`], [`cert`], [`migrate`], [`top`]) and for people at a
-//! terminal ([`browse`], [`diff`], [`edit`], [`follow`], [`locks`], [`transfer`]). [`zookeeper`] is for ZooKeeper's
-//! clients.
+//! variables, standard output and exit codes are identical (`tests/interop/ctl_compare.sh`). It also has commands that
+//! etcdctl lacks, such as `backup`, `migrate`, `top` and `ls`.
 //!
-//! A command turns its flags into a request ([`kv`], [`txn`], [`lease`], [`endpoint`], [`member`], [`move_leader`],
-//! [`alarm`], [`user`], [`role`], [`auth`]). [`client`] sends it to a member, over a connection of [`dial`] and
-//! [`tls`], and [`mod@print`] writes the response in the requested format.
+//! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
+//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format. They use:
 //!
-//! [`watch`], [`lock`] and [`elect`] run until they are stopped. Their [`watcher`] and [`keep_alive`] reconnect when a
-//! member fails. [`candidate`] implements the queue that locks and elections of all etcd clients share.
+//! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
+//! - [`help`]: the overview of all commands
+//! - [`error`]: errors with etcdctl's texts and exit codes
+//! - [`hints`]: suggestions that are printed below an error
+//! - [`terminal`]: prompts, colours, progress, signals and child processes
+//! - [`go`]: strings, numbers, durations and sizes in Go's formats
+//! - [`calendar`]: timestamps as text
+//! - [`local`]: refuses URLs where a path is expected
 
-mod alarm;
-mod auth;
-mod backup;
-mod bench;
-mod browse;
 mod calendar;
-mod candidate;
-mod cert;
-mod check;
 mod client;
-mod completion;
-mod dial;
-mod diff;
-mod discovery;
-mod downgrade;
-mod dynamodb;
-mod edit;
-mod elect;
-mod endpoint;
+mod commands;
 mod error;
 mod flags;
-mod follow;
 #[cfg(test)]
 #[path = "../../../tests/support/fuzz.rs"]
 mod fuzz;
-#[cfg(test)]
-mod fuzz_tests;
 mod go;
 mod help;
 mod hints;
-mod keep_alive;
-mod kv;
-mod lease;
 mod local;
-mod lock;
-mod locks;
-mod member;
-mod metrics;
-mod migrate;
-mod mirror;
-mod move_leader;
-mod offline;
-mod pages;
-mod paint;
 mod print;
-mod program;
-mod quorum;
-mod rate_limit;
-mod role;
-mod signals;
-mod snapshot;
 mod terminal;
-mod tls;
-mod top;
-mod transfer;
-mod txn;
-mod user;
-mod watch;
-mod watcher;
-mod zookeeper;
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -80,10 +37,17 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::Client;
+use crate::client::discovery;
+use crate::commands::access::{auth, cert, role, user};
+use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
+use crate::commands::coordination::{elect, lease, lock, locks};
+use crate::commands::data::{backup, migrate, mirror, snapshot};
+use crate::commands::keys::{browse, diff, edit, follow, kv, transfer, txn, watch};
+use crate::commands::performance::{bench, check};
+use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::print::{Format, Printer};
+use crate::terminal::paint;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -113,7 +77,7 @@ enum Verb {
     /// Execute a transaction: conditions, and requests for both outcomes
     #[command(long_about = txn::HELP)]
     Txn(txn::TxnArgs),
-    /// List keys like files in folders
+    /// List keys like files in directories
     Ls(browse::LsArgs),
     /// Print keys as a tree
     Tree(browse::TreeArgs),
@@ -193,7 +157,7 @@ enum Verb {
     /// Copy a running etcd, Quorate, Redis or ZooKeeper into this cluster
     #[command(long_about = migrate::HELP)]
     Migrate(migrate::MigrateArgs),
-    /// Show znodes, sessions and watches of ZooKeeper's clients
+    /// Show znodes, sessions and watches of ZooKeeper clients
     #[command(name = "zookeeper", alias = "zk", long_about = zookeeper::HELP)]
     #[command(subcommand_required = true, arg_required_else_help = true)]
     ZooKeeper(zookeeper::ZooKeeperArgs),
@@ -259,9 +223,14 @@ fn main() -> ExitCode {
     }
 }
 
+/// The definition of the command line, with etcdctl's flag syntax.
+fn command() -> clap::Command {
+    flags::with_pflag_syntax(Cli::command())
+}
+
 /// Parses the command line; `None` if it asked for help, which is then written.
 fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
-    let command = flags::with_pflag_syntax(Cli::command());
+    let command = command();
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.is_empty() {
         arguments.push(OsString::from("quoratectl"));
@@ -296,7 +265,6 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(out, "API version: 3.7")?;
         return Ok(());
     }
-    let command = || flags::with_pflag_syntax(Cli::command());
     match &cli.verb {
         Verb::Options { .. } => return Ok(write!(out, "{}", flags::help(&command()))?),
         Verb::Help { arguments } => {
@@ -308,7 +276,7 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_verb(cli, out));
-    // A thread may still be blocked on standard input.
+    // Do not wait for blocking threads: one may still be reading standard input.
     runtime.shutdown_background();
     result
 }
@@ -351,23 +319,12 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Hashkv(args) => snapshot::hashkv(&args, flags, out),
         Verb::Defrag(args) => snapshot::defrag(&args, flags, out).await,
         Verb::Bench(args) => bench::run(&args, flags, out).await,
-        Verb::Complete { words } => completion::complete(&words, flags, out).await,
-        // `run` has handled them.
+        Verb::Complete { words } => completion::complete(command(), &words, flags, out).await,
+        // Unreachable: `run` handles these without a runtime.
         Verb::Cert(_)
         | Verb::Completion(_)
         | Verb::Help { .. }
         | Verb::Options { .. }
         | Verb::Version { .. } => Ok(()),
     }
-}
-
-/// Creates the client and parses the output format, with errors in etcdctl's order.
-fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
-    let format = Format::parse(&flags.write_out)?;
-    Ok((Client::new(flags)?, format))
-}
-
-/// Creates a printer according to the global flags.
-fn printer<'a>(format: Format, flags: &GlobalFlags, out: &'a mut dyn Write) -> Printer<'a> {
-    Printer { format, hex: flags.hex, value_only: false, out }
 }

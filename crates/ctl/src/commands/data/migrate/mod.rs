@@ -1,0 +1,287 @@
+//! `migrate`: copies a running cluster to another one, follows its writes, and compares both at the end.
+//!
+//! Each side may be etcd or Quorate; only their API is used. The keys of both sides are read in order and compared, and
+//! only differences are written, so an interrupted migration continues where it stopped. Leases keep their ids and
+//! keys. Revisions are not preserved; use a snapshot for that.
+//!
+//! During a migration, a lease without keys marks the target ([`side::MARK`]). A target that has keys but not this
+//! lease is refused.
+//!
+//! - [`args`]: the flags
+//! - [`side`]: the requests to the source or the target
+//! - [`copy`]: compares and copies keys
+//! - [`leases`]: copies leases and renews the copies
+//! - [`redis`]: copies Redis servers
+//! - [`resp`]: a pipelining Redis connection
+//! - [`shards`]: finds the masters of a Redis Cluster
+//! - [`streams`]: copies Redis streams
+//! - [`target`]: batches the writes to a Redis server
+//! - [`zookeeper`]: copies ZooKeeper ensembles
+
+mod args;
+mod copy;
+mod leases;
+mod redis;
+mod resp;
+mod shards;
+mod side;
+mod streams;
+mod target;
+#[cfg(test)]
+mod tests;
+mod zookeeper;
+
+use std::io::Write;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::WatchCreateRequest;
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::args::check_source;
+use self::copy::{Compared, Difference};
+use self::leases::Leases;
+use self::resp::Location;
+use self::side::Side;
+use crate::client::watcher::{End, Leader, Watcher};
+use crate::commands::data::offline;
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::paint::counted;
+use crate::terminal::progress::StatusLine;
+use crate::terminal::signals::Signals;
+
+pub(crate) use self::args::MigrateArgs;
+
+/// Interval at which leases are renewed and the progress is updated.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Without a terminal, the progress is logged after this many intervals.
+const INTERVALS_PER_LOG: u32 = 10;
+
+/// Long help of `migrate`.
+pub(crate) const HELP: &str = "\
+Copies all keys and leases of a running cluster to the cluster of --endpoints, and follows its writes.
+
+To switch your clients: stop those that write, press Ctrl-C once (or send SIGTERM), and wait for the comparison. If \
+both sides are equal, start the clients with the new endpoints. The same command with the sides swapped is the \
+rollback. It can be interrupted and repeated at any time.
+
+With --from=redis://HOST:PORT it copies the keys of a Redis server, or of all masters of its Redis Cluster, to the \
+Redis port that --to names. It does not follow writes, and copies no users, scripts or settings.
+
+With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and \
+sequences, to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
+
+/// Runs `migrate`.
+pub(crate) async fn run(
+    args: &MigrateArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    if let Some(data_dir) = &args.data_dir {
+        return offline::migrate(data_dir, &args.target_version, out);
+    }
+    if args.from.iter().any(|url| Location::has_scheme(url)) {
+        return redis::run(args, flags, out).await;
+    }
+    if args.from.iter().any(|url| crate::client::zookeeper::Location::has_scheme(url)) {
+        return zookeeper::run(args, flags, out).await;
+    }
+    migrate_keys(args, flags, out).await
+}
+
+/// Copies the keys and leases of a running etcd or Quorate.
+async fn migrate_keys(
+    args: &MigrateArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let from = Side::new(&flags_of_source(args, flags))?;
+    let to = Side::new(flags)?;
+    check_source(from.keys().await?, to.keys().await?, "key")?;
+    to.mark(args.overwrite).await?;
+    let mut migration = Migration {
+        from: &from,
+        to: &to,
+        leases: Leases::new(&from, &to),
+        signals: Signals::install()?,
+        status: StatusLine::new(),
+        is_ending: args.once,
+    };
+    let revision = loop {
+        let revision = from.revision().await?;
+        migration.leases.copy_all().await?;
+        let written = match migration.copy(revision).await {
+            Err(error) if is_compacted(&error) => {
+                eprintln!("The revision was compacted meanwhile; comparing both sides again.");
+                continue;
+            }
+            written => counted(written?, "key"),
+        };
+        eprintln!("Copied {written} up to revision {revision}; following the writes.");
+        // If the watched history is compacted, both sides are compared again.
+        if let Some(end) = migration.follow(revision).await? {
+            break end;
+        }
+    };
+    migration.status.clear();
+    let compared = tokio::select! {
+        compared = copy::compare(&from, &to, revision) => compared?,
+        () = migration.signals.next() => return Err(interrupted()),
+    };
+    print_differences(&compared, out)?;
+    writeln!(
+        out,
+        "Both sides are equal: {} at revision {revision} of the source",
+        counted(compared.keys, "key")
+    )?;
+    let since = from.revision().await? - revision;
+    if since > 0 {
+        let text = format!(
+            "the source is {} ahead by now. Stop its clients, and run this again",
+            counted(since, "revision")
+        );
+        return Err(Error::General(text));
+    }
+    to.unmark().await?;
+    writeln!(out, "Let the clients use {} from now on", flags.endpoints.join(","))?;
+    Ok(())
+}
+
+/// The flags for connections to the source, without the credentials and the domain of the target.
+fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
+    GlobalFlags {
+        endpoints: args.from.clone(),
+        user: args.from_user.clone(),
+        password: String::new(),
+        auth_jwt_token: String::new(),
+        discovery_srv: String::new(),
+        ..flags.clone()
+    }
+}
+
+/// Maximum number of different keys that are printed.
+const DIFFERENCES_SHOWN: usize = 20;
+
+/// Prints the differences, and fails if there are any.
+fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Error> {
+    for difference in compared.differences.iter().take(DIFFERENCES_SHOWN) {
+        match difference {
+            Difference::Missing(key) => writeln!(out, "missing: {}", crate::go::quote(key))?,
+            Difference::Extra(key) => {
+                writeln!(out, "not in the source: {}", crate::go::quote(key))?
+            }
+            Difference::Other(key) => writeln!(out, "different: {}", crate::go::quote(key))?,
+        }
+    }
+    if !compared.differences.is_empty() {
+        let text = format!(
+            "{} of {} differ. If no other client writes to the target, run it again",
+            compared.differences.len(),
+            counted(compared.keys, "key")
+        );
+        return Err(Error::General(text));
+    }
+    Ok(())
+}
+
+/// Whether a side no longer has the revision at which it is read. Kubernetes compacts every five minutes.
+fn is_compacted(error: &Error) -> bool {
+    let text = "etcdserver: mvcc: required revision has been compacted";
+    matches!(error, Error::Rpc(status) if status.message() == text)
+}
+
+fn interrupted() -> Error {
+    Error::Interrupted("interrupted; run it again to go on".to_owned())
+}
+
+struct Migration<'a> {
+    from: &'a Side,
+    to: &'a Side,
+    leases: Leases<'a>,
+    signals: Signals,
+    status: StatusLine,
+    /// Whether to stop once all changes are copied: with `--once`, or after the first Ctrl-C.
+    is_ending: bool,
+}
+
+impl Migration<'_> {
+    /// Makes the target equal to the source at `revision`. Returns the number of changed keys.
+    async fn copy(&mut self, revision: i64) -> Result<u64, Error> {
+        let status = &self.status;
+        let mut report =
+            |keys| status.report(|| format!("{} compared and copied", counted(keys, "key")));
+        let copying = copy::copy(self.from, self.to, &mut self.leases, revision, &mut report);
+        let mut copying = std::pin::pin!(copying);
+        loop {
+            tokio::select! {
+                written = &mut copying => return written,
+                () = self.signals.next() => {
+                    if self.is_ending {
+                        return Err(interrupted());
+                    }
+                    self.is_ending = true;
+                    eprintln!("Both sides are compared once everything is copied. Ctrl-C again interrupts this.");
+                }
+            }
+        }
+    }
+
+    /// Copies changes after revision `copied` until the operator stops it and all changes are copied. Returns the last
+    /// revision, or `None` if the history was compacted.
+    async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Error> {
+        let request = WatchCreateRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            start_revision: copied + 1,
+            ..WatchCreateRequest::default()
+        };
+        let mut watcher = Watcher::new(&self.from.client, request, Leader::Optional);
+        let mut ticks = interval(INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut latest = copied;
+        let mut count = 0;
+        let mut end = if self.is_ending { Some(self.from.revision().await?) } else { None };
+        loop {
+            if end.is_some_and(|end| copied >= end) {
+                return Ok(Some(copied));
+            }
+            tokio::select! {
+                response = watcher.next() => {
+                    let response = match response {
+                        Ok(response) if response.compact_revision > 0 => return Ok(None),
+                        Ok(response) => response,
+                        Err(End::Failed(error)) => return Err(error),
+                        Err(End::Canceled) => {
+                            let text = "the source has ended the watch".to_owned();
+                            return Err(Error::General(text));
+                        }
+                    };
+                    if let Some(last) = response.events.last().and_then(|event| event.kv.as_ref()) {
+                        let revision = last.mod_revision;
+                        copy::replay(self.to, &mut self.leases, response.events).await?;
+                        copied = revision;
+                    }
+                }
+                _ = ticks.tick() => {
+                    self.leases.renew().await?;
+                    latest = latest.max(self.from.revision().await?);
+                    let behind = latest - copied;
+                    self.status.report(|| format!("{} behind; Ctrl-C switches over", counted(behind, "revision")));
+                    count += 1;
+                    if count % INTERVALS_PER_LOG == 0 && !self.status.is_shown() {
+                        eprintln!("{} behind.", counted(behind, "revision"));
+                    }
+                }
+                () = self.signals.next() => {
+                    if self.is_ending {
+                        return Err(interrupted());
+                    }
+                    self.is_ending = true;
+                    end = Some(self.from.revision().await?);
+                    eprintln!("Copying what is left, and comparing.");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! Tests of `migrate`, mostly against mock Redis servers.
+
+use std::cell::{Cell, RefCell};
+
+use clap::Parser;
+use futures_util::future::join_all;
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::resp::reply;
+use super::side::Side;
+use super::{check_source, flags_of_source, redis};
+use crate::error::Error;
+use crate::flags::of_words;
+use crate::{Cli, Verb};
+
+/// Replies to the commands of one connection. `answer` receives each command as one string.
+async fn serve(listener: &TcpListener, answer: impl Fn(&str) -> String) {
+    let (mut socket, _): (TcpStream, _) = listener.accept().await.unwrap();
+    let (reader, mut writer) = socket.split();
+    let mut reader = BufReader::new(reader);
+    while let Ok(command) = reply(&mut reader, 1).await {
+        let words = command.strings();
+        let words: Vec<&str> = words.iter().map(|word| str::from_utf8(word).unwrap()).collect();
+        writer.write_all(answer(&words.join(" ")).as_bytes()).await.unwrap();
+    }
+    std::future::pending().await
+}
+
+/// An array of strings.
+fn array(words: &[&str]) -> String {
+    let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    format!("*{}\r\n{}", words.len(), words.collect::<String>())
+}
+
+/// Copies a server that replies with `source`. Returns the result, and the commands that the target received.
+async fn migrate(source: impl Fn(&str) -> String) -> (Result<String, String>, Vec<String>) {
+    migrate_to(source, ":0\r\n").await
+}
+
+/// As [`migrate`], to a server that replies to `HSET` with `set`.
+async fn migrate_to(
+    source: impl Fn(&str) -> String,
+    set: &str,
+) -> (Result<String, String>, Vec<String>) {
+    let from = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let to = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = |listener: &TcpListener| format!("redis://{}/0", listener.local_addr().unwrap());
+    let line = [
+        "quoratectl",
+        "--command-timeout=200ms",
+        "migrate",
+        "--from",
+        &url(&from),
+        "--to",
+        &url(&to),
+    ];
+    let cli = Cli::try_parse_from(line).unwrap();
+    let Verb::Migrate(args) = &cli.verb else { panic!("not migrate") };
+    let sent = RefCell::default();
+    let mut out = Vec::new();
+    let target = |command: &str| {
+        RefCell::<Vec<String>>::borrow_mut(&sent).push(command.to_owned());
+        if command.starts_with("HSET") { set } else { ":0\r\n" }.to_owned()
+    };
+    let result = tokio::select! {
+        result = redis::run(args, &cli.flags, &mut out) => result,
+        () = serve(&from, source) => unreachable!("it never ends"),
+        () = serve(&to, target) => unreachable!("it never ends"),
+    };
+    let text = String::from_utf8(out).unwrap();
+    (result.map(|()| text).map_err(|error| error.to_string()), sent.into_inner())
+}
+
+#[tokio::test]
+async fn hashes_with_expiring_fields_are_reported() {
+    for (ttl, is_copied) in
+        [("*1\r\n:-1\r\n", true), ("-ERR unknown command\r\n", true), ("*1\r\n:500\r\n", false)]
+    {
+        let (result, sent) = migrate(|command| match command.split(' ').next().unwrap() {
+            "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["h"])),
+            "TYPE" => "+hash\r\n".to_owned(),
+            "PTTL" => ":-1\r\n".to_owned(),
+            "HSCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["field", "value"])),
+            "HPTTL" => {
+                assert_eq!(command, "HPTTL h FIELDS 1 field");
+                ttl.to_owned()
+            }
+            _ => "+OK\r\n".to_owned(),
+        })
+        .await;
+        assert_eq!(sent.contains(&"HSET h field value".to_owned()), is_copied, "{ttl}: {sent:?}");
+        match result {
+            Ok(text) => assert!(is_copied && text.starts_with("Copied 1 key to "), "{text}"),
+            Err(error) => assert!(!is_copied && error == "not copied: 1 key", "{error}"),
+        }
+    }
+}
+
+/// Regression: such a key was subtracted from the number of copied keys, although it had not been counted.
+#[tokio::test]
+async fn key_that_fails_twice_is_counted_once() {
+    let source = |command: &str| match command.split(' ').next().unwrap() {
+        "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["h"])),
+        "TYPE" => "+hash\r\n".to_owned(),
+        "PTTL" => ":-1\r\n".to_owned(),
+        "HSCAN" if command.starts_with("HSCAN h 0") => {
+            format!("*2\r\n$1\r\n5\r\n{}", array(&["field", "value"]))
+        }
+        "HSCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["expiring", "value"])),
+        "HPTTL" if command.ends_with("expiring") => "*1\r\n:500\r\n".to_owned(),
+        "HPTTL" => "*1\r\n:-1\r\n".to_owned(),
+        _ => "+OK\r\n".to_owned(),
+    };
+    let (result, sent) = migrate_to(source, "-OOM memory is full\r\n").await;
+    assert!(sent.contains(&"HSET h field value".to_owned()), "{sent:?}");
+    assert_eq!(result, Err("not copied: 1 key".to_owned()));
+}
+
+/// Regression: if a key's type could not be read, the key was deleted at the target and counted as copied. If its time
+/// to live could not be read, it became permanent. A string that was deleted meanwhile became empty.
+#[tokio::test]
+async fn strings_that_cannot_be_read_change_nothing() {
+    for (name, answer, is_success) in [
+        ("TYPE", "-NOPERM no permission\r\n", false),
+        ("PTTL", "-BUSY a script runs\r\n", false),
+        ("GET", "$-1\r\n", true),
+    ] {
+        let (result, sent) = migrate(|command| match command.split(' ').next().unwrap() {
+            asked if asked == name => answer.to_owned(),
+            "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["k"])),
+            "TYPE" => "+string\r\n".to_owned(),
+            "PTTL" => ":500\r\n".to_owned(),
+            "GET" => "$5\r\nvalue\r\n".to_owned(),
+            _ => "+OK\r\n".to_owned(),
+        })
+        .await;
+        assert_eq!(result.is_ok(), is_success, "{name}: {result:?}");
+        assert!(!sent.iter().any(|command| command.ends_with(" k")), "{name}: {sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn empty_streams_are_created() {
+    let (result, sent) = migrate(|command| match command.split(' ').next().unwrap() {
+        "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["x"])),
+        "TYPE" => "+stream\r\n".to_owned(),
+        "PTTL" => ":-1\r\n".to_owned(),
+        "XRANGE" => array(&[]),
+        "XINFO" if command.starts_with("XINFO GROUPS") => array(&[]),
+        "XINFO" => array(&["last-generated-id", "5-1"]),
+        _ => "+OK\r\n".to_owned(),
+    })
+    .await;
+    assert!(result.is_ok(), "{result:?}");
+    let written = sent.iter().skip_while(|command| !command.starts_with("DEL"));
+    let names: Vec<&str> = written.map(|command| command.split(" x").next().unwrap()).collect();
+    assert_eq!(names, ["DEL", "XGROUP CREATE", "XGROUP DESTROY", "XSETID"]);
+}
+
+/// Regression: an entry without an ID caused a panic.
+#[tokio::test]
+async fn malformed_pending_entries_are_an_error() {
+    let (result, _) = migrate(|command| match command.split(' ').next().unwrap() {
+        "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["x"])),
+        "TYPE" => "+stream\r\n".to_owned(),
+        "PTTL" => ":-1\r\n".to_owned(),
+        "XRANGE" => array(&[]),
+        "XINFO" if command.starts_with("XINFO GROUPS") => {
+            format!("*1\r\n{}", array(&["name", "g", "last-delivered-id", "1-1"]))
+        }
+        "XINFO" => array(&["last-generated-id", "5-1"]),
+        "XPENDING" if command.starts_with("XPENDING x g - ") => "*1\r\n*0\r\n".to_owned(),
+        "XPENDING" => "-ERR Invalid stream ID\r\n".to_owned(),
+        _ => "+OK\r\n".to_owned(),
+    })
+    .await;
+    assert!(result.unwrap_err().contains("XPENDING: ERR Invalid stream ID"));
+}
+
+/// Regression: a restart of the target aborted the migration, because lease renewals were not retried.
+#[tokio::test]
+async fn renewals_are_repeated_until_the_command_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let endpoint = format!("--endpoints=unix://{}/missing", dir.path().display());
+    let flags = of_words(&[endpoint, "--command-timeout=50ms".to_owned()]).unwrap();
+    let renewed = Side::new(&flags).unwrap().renew(&[1, 2]).await;
+    assert!(matches!(renewed, Err(Error::Deadline)), "{renewed:?}");
+}
+
+/// Regression: the source received the token for the target.
+#[test]
+fn the_source_receives_no_credentials_of_the_target() {
+    let line = [
+        "quoratectl",
+        "--user=root",
+        "--password=secret",
+        "--auth-jwt-token=secret",
+        "--discovery-srv=example.com",
+        "migrate",
+        "--from=a:1",
+        "--from-user=ann:pw",
+    ];
+    let cli = Cli::try_parse_from(line).unwrap();
+    let Verb::Migrate(args) = &cli.verb else { panic!("not migrate") };
+    let source = flags_of_source(args, &cli.flags);
+    assert_eq!((source.endpoints, &source.user[..]), (vec!["a:1".to_owned()], "ann:pw"));
+    assert_eq!([source.password, source.auth_jwt_token, source.discovery_srv], [""; 3]);
+}
+
+#[test]
+fn an_empty_source_deletes_nothing() {
+    assert!(check_source(0, 1, "key").unwrap_err().to_string().contains("1 key that would"));
+    check_source(1, 1, "key").unwrap();
+    check_source(0, 0, "key").unwrap();
+}
+
+#[tokio::test]
+async fn a_server_without_replies_is_not_waited_for() {
+    let (result, _) = migrate(|_| String::new()).await;
+    assert!(result.unwrap_err().contains("no reply within 200ms"));
+}
+
+/// The nodes of a Redis Cluster: the masters 0 and 1, each with the key of its number, and the replica 2.
+struct RedisCluster {
+    nodes: [TcpListener; 3],
+    /// The last slot of master 0 at the first `CLUSTER SLOTS`, and at later ones. Master 1 has those from 8192 on.
+    last_slots: [u32; 2],
+    was_asked: Cell<bool>,
+}
+
+impl RedisCluster {
+    fn reply(&self, node: usize, command: &str) -> String {
+        let range = |first: u32, last: u32, node: usize| {
+            let port = self.nodes[node].local_addr().unwrap().port();
+            format!("*3\r\n:{first}\r\n:{last}\r\n*3\r\n$0\r\n\r\n:{port}\r\n$1\r\n{node}\r\n")
+        };
+        match command.split_once(' ').unwrap_or((command, "")) {
+            ("HELLO", _) => array(&["mode", "cluster"]),
+            ("CLUSTER", "MYID") => format!("$1\r\n{node}\r\n"),
+            ("CLUSTER", "SLOTS") => {
+                let is_later = self.was_asked.replace(true);
+                let last = self.last_slots[usize::from(is_later)];
+                let next = if is_later { last + 1 } else { 8192 };
+                format!("*2\r\n{}{}", range(next, 16_383, 1), range(0, last, 0))
+            }
+            ("SCAN", _) => format!("*2\r\n$1\r\n0\r\n{}", array(&[&node.to_string()])),
+            ("TYPE", _) => "+string\r\n".to_owned(),
+            ("PTTL", _) => ":-1\r\n".to_owned(),
+            ("GET", _) => "$5\r\nvalue\r\n".to_owned(),
+            ("EXISTS", key) if key == node.to_string() => ":1\r\n".to_owned(),
+            ("EXISTS", "extra") if node == 1 => ":0\r\n".to_owned(),
+            ("EXISTS", _) => "-MOVED 1 elsewhere\r\n".to_owned(),
+            _ => "+OK\r\n".to_owned(),
+        }
+    }
+
+    /// Copies a cluster through its node `named`, with `--overwrite`. Returns the result, and the target's writes.
+    async fn migrate(named: usize, last_slots: [u32; 2]) -> (Result<(), String>, Vec<String>) {
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let nodes = [bind().await, bind().await, bind().await];
+        let cluster = &RedisCluster { nodes, last_slots, was_asked: Cell::new(false) };
+        let to = bind().await;
+        let url = |listener: &TcpListener| format!("redis://{}/0", listener.local_addr().unwrap());
+        let (from_url, to_url) = (url(&cluster.nodes[named]), url(&to));
+        let line = ["quoratectl", "migrate", "--overwrite", "--from", &from_url, "--to", &to_url];
+        let cli = Cli::try_parse_from(line).unwrap();
+        let Verb::Migrate(args) = &cli.verb else { panic!("not migrate") };
+        let sent = RefCell::new(Vec::new());
+        let target = |command: &str| {
+            if command.starts_with("SCAN") {
+                return format!("*2\r\n$1\r\n0\r\n{}", array(&["0", "1", "extra"]));
+            }
+            if command.ends_with(" value") || command.starts_with("DEL") {
+                sent.borrow_mut().push(command.to_owned());
+            }
+            ":0\r\n".to_owned()
+        };
+        let node = |node: usize| serve(&cluster.nodes[node], move |it| cluster.reply(node, it));
+        let mut out = Vec::new();
+        let result = tokio::select! {
+            result = redis::run(args, &cli.flags, &mut out) => result,
+            _ = join_all((0..3).map(node)) => unreachable!("it never ends"),
+            () = serve(&to, target) => unreachable!("it never ends"),
+        };
+        (result.map_err(|error| error.to_string()), sent.into_inner())
+    }
+}
+
+/// Regression: only the keys of the named node were copied, and the command succeeded.
+#[tokio::test]
+async fn every_master_of_a_redis_cluster_is_copied() {
+    for named in [0, 2] {
+        let (result, sent) = RedisCluster::migrate(named, [8191, 8191]).await;
+        assert_eq!(result, Ok(()));
+        assert_eq!(sent, ["DEL 0", "SET 0 value", "DEL 1", "SET 1 value", "DEL extra"]);
+    }
+}
+
+#[tokio::test]
+async fn redis_cluster_with_missing_or_moving_slots_is_an_error() {
+    let (result, sent) = RedisCluster::migrate(0, [8190, 8190]).await;
+    assert!(result.unwrap_err().contains("only 16383 of 16384 hash slots"));
+    assert_eq!(sent, [""; 0]);
+    let (result, _) = RedisCluster::migrate(0, [8191, 9000]).await;
+    assert!(result.unwrap_err().contains("have moved meanwhile"));
+}
+
+#[tokio::test]
+async fn replica_without_its_master_is_refused() {
+    let info = "role:slave\r\nmaster_link_status:down\r\n";
+    let (result, sent) = migrate(|command| match command {
+        "INFO" => format!("${}\r\n{info}\r\n", info.len()),
+        _ => "+OK\r\n".to_owned(),
+    })
+    .await;
+    assert!(result.unwrap_err().contains("not connected to its master"));
+    assert_eq!(sent, [""; 0]);
+}
