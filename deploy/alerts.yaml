@@ -1,5 +1,5 @@
 # Alerts for Prometheus: `critical` ones need attention at once, `warning` ones within a day. Rules written for etcd
-# also work. prometheus.yml in this folder scrapes the members as job="quorate", and the metrics of
+# also work. prometheus.yml in this directory scrapes the members as job="quorate", and the metrics of
 # `quoratectl backup run` through the node exporter. The label `namespace` separates several clusters.
 groups:
   - name: quorate
@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond."
           action: "Check its log. If the machine is lost, run: quoratectl member replace"
-      # On Kubernetes, a pending pod has no target. The members know how many there are.
+      # Compares with the cluster size that the members report, because on Kubernetes a pending pod has no target.
       - alert: QuorateMemberMissing
         expr: >-
           count by (job, namespace) (up{job="quorate"})
@@ -185,7 +185,7 @@ groups:
           summary: "The data of a member differ from those of the others."
           action: "quoratectl alarm list names it. Replace this member, and then run: quoratectl alarm disarm"
       - alert: QuorateCertificateExpires
-        # cert-manager renews certificates of 90 days exactly 30 days before their end.
+        # cert-manager renews 90-day certificates exactly 30 days before they expire.
         expr: quorate_certificate_seconds_left{job="quorate"} < 30 * 86400
         for: 1h
         labels: {severity: warning}

@@ -15,7 +15,7 @@
 # The image contains the two programs and the libraries that they link, without a shell, and runs as user 65532. The
 # programs also have the names etcd, etcdctl and etcdutl, for manifests written for etcd.
 #
-# QUORATE_BIN and QUORATECTL_BIN name other programs than those that cargo builds. The same programs give the same
+# QUORATE_BIN and QUORATECTL_BIN select prebuilt binaries instead of a cargo build. The same binaries give the same
 # archive, byte for byte.
 set -euo pipefail
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -44,7 +44,7 @@ esac
 
 . "$repository/deploy/programs.sh"
 
-# The image's user has to read its files, and the archive must not depend on the caller.
+# Fixes the umask: the image's user has to read its files, and the archive must not depend on the caller.
 umask 022
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -66,13 +66,13 @@ for library in $(ldd "$server" "$client" | grep -o '/[^ ]*' | grep -v ':$' | sor
 done
 echo 'quorate:x:65532:65532::/var/lib/quorate:/sbin/nologin' >"$root/etc/passwd"
 echo 'quorate:x:65532:' >"$root/etc/group"
-# Docker mounts its own file in this place; other engines may not.
+# Docker mounts its own /etc/hosts over this one; other engines may not.
 printf '127.0.0.1 localhost\n::1 localhost\n' >"$root/etc/hosts"
 # Names are resolved with that file first, then with DNS.
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 chmod 1777 "$root/tmp"
-# The container may run as any user, and some engines mount a file system that belongs to root here, with this mode. The
-# data directory in it is private.
+# World-writable, because the container may run as any user, and some engines mount a root-owned file system here with
+# the same mode. The data directory inside it is private.
 chmod 1777 "$root/var/lib/quorate"
 
 # Packs the tree as a tar archive: sorted, without times, and owned by root except for the data directory.
@@ -118,7 +118,7 @@ cat >"$scratch/image/index.json" <<END
 "digest":"sha256:$manifest","size":$manifest_size,"platform":{"architecture":"$architecture","os":"linux"},
 "annotations":{"io.containerd.image.name":"$full_name","org.opencontainers.image.ref.name":"${tag##*:}"}}]}
 END
-# Older versions of Docker look here.
+# Older versions of Docker read manifest.json.
 cat >"$scratch/image/manifest.json" <<END
 [{"Config":"blobs/sha256/$config","RepoTags":["$tag"],"Layers":["blobs/sha256/$layer"]}]
 END

@@ -5,7 +5,7 @@
 #   deploy/local-cluster.sh [-n MEMBERS] [-d DIR] [-p PORT] [--redis] [--fresh] [-- FLAG...]
 #
 #   -n MEMBERS   number of members, 1 to 9 (3)
-#   -d DIR       folder for data and logs (./local-cluster); a second start continues with the data in it
+#   -d DIR       directory for data and logs (./local-cluster); a second start continues with the data in it
 #   -p PORT      client port of the first member (2379); the others have PORT+20000, PORT+30000…; peer ports are +1
 #   --redis      also serve Redis clients, on ports from 6379
 #   --fresh      delete the data of an earlier run first
@@ -51,7 +51,7 @@ if [ ! -x "$server" ]; then
     [ -z "${QUORATE_BIN:-}" ] || fail "QUORATE_BIN=$QUORATE_BIN is not a program"
     (cd "$repository" && cargo build --locked --release --bin quorate --bin quoratectl)
 fi
-# A second cluster in the same folder would delete or overwrite files of the running one.
+# A second cluster in the same directory would delete or overwrite files of the running one.
 for lock in "$base"/n*.data/member/LOCK; do
     [ ! -e "$lock" ] || flock --nonblock "$lock" true || fail "a member runs in ${lock%/member/LOCK}; stop that cluster first, or use -d and -p"
 done
@@ -80,11 +80,11 @@ stop_all() {
     echo "local-cluster: stopped; data and logs stay in $base"
 }
 trap stop_all EXIT
-# Ctrl-C is the usual end, not a failure.
+# Ctrl-C is the normal way to stop, so exit with 0.
 trap 'exit 0' INT
 trap 'exit 143' TERM
 
-# Starts member $1. Its log is continued.
+# Starts member $1, appending to its log.
 start() {
     local flags=()
     [ "$redis" = no ] || flags=("--quorate-redis-urls=redis://127.0.0.1:$((6378 + $1))")

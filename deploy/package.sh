@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Builds the packages of a release into a folder: a .deb for Debian and Ubuntu, and a container image.
+# Builds the packages of a release into a directory: a .deb for Debian and Ubuntu, and a container image.
 #
-#   deploy/package.sh FOLDER
+#   deploy/package.sh DIR
 #
-#   FOLDER/quorate_VERSION_ARCH.deb     server, quoratectl, systemd unit, system user, man pages, completions
-#   FOLDER/quorate-VERSION-image.tar    for `docker load -i`, made by image.sh without a container engine
+#   DIR/quorate_VERSION_ARCH.deb     server, quoratectl, systemd unit, system user, man pages, completions
+#   DIR/quorate-VERSION-image.tar    for `docker load -i`, made by image.sh without a container engine
 #
 # Installing the package neither enables nor starts the service, and an upgrade leaves a running member alone: restart
 # the members one by one. The same programs give the same files, byte for byte.
 #
-# QUORATE_BIN and QUORATECTL_BIN name other programs than those that cargo builds.
+# QUORATE_BIN and QUORATECTL_BIN select prebuilt binaries instead of a cargo build.
 set -euo pipefail
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 deploy=$repository/deploy
@@ -67,11 +67,11 @@ completion fish fish/vendor_completions.d/quoratectl.fish
 install -m 644 "$deploy/debian/copyright" "$doc/copyright"
 gzip -9nc "$repository/CHANGELOG.md" >"$doc/changelog.gz"
 install -m 644 "$repository"/docs/*.md "$repository/SECURITY.md" "$doc"
-# All pages are in one folder there.
+# Rewrites the links, because the package has all pages in one directory.
 sed -i -e 's,](\.\./SECURITY,](SECURITY,g' -e 's,](docs/,](,g' "$doc"/*.md
 cp -r "$deploy"/{alerts.yaml,prometheus.yml,grafana,kubernetes,compose.yaml} "$doc/examples"
 
-# The newest symbol version that the programs use is the oldest C library that runs them. Static programs need none.
+# The newest symbol version that the programs use sets the minimum version of libc. Static programs need none.
 depends=passwd
 libc=$({ objdump -T "$server" "$client" 2>/dev/null || true; } | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -n 1)
 [ -z "$libc" ] || depends+=", libc6 (>= ${libc#GLIBC_})"

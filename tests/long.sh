@@ -13,7 +13,7 @@
 #   mutants   every planted bug is detected
 #   releases  members of earlier releases and of this one form a cluster
 #
-# Each step ends its own processes, is stopped after an hour and a half, and prints how many tests it ran and what it
+# Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it
 # skipped. A selection that matches no test fails. If a step fails, the others still run, and the script fails at the
 # end. QUORATE_PROFILE=dev uses the build of `cargo test` instead of an optimised one.
 set -euo pipefail
@@ -64,7 +64,7 @@ fi
 steps=("$@")
 [ ${#steps[@]} -gt 0 ] || steps=(slow sim faults fuzz sanitizers clients mutants releases)
 for step in "${steps[@]}"; do
-    declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the head of this script"; exit 2; }
+    declare -F "step_$step" >/dev/null || { say "unknown step '$step'; see the header comment of this script"; exit 2; }
 done
 QUORATE_REPORT=$(mktemp)
 export QUORATE_REPORT

@@ -7,7 +7,7 @@
 #   tests/mutants.sh renew      updates tests/mutants.patch after lines around a mutant have changed;
 #                               if that is ambiguous, it leaves the copy to be resolved by hand
 #
-# The copy includes uncommitted changes. It is in the target folder and is removed at the end.
+# The copy includes uncommitted changes. It is in the target directory and is removed at the end.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

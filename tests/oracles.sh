@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command with the real programs that tests compare Quorate with, and ends the servers afterwards.
+# Runs a command with the real programs that tests compare Quorate with, and stops the servers afterwards.
 #
 #   tests/oracles.sh COMMAND...
 #

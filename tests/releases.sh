@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the releases that users upgrade from, and a next release, and runs `tests/it/compatibility/releases.rs`, in which members of
-# each of them and of this tree form one cluster. Takes up to 85 minutes, so it runs at night.
+# Builds the releases that users upgrade from, and a next release. Then runs `tests/it/compatibility/releases.rs`, which
+# mixes members of each release with members of this tree. Takes up to 85 minutes, so it runs at night.
 #
 #   tests/releases.sh [TEST]      TEST is the start of a test's name
 #
@@ -9,11 +9,11 @@
 # `git diff -U1 --full-index HEAD -- . ':!Cargo.lock'`, and revert the changes. This script updates Cargo.lock itself.
 #
 # Releases are built once, the next one once per commit, and kept in target/releases. All other files are in a temporary
-# folder, which is removed at the end. After 85 minutes, or when it is stopped, the script ends every process that it
-# started.
+# directory, which is removed at the end. After 85 minutes, or when it is stopped, the script kills every process that
+# it started.
 #
 #   QUORATE_PROFILE=dev       builds and tests without optimisation
-#   QUORATE_RELEASES=FOLDER   keeps the programs there; one that exists as quorate-COMMIT is not built
+#   QUORATE_RELEASES=DIR   keeps the programs there; one that exists as quorate-COMMIT is not built
 #   QUORATE_STRICT=1          also checks time limits; see docs/testing.md
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -42,7 +42,7 @@ group=
 
 say() { printf '[releases] %s\n' "$*"; }
 
-# Ends the remaining processes of the last `bounded` command, including cluster members.
+# Kills the remaining processes of the last `bounded` command, including cluster members.
 end_group() {
     [ -n "$group" ] || return 0
     { kill "$group" && wait "$group"; } 2>/dev/null || true
@@ -75,7 +75,7 @@ bounded() {
     return "$status"
 }
 
-# Checks commit $1 out to the temporary folder $tree.
+# Checks commit $1 out to the temporary directory $tree.
 check_out() {
     tree=$scratch/$1
     git worktree add --quiet --detach "$tree" "$1"
@@ -110,7 +110,7 @@ build_next() {
     say "building the last commit with $patch"
     check_out HEAD
     if ! git -C "$tree" apply --3way "$patch"; then
-        say "$patch no longer applies to the last commit; the head of this script describes how to update it"
+        say "$patch no longer applies to the last commit; the header comment of this script describes how to update it"
         return 1
     fi
     # The patch changes the version of every package.
@@ -136,7 +136,7 @@ select_tests() {
 }
 
 # Runs the selected tests with the variable $1. Files that an aborted test leaves behind are removed with the temporary
-# folder.
+# directory.
 run_tests() {
     bounded env TMPDIR="$scratch/tmp" "$1" tests/run.sh --profile="$profile" --nocapture "${selected[@]}"
     runs=$((runs + 1))
@@ -146,12 +146,12 @@ runs=0
 for commit in "${old_commits[@]}"; do
     select_tests "$commit" || continue
     build_old "$commit"
-    say "testing this tree beside $commit"
+    say "testing this tree alongside $commit"
     run_tests "QUORATE_OLD_SERVER=$programs/quorate-$commit"
 done
 if select_tests next; then
     build_next
-    say "testing this tree beside the next release"
+    say "testing this tree alongside the next release"
     run_tests "QUORATE_NEXT_SERVER=$next_program"
 fi
 [ "$runs" -gt 0 ] || { say "no test begins with '$filter'"; exit 1; }

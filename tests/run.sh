@@ -45,7 +45,7 @@ for argument in "$@"; do
     esac
 done
 cargo+=("${targets[@]}")
-[ ${#filters[@]} -gt 0 ] || fail "no test is selected; see the head of this script"
+[ ${#filters[@]} -gt 0 ] || fail "no test is selected; see the header comment of this script"
 
 "${cargo[@]}" --no-run
 list() { "${cargo[@]}" --quiet -- --list "$@" "${filters[@]}" | sed -n 's/: test$//p'; }

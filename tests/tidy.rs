@@ -145,7 +145,7 @@ fn root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it for tests").into()
 }
 
-/// The source folders of all packages: `src/` and `crates/*/src/`.
+/// The source directories of all packages: `src/` and `crates/*/src/`.
 fn packages() -> Vec<String> {
     let entries = fs::read_dir(root().join("crates")).expect("the crates are readable");
     let names = entries.map(|entry| entry.expect("the crates are readable").file_name());
@@ -156,7 +156,7 @@ fn packages() -> Vec<String> {
     packages
 }
 
-/// The text files of the repository below a folder, by their paths from its root.
+/// The text files of the repository below a directory, by their paths from its root.
 fn files_below(folder: &str) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
     collect(&root(), &root().join(folder), &mut files);

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Installs the programs that checks need; sourced by bash scripts. Each function fails if it cannot install its package
-# without questions. What does not belong to the system is kept in $tools, outside the clone, for later runs.
+# non-interactively. Everything but system packages is cached in $tools, outside the clone.
 
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/quorate
 mkdir -p "$tools"
@@ -42,7 +42,7 @@ need_conda() {
         rm -rf "$folder"
         micromamba create --quiet --yes --prefix "$folder" --channel conda-forge "$2" >&2 || return 1
     fi
-    # Only this program, because the packages that it depends on have programs such as openssl.
+    # Links only this program, so that programs of its dependencies, such as openssl, do not shadow those of the system.
     mkdir -p "$tools/bin"
     ln -sf "$folder/bin/$1" "$tools/bin/$1"
     PATH=$tools/bin:$PATH

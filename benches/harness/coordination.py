@@ -10,12 +10,12 @@ from . import table
 WATCHERS, STREAMS, WATCH_CONNS = 10_000, 100, 20
 # Half of the puts match a watched key; each of those has 100 watchers.
 WATCHED_KEYS, WRITTEN_KEYS, PUTS, PUTS_A_SECOND = 100, 200, 5_000, 500
-# Leases that are kept while the others are measured.
+# LEASES leases stay alive during the later measurements.
 LEASES, KEEP_ALIVES, KEEP_ALIVES_A_SECOND = 100_000, 200_000, 20_000
 SHORT_LEASES = 20_000
 IN_LINE, LINE_SECONDS = 10, 5
 COMMAND_SECONDS = 120
-# A server also spends CPU on a contest shortly after its end.
+# Time for the deferred work after a measurement, which counts towards the server's CPU time.
 SETTLE_SECONDS = 1.0
 
 
@@ -51,7 +51,7 @@ def contests(bench, cluster):
         cpu = _Cpu(cluster)
         report = lease("--leases", str(leases), "--keep-alives", str(keep_alives), "--keep",
                        "--rate", str(rate), "--clients", str(clients))
-        # Subtracts the cost of the grants before, which has been measured.
+        # Subtracts the CPU time of granting these leases, which was measured above.
         micros = cpu.micros(keep_alives) - a_grant * leases / keep_alives
         yield name, _rate(report, "keep_alives"), micros, *_latencies(report["keep_alives"])
 
@@ -61,7 +61,8 @@ def contests(bench, cluster):
             report = _kvload(bench, cluster, workload)
             turns = next(op for op in report["ops"] if op["op"] == kind)
             rate = turns["count"] / report["elapsed_s"]
-            # The time per hand-over. A single client also waits for all others before it.
+            # Divides by the queue length to get the time per hand-over: a client's latency includes all clients ahead
+            # of it.
             yield (f"{workload}, {IN_LINE} in line, a hand-over", rate, cpu.micros(turns["count"]),
                    turns["p50_ms"] / IN_LINE, turns["p99_ms"] / IN_LINE)
 

@@ -1,8 +1,8 @@
 """The few unary etcd calls that the harness makes itself, on a minimal HTTP/2 client.
 
-Starting a client process for each probe would distort the time to the first answer after a restart.
-Answers are read from DATA frames alone; a call that ends without one has failed. Headers are sent
-without compression, and the headers of answers are not decoded.
+Starting a client process for each probe would distort the time to the first response after a restart.
+Responses are read from DATA frames alone; a call that ends without one has failed. Headers are sent
+without compression, and the headers of responses are not decoded.
 """
 
 import socket

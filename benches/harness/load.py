@@ -94,7 +94,7 @@ class Quoratectl(Generator):
             "--conns", str(load.conns), *length, "--key-size", "8",
             "--val-size", str(load.value_bytes), "--key-space-size", str(load.keys),
             "--rate", str(load.rate), "--seed", str(load.seed), *order,
-            # Each run uses the keys of the previous one.
+            # Keeps the keys, so that each run reuses those of the previous one.
             "--key-prefix", "", "--keep",
         ]
 

@@ -1,6 +1,5 @@
-# The certificates of quorate.yaml, for clusters with cert-manager: a certificate authority for this namespace, and the
-# secrets quorate-server and quorate-client, which cert-manager renews. Replace `default` in the names with your
-# namespace.
+# The certificates of quorate.yaml, for clusters with cert-manager: a CA for this namespace, and the secrets
+# quorate-server and quorate-client, which cert-manager renews. Replace `default` in the names with your namespace.
 #
 # Without cert-manager, `quoratectl cert init --kubernetes=default` creates the same secrets as files.
 apiVersion: cert-manager.io/v1

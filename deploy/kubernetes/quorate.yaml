@@ -120,7 +120,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            # The alarm CORRUPT concerns all members. If they were not ready, clients could not even read.
+            # Readiness ignores the CORRUPT alarm: it would make all members unready, and clients could not even read.
             httpGet: {path: "/readyz?exclude=data_corruption", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5

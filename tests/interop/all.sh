@@ -11,7 +11,8 @@ profile=${1:?dev or release}
 folder=$profile
 [ "$profile" != dev ] || folder=debug
 programs=${CARGO_TARGET_DIR:-target}/$folder
-# A build after `cargo test` would take minutes, because without the tests the dependencies have other features.
+# Reuses the binaries of `cargo test`. `cargo build` resolves other features for the dependencies and would take
+# minutes.
 if [ "$profile" != dev ] || [ ! -x "$programs/quorate" ] || [ ! -x "$programs/quoratectl" ]; then
     cargo build --locked --profile "$profile" --bins
 fi

@@ -337,7 +337,7 @@ round() {
     export ETCDCTL_ENDPOINTS=$kept
 }
 
-# Reads that both clients make of the same state, one after the other, without normalisation.
+# Runs each read with both clients against the same state, and compares the output without normalisation.
 plain_reads() {
     local arguments format
     "$etcdctl" put same/foo bar >/dev/null
@@ -367,7 +367,7 @@ plain() {
     local input=/dev/null
     [ -e "$work/stdin" ] && input=$work/stdin
     total=$((total + 1))
-    # The size of the database changes with the next flush, which must not fall between the two calls.
+    # Flushes first: a flush between the two calls would change the reported size of the database.
     case $1 in "endpoint status"*) "$etcdctl" defrag >/dev/null ;; esac
     # shellcheck disable=SC2086 # the arguments are words
     "$etcdctl" $1 <"$input" >"$work/want" 2>/dev/null
@@ -394,7 +394,7 @@ for ((number = 1; number <= total; number++)); do
         tail -n +3 "$work/diff" | sed 's/^/    /' | cut -c 1-400
     fi
 done
-# If the member had exited, all later command lines would have failed with both clients alike.
+# Checks that the member still runs. Otherwise both clients would have failed alike, and the comparison passed.
 "$etcdctl" endpoint health >/dev/null 2>&1 || { echo "the member does not answer any more"; exit 1; }
 echo "$passed of $total command lines are the same"
 [ "$failed" -eq 0 ]

@@ -18,14 +18,14 @@ done
 export ETCDCTL_ENDPOINTS=$endpoint
 passed=0 failed=0
 
-# The etcdctl that sets up the scenes. Its warnings about variables that only `watch` knows are discarded.
+# The etcdctl that sets up the cases. Its warnings about variables that only `watch` knows are discarded.
 etcdctl() { command "$etcdctl" "$@" 2>/dev/null; }
 
 put() { etcdctl put "$@" >/dev/null; }
 
 revision() { etcdctl get x -w fields | sed -n 's/^"Revision" : //p'; }
 
-# Log lines and usage texts differ between the clients.
+# Removes log lines and usage texts, which differ between the clients.
 normalise() {
     perl -e '
         my ($base) = @ARGV; undef $/; $_ = <STDIN>;
@@ -107,7 +107,7 @@ with_lease() {
 }
 
 # watching ARGUMENTS...: watches four writes. The start revision lies before them, so that it does not matter when the
-# watcher is created. It is ended by SIGTERM after the last event.
+# watcher is created. SIGTERM stops it after the last event.
 watching() {
     line=("$@")
     scene() {
@@ -126,7 +126,7 @@ watching() {
         wait $pid
         local code=$?
         cat "$log"
-        # Being ended by SIGTERM counts as success, whether by the default action or by Go's runtime.
+        # Termination by SIGTERM counts as success, whether by the default action or by Go's runtime.
         [ $code -eq 143 ] || return $code
     }
     compare "watch $*"
@@ -292,7 +292,7 @@ once elect a b c
 once elect a
 once elect a b -l
 
-# held SIGNAL ARGUMENTS...: holds a name until the signal.
+# held SIGNAL ARGUMENTS...: holds a lock or a leadership until the signal.
 held() {
     signal=$1
     shift
@@ -386,7 +386,7 @@ queue "$quoratectl" "$etcdctl"
 queue "$quoratectl" "$quoratectl"
 
 etcdctl del --prefix ctl/ >/dev/null
-# If the member had exited, all later command lines would have failed with both clients alike.
+# Checks that the member still runs. Otherwise both clients would have failed alike, and the comparison passed.
 etcdctl endpoint health >/dev/null || { echo "the member does not answer any more"; exit 1; }
 echo "$passed of $((passed + failed)) scenes are the same"
 [ "$failed" -eq 0 ]

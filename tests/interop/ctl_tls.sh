@@ -104,7 +104,7 @@ round() {
 round "$etcdctl" want
 round "$quoratectl" have
 
-# If the member had exited, all later command lines would have failed with both clients alike.
+# Checks that the member still runs. Otherwise both clients would have failed alike, and the comparison passed.
 "$etcdctl" "${secure[@]}" get k >/dev/null 2>&1 || { echo "the server does not answer any more"; exit 1; }
 
 failed=0

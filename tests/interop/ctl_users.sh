@@ -220,7 +220,7 @@ for ((case = 1; case <= number; case++)); do
         tail -n +3 "$work/diff" | sed 's/^/    /' | cut -c 1-300
     fi
 done
-# If the member had exited, all later command lines would have failed with both clients alike.
+# Checks that the member still runs. Otherwise both clients would have failed alike, and the comparison passed.
 "$etcdctl" endpoint health >/dev/null 2>&1 || { echo "the member does not answer any more"; exit 1; }
 echo "$((number - failed)) of $number command lines are the same"
 [ "$failed" -eq 0 ]

@@ -111,7 +111,7 @@ ctl() {
     { normalise <out; echo ---; normalise <err; } >"$label.$number"
 }
 
-# until_seen TEXT ARGUMENTS...: a command line that never exits; it is ended once it has printed TEXT.
+# until_seen TEXT ARGUMENTS...: runs a command line that never exits, and stops it once it has printed TEXT.
 until_seen() {
     local text=$1
     shift
@@ -176,7 +176,7 @@ leases() {
     until_seen two elect e two
 }
 
-upkeep() {
+maintenance() {
     ctl endpoint health
     ctl endpoint health --cluster -w json
     ctl endpoint status
@@ -209,7 +209,7 @@ members() {
     ctl member update "$own" --peer-urls="${ETCDCTL_ENDPOINTS%%:[0-9]*}:$peer_port"
     ctl member add more --learner --peer-urls=http://127.0.0.1:9
     added=$(member_id unstarted)
-    # A member's ID is derived from its URLs and the current second.
+    # Waits for the next second, because a member's ID is derived from its URLs and the current second.
     sleep 1.1
     ctl member add more --learner --peer-urls=http://127.0.0.1:9
     ctl member list
@@ -290,10 +290,10 @@ round() {
     done
     "$etcdctl" endpoint health >/dev/null 2>&1 || { echo "$program does not answer"; tail -3 server.log; exit 1; }
     if [ "$how" = bitnami ]; then
-        users; keys; leases; upkeep; members; others
+        users; keys; leases; maintenance; members; others
         ctl auth disable
     else
-        keys; leases; upkeep; members; others; users
+        keys; leases; maintenance; members; others; users
         ctl auth disable
         unset ETCDCTL_USER
         # This takes a minute and writes as fast as the server allows.

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Runs AWS's SDKs for Python, Go and JavaScript against three members, while the leader is killed:
+# Runs the AWS SDKs for Python, Go and JavaScript against three members, while the leader is killed:
 #
-#   tests/interop/dynamodb.sh FOLDER
+#   tests/interop/dynamodb.sh DIR
 #
-# FOLDER contains the program quorate. Requires Python with pip. Go is skipped without go, JavaScript
+# DIR contains the program quorate. Requires Python with pip. Go is skipped without go, JavaScript
 # without node and npm.
 set -euo pipefail
 
 if [ $# -ne 1 ]; then
-    echo "usage: $0 FOLDER" >&2
+    echo "usage: $0 DIR" >&2
     exit 2
 fi
 programs=$(cd "$1" && pwd)

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Builds etcd, etcdctl and etcdutl 3.7.1 from their published Go modules into a folder.
+# Builds etcd, etcdctl and etcdutl 3.7.1 from their published Go modules into a directory.
 #
-#   tests/interop/etcd-oracle.sh FOLDER
+#   tests/interop/etcd-oracle.sh DIR
 #
 # The versions and checksums of all modules are pinned by go.mod and go.sum next to this script. Does nothing if the
 # binaries exist in the expected version. Requires Go.
@@ -10,7 +10,7 @@ set -eu
 version=3.7.1
 
 if [ $# -ne 1 ]; then
-    echo "usage: $0 FOLDER" >&2
+    echo "usage: $0 DIR" >&2
     exit 2
 fi
 mkdir -p "$1"

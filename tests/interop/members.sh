@@ -1,11 +1,11 @@
 # Starts members for client tests; sourced by bash scripts.
 #
-#   start_members PROGRAM FOLDER COUNT [flag...]
+#   start_members PROGRAM DIR COUNT [flag...]
 #
-# starts a cluster with its data and logs below FOLDER, and sets $endpoints, separated by commas. With $scheme=https the
+# starts a cluster with its data and logs below DIR, and sets $endpoints, separated by commas. With $scheme=https the
 # members use TLS, as configured by the flags; $host is the host name in their URLs. With $redis=yes each member also
-# serves Redis clients, at $redis_urls; with $zookeeper=yes ZooKeeper clients, at $zookeeper_addresses; with $dynamodb=yes
-# DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at the end.
+# serves Redis clients, at $redis_urls; with $zookeeper=yes ZooKeeper clients, at $zookeeper_addresses; with
+# $dynamodb=yes DynamoDB clients, at $dynamodb_urls. The calling script must call stop_members at the end.
 
 member_pids=()
 

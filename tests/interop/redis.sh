@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs the programs of examples/redis, unchanged, against three members, and kills the leader meanwhile:
 #
-#   tests/interop/redis.sh FOLDER
+#   tests/interop/redis.sh DIR
 #
-# FOLDER contains the program quorate.
+# DIR contains the program quorate.
 set -euo pipefail
 
 if [ $# -ne 1 ]; then
-    echo "usage: $0 FOLDER" >&2
+    echo "usage: $0 DIR" >&2
     exit 2
 fi
 programs=$(cd "$1" && pwd)
@@ -66,7 +66,7 @@ expect 'the same page, kept' '<h1>index.html</h1> 0' "$(page | cut -d. -f1-2)"
 
 node "$scratch/lock.js" >"$scratch/lock" &
 lock=$!
-# The fencing number has two digits: ten turns are over. If the program has failed, `wait` below reports it.
+# Waits until the fencing number has two digits, after ten turns. If the program has failed, `wait` below reports it.
 until [ "$(length printer:fence)" -ge 2 ] || ! kill -0 "$lock" 2>/dev/null; do sleep 0.05; done
 { kill -9 "${member_pids[leader]}" && wait "${member_pids[leader]}"; } 2>/dev/null || true
 wait "$lock"

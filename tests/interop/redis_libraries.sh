@@ -2,13 +2,13 @@
 # Tests applications of popular Redis libraries (sessions, rate limits and jobs) against three members, which are killed
 # one after another.
 #
-#   tests/interop/redis_libraries.sh FOLDER
+#   tests/interop/redis_libraries.sh DIR
 #
-# FOLDER contains the program quorate. Requires node, npm, and Python with pip.
+# DIR contains the program quorate. Requires node, npm, and Python with pip.
 set -euo pipefail
 
 if [ $# -ne 1 ]; then
-    echo "usage: $0 FOLDER" >&2
+    echo "usage: $0 DIR" >&2
     exit 2
 fi
 programs=$(cd "$1" && pwd)

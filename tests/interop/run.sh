@@ -3,10 +3,10 @@
 #
 #   tests/interop/run.sh http://127.0.0.1:2379,... [client...]
 #
-# Each folder with a run.sh is one client. That script takes the endpoints and exits with 0 (passed), 77 (skipped, after
-# calling tests/report.sh) or another code (failed). Clients are installed below INTEROP_CACHE, by default
-# target/interop. INTEROP_COORDINATION=0 skips watch, lease, lock and election.
-# The store behind the endpoint is compacted.
+# Each directory with a run.sh is one client. That script takes the endpoints and exits with 0 (passed), 77 (skipped,
+# after calling tests/report.sh) or another code (failed). Clients are installed below INTEROP_CACHE, by default
+# target/interop. INTEROP_COORDINATION=0 skips watch, lease, lock and election. The store behind the endpoint is
+# compacted.
 set -u
 
 if [ $# -lt 1 ]; then

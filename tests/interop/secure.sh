@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests of the client libraries over TLS, as a user with a password, against three members:
 #
-#   tests/interop/secure.sh FOLDER [client...]
+#   tests/interop/secure.sh DIR [client...]
 #
-# FOLDER contains the programs quorate and quoratectl. The clients run the same tests as with run.sh. This script passes
+# DIR contains the programs quorate and quoratectl. The clients run the same tests as with run.sh. This script passes
 # them the path of the CA certificate in INTEROP_CA, and the login in INTEROP_USER and INTEROP_PASSWORD.
 set -euo pipefail
 
 if [ $# -lt 1 ]; then
-    echo "usage: $0 FOLDER [client...]" >&2
+    echo "usage: $0 DIR [client...]" >&2
     exit 2
 fi
 programs=$(cd "$1" && pwd)

@@ -2,13 +2,13 @@
 # Tests the ZooKeeper API with kazoo and, if there are java and mvn, Curator: their recipes work on three members while
 # these are killed in turn.
 #
-#   tests/interop/zookeeper.sh FOLDER
+#   tests/interop/zookeeper.sh DIR
 #
-# FOLDER contains the program quorate.
+# DIR contains the program quorate.
 set -euo pipefail
 
 if [ $# -ne 1 ]; then
-    echo "usage: $0 FOLDER" >&2
+    echo "usage: $0 DIR" >&2
     exit 2
 fi
 programs=$(cd "$1" && pwd)

@@ -85,8 +85,8 @@ impl Workers {
         released.map_or_else(|error| assert_eq!(error, REFUSED), drop);
     }
 
-    /// A delayed attempt may take the lock after its client has released it. Real clients wait until the lease of that
-    /// lock has expired. Here it is known which clients have ended.
+    /// Releases the lock if its holder has finished: a delayed attempt may take the lock after its client has released
+    /// it. Real clients would wait for the lease of that lock to expire.
     async fn release_abandoned(&self) {
         let Some(owner) = self.holder().await else { return };
         let is_abandoned = !self.owners.lock().contains(&owner);

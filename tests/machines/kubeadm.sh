@@ -3,8 +3,8 @@
 #
 #   tests/machines/kubeadm.sh DIST ETCD KUBE_APISERVER
 #
-#   DIST             the folder that deploy/package.sh has written
-#   ETCD             a folder with etcd and etcdutl, of etcd 3.5 or later
+#   DIST             the directory that deploy/package.sh has written
+#   ETCD             a directory with etcd and etcdutl, of etcd 3.5 or later
 #   KUBE_APISERVER   the program kube-apiserver
 #
 # The releases of etcd and Kubernetes contain these programs. `go build` can also make them from the packages
@@ -12,7 +12,7 @@
 # requires these. For Kubernetes 1.34.3, this module has to replace k8s.io/api and the other staging modules by v0.34.3.
 #
 # The machine has what kubeadm creates: manifests of static pods, certificates, and data that belong to root. A script
-# takes the place of the kubelet: it runs the manifests, Quorate's in the file system of its image and as the image's
+# stands in for the kubelet and runs the manifests. It runs Quorate in the file system of its image, as the image's
 # user. An API client reads and writes all the time; the output says how long the API server was unavailable. Needs
 # root.
 set -euo pipefail
@@ -52,7 +52,7 @@ while sleep 0.1; do
         [ -e "$manifest" ] || continue
         pid=${pods[$manifest]:-}
         if [ -z "$pid" ] || ! kill -0 "$pid" 2>/dev/null; then
-            # A mount namespace of its own ends with the pod.
+            # Each pod gets its own mount namespace, so that its mounts disappear with it.
             unshare --mount bash -c "$(declare -f run); run '$manifest'" &
             pods[$manifest]=$!
             sleep 0.5
@@ -171,7 +171,7 @@ while sleep 0.1; do
 done
 END
 
-# The blocks of code below the heading "A running control plane" of the page that contain $1.
+# Prints the code blocks that contain $1 in the page's section "A running control plane".
 block() { awk -v word="$1" '/^### A running control plane/ { inside = 1 } inside && /^```sh/ { code = ""; take = 1; next }
     /^```$/ { if (take && index(code, word)) printf "%s", code; take = 0 } take { code = code $0 "\n" }' "$here/../../docs/kubernetes.md"; }
 wait_for_api() { "$lab" on m1 bash -c 'for n in $(seq 600); do curl -ksf -H "Authorization: Bearer secret" https://127.0.0.1:6443/readyz >/dev/null && exit; sleep 0.2; done; tail -n 3 /var/log/*.yaml.log; exit 1'; }

@@ -98,7 +98,7 @@ copy() {
     on "$2" sh -c 'cat >"$1" && chmod "$2" "$1"' sh "$path" "$(stat -c %a "$1")" <"$1"
 }
 
-# Stops a machine and waits for its end: `off` shuts it down, `now` kills it.
+# Stops a machine and waits until it is down: `off` shuts it down, `now` kills it.
 halt() {
     local machine=$1 outer init
     outer=$(cat "$lab/$machine/pid" 2>/dev/null) || return 0

@@ -3,7 +3,7 @@
 #
 #   tests/machines/runbook.sh DIST [CHAPTER...]
 #
-#   DIST      the folder that deploy/package.sh has written
+#   DIST      the directory that deploy/package.sh has written
 #   CHAPTER   titles such as "Replace a machine"; all chapters without them
 #
 # A block of code with machine names after `sh` is run on these machines, one after the other, and any other block on
@@ -11,8 +11,8 @@
 # each chapter the machines are new, the package is installed, and a cluster with 20 keys runs; afterwards the keys must
 # still be there, also after all machines were rebooted.
 #
-# ETCD names a folder with `etcd`, `etcdctl` and `etcdutl` for the chapters that need them; without it Debian's packages
-# of etcd 3.4 are used. Needs root; see machines.sh.
+# ETCD names a directory with `etcd`, `etcdctl` and `etcdutl` for the chapters that need them; without it Debian's
+# packages of etcd 3.4 are used. Needs root; see machines.sh.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 [ $# -ge 1 ] || { sed -n '2,/^set -/{/^set -/d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}" >&2; exit 2; }

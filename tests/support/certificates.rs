@@ -21,7 +21,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
-/// A certificate authority, and a folder with its certificate `ca.pem` and the certificates that it has issued.
+/// A CA, and a directory with its certificate `ca.pem` and the certificates that it has issued.
 pub(crate) struct Authority {
     folder: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -57,13 +57,13 @@ impl Authority {
         self.folder.path().join(name)
     }
 
-    /// `flags` with each `@` replaced by this folder.
+    /// `flags` with each `@` replaced by this directory.
     pub(crate) fn flags(&self, flags: &str) -> Vec<String> {
         let folder = format!("{}/", self.folder.path().display());
         flags.split_whitespace().map(|flag| flag.replace('@', &folder)).collect()
     }
 
-    /// A client that trusts this authority, and presents the certificate of `name` if one is given.
+    /// A client that trusts this CA, and presents the certificate of `name` if one is given.
     pub(crate) fn client(&self, name: Option<&str>) -> ClientConfig {
         let builder = client_of(&self.file("ca.pem"));
         let mut config = match name {

@@ -96,8 +96,8 @@ pub(crate) async fn save(endpoint: &str) -> Vec<u8> {
     file
 }
 
-/// The hash of a member's data, the compact revision and the hashed revision. Members with the same data return the
-/// same.
+/// The hash of a member's data, the compact revision and the hashed revision. All three are equal on members with the
+/// same data.
 pub(crate) async fn hash(endpoint: &str, at_revision: i64) -> (u32, i64, i64) {
     let channel = channel(endpoint, Duration::from_secs(120));
     // A linearizable read first, so that the member has applied the revision.
@@ -132,7 +132,8 @@ pub(crate) async fn http_get(endpoint: &str, path: &str) -> String {
     http_request(endpoint, "GET", path, "").await.1
 }
 
-/// Head and body of the response to an HTTP/1 request with the additional header lines `more`, each with its line end.
+/// Sends an HTTP/1 request with the extra header lines `more`, each terminated, and returns the response's headers and
+/// body.
 pub(crate) async fn http_request(
     endpoint: &str,
     method: &str,

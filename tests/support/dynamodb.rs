@@ -1,4 +1,4 @@
-//! A small client of DynamoDB's API for tests. It signs and retries requests as SDKs do.
+//! A small client of the DynamoDB API for tests. It signs and retries requests as SDKs do.
 
 use std::io;
 use std::time::Duration;

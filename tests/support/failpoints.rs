@@ -1,7 +1,7 @@
 //! All failpoints of the program, and the scenario that reaches each.
 //!
-//! A new failpoint must be added here: `it/durability/failpoints.rs` compares this list with `src/`, and then crashes a member at
-//! each one.
+//! A new failpoint must be added here: `it/durability/failpoints.rs` compares this list with `src/`, and then crashes a
+//! member at each one.
 
 /// The scenario around the member that crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(crate) enum Scenario {
     TornLog,
     /// As `Again`, with unfinished files beside the log.
     Leftovers,
-    /// As `Again`, after the storage was killed between two logs of its metadata.
+    /// As `Again`, after the storage was killed while it switched from one metadata log to the next.
     BetweenLogs,
     /// As `Again`, with a state that has been replaced but not removed.
     StaleState,

@@ -102,11 +102,11 @@ impl Reply {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Outcome {
     Ok(Reply),
-    /// A member refused it. It is not applied, neither now nor later; with the error text.
+    /// A member refused the call with this error text. It is never applied.
     Refused(String),
-    /// It reached no member, because the connection could not be established; with the error text.
+    /// The call reached no member, because connecting failed with this error text.
     Unsent(String),
-    /// May have been applied, may still be applied at any later time, or never; with the error text.
+    /// The call failed with this error text. It may have been applied, or may be applied at any later time, or never.
     Unknown(String),
 }
 

@@ -11,7 +11,8 @@ pub(crate) fn quoratectl() -> &'static Path {
         let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
         let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-        // Building one of its tests also builds it. Unlike `cargo build`, that reuses the dependencies of these tests.
+        // Building one of its tests also builds the binary and, unlike `cargo build`, reuses the dependencies compiled
+        // for these tests.
         cargo
             .args(["test", "--locked", "--no-run", "--test", "prompt", "--target-dir"])
             .arg(target);

@@ -75,7 +75,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// A place with two free ports.
+    /// A member with two free ports.
     pub(crate) fn free(name: &str) -> Place {
         Place { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
     }
@@ -183,8 +183,8 @@ impl Server {
         server
     }
 
-    /// Starts `program` as the member `place` of the cluster `all` with the flags `extra`. Does not wait until it is
-    /// ready, since that requires a majority of the members.
+    /// Starts `program` as the member at `addresses` in the cluster `all`, with the flags `extra`. Does not wait until
+    /// it is ready, since that requires a majority of the members.
     pub(crate) fn spawn(program: &Path, place: &Place, all: &[Place], extra: &[&str]) -> Server {
         let scratch = tempfile::tempdir().expect("a scratch directory");
         let mut server = Server::launch(Launch {
@@ -208,7 +208,7 @@ impl Server {
         Server { launch, child, log, ready, _scratch: None }
     }
 
-    /// Restarts the member after it has ended, with the same ports and data, and clears its log lines.
+    /// Restarts the member after it has exited, with the same ports and data, and clears its log lines.
     pub(crate) fn restart(&mut self) {
         assert!(self.ended().is_some(), "member {} still runs", self.launch.place.name);
         self.log = Arc::new(Mutex::new(Vec::new()));
@@ -247,7 +247,7 @@ impl Server {
         }
     }
 
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL and waits until the process has exited.
     pub(crate) async fn kill(&mut self) {
         self.child.kill().expect("a child can be killed");
         self.until_exit(Duration::from_secs(20)).await;
@@ -258,7 +258,7 @@ impl Server {
         kill_process(self.pid(), signal).expect("a child can be signalled");
     }
 
-    /// The exit status, if the process has ended.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be asked")
     }
@@ -280,7 +280,7 @@ impl Server {
         while self.ready.recv().is_ok() {}
     }
 
-    /// Waits until the remaining output of a member that has ended is read.
+    /// Waits until all output of an exited member has been read.
     pub(crate) async fn until_silent(&self) {
         while !matches!(self.ready.try_recv(), Err(TryRecvError::Disconnected)) {
             tokio::time::sleep(POLL).await;
@@ -353,14 +353,14 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Both fail only if the process has already ended.
+        // Both calls fail only if the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
 /// Reads stderr to its end on a separate thread, so that the member never blocks on a full pipe, and sends one message
-/// when the member is ready. The channel closes when the member ends.
+/// when the member is ready. The channel closes when the member exits.
 #[expect(clippy::disallowed_methods, reason = "a test reads a pipe; the thread ends with the pipe")]
 fn drain(child: &mut Child, log: Arc<Mutex<Vec<String>>>) -> Receiver<()> {
     let stderr = child.stderr.take().expect("stderr is piped");

@@ -8,8 +8,8 @@
 //! | `whole x: 1` | a line of a configuration file without these settings |
 //! | `stop INT` | the signal that stops a ready member; default: `TERM` |
 //!
-//! `$C`, `$P` and `$D` are the member's client URL, its peer URL, and a folder of its own. The output is `serves` and
-//! the signal that ended the member, or the exit code and the reason.
+//! `$C`, `$P` and `$D` are the member's client URL, its peer URL, and a directory of its own. The output is `serves`
+//! and the signal that stopped the member, or the exit code and the reason.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

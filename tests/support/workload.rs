@@ -48,7 +48,7 @@ pub(crate) trait ClusterClient {
 
 /// A stream with one watcher; dropping it cancels the watcher.
 pub(crate) trait WatchStream {
-    /// The next response; `None` when the stream has ended or failed. Cancel safe: dropping the future loses no
+    /// The next response; `None` when the stream has ended or failed. Cancel-safe: dropping the future loses no
     /// response.
     async fn next(&mut self) -> Option<WatchResponse>;
 

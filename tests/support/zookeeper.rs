@@ -1,4 +1,4 @@
-//! A small ZooKeeper client for tests. It shows everything in the order of its arrival.
+//! A small ZooKeeper client for tests. It exposes replies and events in the order of their arrival.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind, Result};
@@ -109,7 +109,7 @@ async fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>> {
     tokio::time::timeout(TIMEOUT, read).await.expect("the server answers or closes")
 }
 
-/// The answer to a four-letter word.
+/// The reply to a four-letter word.
 pub(crate) async fn admin_word(address: &str, word: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("the member listens");
     stream.write_all(word.as_bytes()).await.expect("the member reads");

@@ -1,4 +1,4 @@
-//! Which module may import which, and which folders may name an external crate.
+//! Which module may import which, and which directories may name an external crate.
 
 use crate::Finding;
 use crate::source::paths_in;
@@ -42,7 +42,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("storage", &[]),
 ];
 
-/// Folders that may use gRPC.
+/// Directories that may use gRPC.
 const TONIC: &[&str] = &[
     "src/api/",
     "src/bootstrap/",
@@ -53,7 +53,7 @@ const TONIC: &[&str] = &[
     "crates/proto/",
 ];
 
-/// Crates that only some folders may name, so that a change of their interface stays there.
+/// Crates that only some directories may name, so that a change of their interface stays there.
 const CRATES: &[(&str, &[&str])] = &[
     ("openraft", &["src/raft/"]),
     ("openraft_macros", &["src/raft/"]),

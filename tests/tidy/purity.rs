@@ -1,4 +1,4 @@
-//! What code may not use where every member has to compute the same result from the log.
+//! What code may not use if every member has to compute the same result from the log.
 
 use crate::Finding;
 use crate::source::{paths_in, words};
@@ -17,7 +17,7 @@ const IMPURE_PACKAGES: &[&str] = &[
     "crates/wal/",     // threads and files
 ];
 
-/// Words that pure crates may not use: time, chance, hash order, tasks and log lines differ between members, and
+/// Words that pure crates may not use: time, randomness, hash order, tasks and log lines differ between members, and
 /// floating point may differ between machines.
 pub(crate) const IMPURE: &[&str] = &[
     "async",
@@ -36,7 +36,7 @@ pub(crate) const IMPURE: &[&str] = &[
 
 /// Exceptions in pure crates: where, which words, and why they cannot make members differ.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
-    // Redis's scores are floating point. Their functions come from `libm`, which is the same on every machine.
+    // Redis scores are floating point. Their functions come from `libm`, which is the same on every machine.
     ("crates/redis/src/", &["f32", "f64"]),
     // Numbers in the JSON of requests. Those in the log are decimals.
     ("crates/dynamodb/src/tape.rs", &["f64"]),

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Tests the web console of three members in a headless Chromium; see browser.js.
 #
-#   tests/interop/console/test.sh FOLDER      FOLDER has the program quorate
+#   tests/interop/console/test.sh DIR      DIR has the program quorate
 #
 # CHROMIUM names the browser if it is not in PATH. Screenshots are kept in CONSOLE_PICTURES, if that is set.
 set -euo pipefail
 
-programs=$(cd "${1:?the folder of the program quorate}" && pwd)
+programs=$(cd "${1:?the directory of the program quorate}" && pwd)
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$here/../members.sh"
 CHROMIUM=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || command -v google-chrome || true)}

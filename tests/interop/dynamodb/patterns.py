@@ -200,7 +200,7 @@ def vault():
 
 
 def sessions_and_caches():
-    """The session handler of AWS's SDK for PHP, and Laravel's cache."""
+    """The session handler of the AWS SDK for PHP, and Laravel's cache."""
     create("sessions", ("id", "S"))
     lock = dict(
         TableName="sessions",

@@ -1,4 +1,4 @@
-// AWS's SDK for JavaScript: tables, waiters, documents, transactions and pages.
+// The AWS SDK for JavaScript: tables, waiters, documents, transactions and pages.
 const assert = require('node:assert')
 const { DynamoDB, waitUntilTableExists, waitUntilTableNotExists } = require('@aws-sdk/client-dynamodb')
 const { DynamoDBDocument, paginateScan } = require('@aws-sdk/lib-dynamodb')

@@ -30,7 +30,7 @@ def iterator(kind, **where):
 
 
 def follow(at, count):
-    """Reads until there are `count` records. A member may be some milliseconds behind."""
+    """Reads until there are `count` records. A member may be a few milliseconds behind."""
     records, deadline = [], time.monotonic() + 30
     while len(records) < count:
         assert time.monotonic() < deadline, records

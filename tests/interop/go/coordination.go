@@ -124,7 +124,7 @@ func (r *run) elections() {
 	won := make(chan error, 1)
 	go func() { won <- second.Campaign(r.ctx, "two") }()
 	token := first.Rev()
-	// The end of the session ends its leadership.
+	// Closing the session gives up its leadership.
 	must(0, one.Close())
 	must(0, <-won)
 	r.check(second.Rev() > token, "tokens: %d after %d", second.Rev(), token)

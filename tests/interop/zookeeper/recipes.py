@@ -44,7 +44,7 @@ def work(number):
                 finally:
                     holders.remove(number)
         except KazooException:
-            # The write may have happened. The lock was given up, or will be when the session ends.
+            # The write may have happened. The lock was released, or will be when the session expires.
             doubtful.append(number)
             done += 1
     client.stop()

@@ -8,7 +8,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_FAULT_MINUTES` | total minutes, half with three members and half with five; by default some seconds |
+//! | `QUORATE_FAULT_MINUTES` | total minutes, half with three members and half with five; by default a few seconds |
 //! | `QUORATE_FAULTS` | only faults whose names contain one of these, as in `clock,full disk` |
 //! | `QUORATE_SEED` | the seed that a failed run printed: the same faults and clients, not the same moments |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
@@ -46,10 +46,10 @@ const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// How long a single fault that leaves a healthy majority may keep all clients from writing.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-/// How often the members are queried for a common hash while compactions go on.
+/// Maximum number of attempts to get a hash at the same revision from all members while compactions go on.
 const HASH_TRIES_MAX: usize = 50;
 
-/// Client numbers of this test, besides those of the workload.
+/// Client numbers for this test's own clients, distinct from those of the workload.
 const ALIVE_CLIENT: usize = 9_000;
 const BULK_CLIENT: usize = 9_900;
 

@@ -71,7 +71,7 @@ async fn count(server: &Server) -> i64 {
     kv.range(all).await.expect("it answers").into_inner().count
 }
 
-/// Pauses `server` and writes through `other`. Only this shows that the remaining members vote.
+/// Pauses `server` and writes through `other`, which proves that the remaining members vote.
 async fn serves_without(server: &Server, other: &Server, from: usize) {
     server.signal(Signal::STOP);
     let mut kv = kv(channel(other.endpoint(), TIMEOUT));
@@ -94,7 +94,7 @@ async fn until_ended(server: &mut Server) -> Option<i32> {
     }
 }
 
-/// `place` as listed by members that use the machine's host name.
+/// `addresses` with the machine's host name instead of its IP address.
 fn by_name(place: &Place) -> Place {
     let peer_url = place.peer_url.replace("127.0.0.1", "LOCALHOST");
     Place { peer_url, ..place.clone() }
@@ -182,7 +182,7 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let request = ReplaceRequest { id, peer_urls: vec![launch.place.peer_url.clone()] };
     let channel = channel(cluster.members[0].endpoint(), TIMEOUT);
     OperateClient::new(channel).replace(request).await.expect("it is replaced");
-    // The other members have a part of the election timeout to respond.
+    // Raises the election timeout, because the other members get only a fraction of it to respond.
     launch.extra.push("--election-timeout=10000".to_owned());
     let mut back = Server::launch(launch);
     back.until_ready().await;

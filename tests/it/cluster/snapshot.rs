@@ -20,7 +20,7 @@ use crate::support::load::{Clients, Load};
 use crate::support::server::{Server, program_under_test};
 use crate::support::{BUSY, number, seed};
 
-/// How much memory sender and receiver may need in addition, independent of the size of the state.
+/// The maximum memory growth of sender and receiver, whatever the size of the state.
 const GROWTH_BYTES_MAX: u64 = 200 << 20;
 
 /// Low limits, so that the log is purged and the member needs a snapshot. The value cache is small, because a member
@@ -118,7 +118,7 @@ impl Scene<'_> {
 
     /// Writes until the log no longer has the entries that the stopped member needs.
     async fn leave_behind(&self) {
-        // The log after the last snapshot is kept for this time.
+        // Waits out the time for which the log after the last snapshot is retained.
         tokio::time::sleep(limits::SNAPSHOT_CATCHUP_TIME).await;
         self.load.until_more(400, time_limit()).await;
         // Purging takes several rounds, each of which needs some entries and half a second.
@@ -266,7 +266,7 @@ async fn member_that_starts_with_a_snapshot_serves_soon() {
     assert!(took < Duration::from_secs(9), "ready after {took:?}:\n{}", member.recent_log());
 }
 
-/// A state above the size from which files are sent, while clients continue to write. The receiver must start again
+/// A state that is large enough is sent as files, while clients continue to write. The receiver must be able to restart
 /// from these files.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]

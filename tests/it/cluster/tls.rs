@@ -22,7 +22,7 @@ use crate::support::skip::oracle;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A member's place with `https` URLs.
+/// The addresses of a member, with `https` URLs.
 fn place(name: &str) -> Place {
     let Place { name, client_url, peer_url } = Place::free(name);
     let secure = |url: String| url.replace("http://", "https://");

@@ -1,4 +1,4 @@
-//! What earlier releases wrote, sent and offered keeps working.
+//! Compatibility with the data, messages and interfaces of earlier releases.
 
 mod interface;
 mod releases;

@@ -75,7 +75,7 @@ async fn start_as(member: &mut Server, release: &Release) {
     member.until_ready().await;
 }
 
-/// Switches the member `at` to `release` while it is the leader, which is the hardest moment.
+/// Makes the member `at` the leader, which is the hardest case, and switches it to `release`.
 async fn exchange(cluster: &mut Cluster, load: &Load, at: usize, release: &Release) {
     cluster.make_leader(at).await;
     load.until_more(200, TIMEOUT).await;
@@ -245,7 +245,8 @@ async fn change_and_compare(cluster: &Cluster) -> String {
     data
 }
 
-/// A cluster that an earlier release has restored is not new: the absent member may return with that release.
+/// A cluster that an earlier release has restored must not raise its feature level as a new cluster does: the absent
+/// member may return with that release.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn absent_member_holds_back_a_restored_cluster() {

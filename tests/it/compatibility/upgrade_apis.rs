@@ -43,7 +43,7 @@ const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 /// The wall clock at which the fixtures are written, 2100-01-01. Streams drop the records that are older than a day.
 const WRITTEN_AT_UNIX_MS: i64 = 4_102_444_800_000;
 
-/// Queries of Redis's keys, one for each type.
+/// Queries of Redis keys, one for each type.
 const REDIS_QUERIES: [&str; 9] = [
     "get text",
     "bitcount long",
@@ -219,7 +219,7 @@ impl<'m> Clients<'m> {
     }
 
     async fn describe_table(&mut self) -> String {
-        // Other reads may be stale, but not after this one.
+        // A consistent read first, so that the later reads are not stale.
         let items = self.call("Scan", json!({"TableName": "items", "ConsistentRead": true})).await;
         let query = json!({
             "TableName": "items",
@@ -272,7 +272,7 @@ async fn write_the_fixtures_of_a_release() {
     member.until_ready().await;
     let mut clients = Clients::new(&member).await;
     clients.fill().await;
-    // The first data are in the storage, and the last ones only in the log.
+    // Waits for a checkpoint, so that the earlier data is in the storage and the later data only in the log.
     let checkpoint = dir.join("member/state/state-1/CHECKPOINT");
     let before = fs::read(&checkpoint).ok();
     while fs::read(&checkpoint).ok() == before {

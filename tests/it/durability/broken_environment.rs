@@ -350,7 +350,7 @@ async fn second_process_on_the_same_data_is_refused() {
     write(&first, 0..1).await;
 }
 
-/// The process is stopped, not terminated: it still holds its lock, and the data directory must not be taken over.
+/// A paused process still holds its lock, so no other process may take over its data directory.
 #[tokio::test]
 async fn paused_process_keeps_its_data() {
     let home = Home::new(&[]);
@@ -643,7 +643,7 @@ async fn full_disk_reuses_old_segments_of_the_log() {
     assert_has(&server, count).await;
 }
 
-/// Operators learn from every source that the disk is full. Regression: they were advised to delete keys.
+/// Panics unless all that an operator sees names the full disk. Regression: the advice was to delete keys.
 async fn assert_names_the_full_disk(server: &Server) {
     let at = server.endpoint();
     let full = "the disk of alone is full: free some space on it";

@@ -110,7 +110,8 @@ async fn single_member_loses_nothing_when_killed() {
     survive_kills(1, clients).await;
 }
 
-/// Regression: a command that a follower had sent to the lost leader ended after seven seconds, with an unknown result.
+/// Regression: a command that a follower had forwarded to a failed leader timed out after seven seconds, with an
+/// unknown result.
 #[tokio::test]
 async fn put_through_a_follower_outlives_the_leader() {
     let cluster = Cluster::start(&program_under_test(), 3);

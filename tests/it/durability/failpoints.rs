@@ -75,7 +75,7 @@ mod crashes {
     use crate::support::server::{Launch, Place};
     use crate::support::{number, seed};
 
-    /// SIGABRT, which ends a process that aborts.
+    /// The number of SIGABRT.
     const ABORTED: i32 = 6;
 
     /// Leases granted in [`Scenario::Leases`].
@@ -348,7 +348,7 @@ mod crashes {
         }
     }
 
-    /// Leaves the member's storage with a snapshot of its metadata, but without the log that follows the snapshot.
+    /// Leaves the storage with a snapshot of its metadata, but without the metadata log that follows that snapshot.
     async fn between_logs(stage: &mut Stage) {
         let first_flush = Failpoint {
             name: "state_before_flush",

@@ -1,4 +1,4 @@
-//! No acknowledged write is lost with a process, a disk or the power.
+//! No acknowledged write is lost in a crash, a disk failure or a power loss.
 
 pub(crate) mod broken_environment;
 mod crash;

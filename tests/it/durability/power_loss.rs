@@ -334,7 +334,8 @@ fn storage_is_a_prefix_after_power_loss() {
         checkpoint = last_said(&said, "checkpoint").unwrap_or(checkpoint);
         disk.cut(Loss::draw(&mut rng), &mut rng);
     }
-    // On a busy machine, the store may have been killed before it was open each time. This start has enough time.
+    // On a busy machine, every earlier run may have been killed before the store was open. This run is given enough
+    // time.
     let said = run_small_store(&root, 1);
     let last = last_said(&said, "opened");
     assert!(last >= Some(checkpoint), "{last:?} after checkpoint {checkpoint}: {said}");
@@ -376,7 +377,7 @@ fn data_of_a_failed_state_flush_is_not_used() {
             Ok(volume) => volume,
             Err(why) => return skip(&format!("it needs root and a loop device: {why}")),
         };
-        // The directories of the store are metadata, which the file system cannot afford to lose.
+        // Creates the store's directories before the disk fills up: the file system cannot survive losing metadata.
         drop(SledBackend::open(volume.place().join("store"), SledOptions::default()).unwrap());
         volume.limit(room_kib).unwrap();
         let said = run_small_store(volume.place(), usize::MAX);
@@ -426,7 +427,7 @@ fn a_small_program() {
             fs::File::open(&root).unwrap().sync_all().unwrap();
         }
     }
-    // Without the rename there is a moment, here the last one, at which neither text exists.
+    // Without an atomic rename, there is a moment at which neither text exists. Here it is the program's last.
     if is(Forgets::Rename) {
         let mut file = fs::File::create(root.join("text")).unwrap();
         file.write_all(&small_text(SMALL_TEXTS + 1)).unwrap();

@@ -1,5 +1,5 @@
 //! Authentication and authorization on whole members. `scripts/conformance/auth` covers what each user may do; these
-//! tests cover what it cannot show with one connection to one member.
+//! tests cover what the scripts cannot show with one connection to one member.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicI8, AtomicU64, Ordering::SeqCst};
@@ -285,8 +285,8 @@ async fn logout_of_the_console_invalidates_its_token() {
     assert_eq!(refused.message(), "etcdserver: invalid auth token");
 }
 
-/// Regression: keep-alives that arrived together were refused together, so one lease that a client may not renew let
-/// its other leases expire.
+/// Regression: keep-alives that arrived together were refused together. If a client had no permission to renew one
+/// lease, its other leases expired.
 #[tokio::test]
 async fn a_refused_keep_alive_stops_none_before_it() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);

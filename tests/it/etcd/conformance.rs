@@ -9,7 +9,7 @@
 //! | `QUORATE_TEST_SERVER` | the binary to start instead of our own |
 //! | `ETCD_ENDPOINT` | a running etcd that may be written to |
 //! | `ETCD_SERVER` | an etcd binary to start, if there is no `ETCD_ENDPOINT` |
-//! | `UPDATE_GOLDENFILES=1` | record the answers of the etcd |
+//! | `UPDATE_GOLDENFILES=1` | record the responses of the etcd |
 //! | `QUORATE_TOPIC` | only scripts with this in their paths |
 
 use std::env;

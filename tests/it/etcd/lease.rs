@@ -145,7 +145,7 @@ async fn leases_work_through_every_member() {
         until_gone(endpoint, &format!("{at}/x"), 1).await;
         assert_eq!(count(endpoint, &format!("{at}/y")).await.map(|seen| seen.0), Some(0));
     }
-    // The list is that of the member's own state, which may lag behind the members that were read last.
+    // A linearizable read first: the list comes from the member's local state, which may lag behind the other members.
     kv(channel(&endpoints[0], DEADLINE)).range(client::get("x")).await.expect("a read");
     let listed = leases(&endpoints[0]).lease_leases(LeaseLeasesRequest {}).await;
     let listed = listed.expect("a list").into_inner().leases;
@@ -290,7 +290,7 @@ async fn put_until(endpoint: &str, writer: usize, done: &Cell<bool>) -> Latencie
 }
 
 /// The 99th percentile of the latencies of puts that began in a time span, and the number of these puts. With few puts
-/// it is the slowest one, and with none 0.
+/// the percentile is the maximum, and with none it is 0.
 fn p99(latencies: &Latencies, from: Instant, to: Instant) -> (Duration, usize) {
     let in_span = latencies.iter().filter(|(began, _)| (from..to).contains(began));
     let mut in_span: Vec<Duration> = in_span.map(|(_, latency)| *latency).collect();
@@ -350,7 +350,7 @@ async fn many_expiring_leases_do_not_delay_puts() {
     };
     let (latencies, (first, last)) = tokio::join!(writers, storm);
     let latencies = latencies.concat();
-    // The expiry is observed slightly after it begins.
+    // Starts the span earlier, because polling observes the expiry slightly late.
     let first = first - 3 * POLL;
     let (quiet, quiet_puts) = p99(&latencies, renewed, first);
     let (stormy, stormy_puts) = p99(&latencies, first, last);
@@ -360,7 +360,7 @@ async fn many_expiring_leases_do_not_delay_puts() {
         last - first
     );
     // On a busy machine other processes affect latencies, so without QUORATE_STRICT the test only requires that all
-    // leases end and puts go on.
+    // leases expire and puts go on.
     if number("QUORATE_STRICT", 0) == 1 {
         assert!(quiet_puts.min(stormy_puts) > 100, "too few puts to compare");
         let late = (last - renewed).saturating_sub(Duration::from_secs(ttl as u64));

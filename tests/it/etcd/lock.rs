@@ -151,7 +151,7 @@ async fn canceled_waiter_wakes_no_other_early() {
     };
     assert_eq!(second.key, key(name, leases[1]));
     until_waiting(&at, (name, 2), &mut last).await;
-    // The end of the holder's lease releases the lock like an unlock.
+    // Revoking the holder's lease releases the lock like an unlock.
     let revoke = LeaseRevokeRequest { id: leases[1] };
     LeaseClient::new(at.clone()).lease_revoke(revoke).await.expect("a revoke");
     assert_eq!(last.next().await.unwrap().expect("a lock").key, key(name, leases[3]));

@@ -66,7 +66,7 @@ async fn first_refusal_comes_with_the_alarm() {
     let mut kv = kv(channel(server.endpoint(), DEADLINE));
     let mut random = fastrand::Rng::with_seed(1);
     for key in 0.. {
-        // It compresses to half of its size, so the estimate is too high.
+        // The value compresses to half its size, so the estimate is too high.
         let value: Vec<u8> = (0..100_000).map(|_| random.u8(..16)).collect();
         if let Err(status) = kv.put(put(key.to_string(), value)).await {
             assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
@@ -143,7 +143,7 @@ async fn defragmentation_answers_while_a_compaction_runs() {
     drop(unread);
 }
 
-/// Regression: the keys of Redis's clients raised the NOSPACE alarm for etcd's, and deleting etcd's keys did not help.
+/// Regression: Redis keys raised the NOSPACE alarm for etcd clients, and deleting etcd keys did not help.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn keys_of_redis_do_not_use_up_the_quota() {
@@ -158,7 +158,7 @@ async fn keys_of_redis_do_not_use_up_the_quota() {
         assert_eq!(redis.call_bytes(&[b"set", key.as_bytes(), &value]).await.unwrap(), "+OK");
     }
     let mut operator = maintenance(channel(server.endpoint(), DEADLINE));
-    // Afterwards everything is on disk, and the size is exact.
+    // Defragments, so that everything is on disk and the size is exact.
     operator.defragment(DefragmentRequest {}).await.unwrap();
     let status = operator.status(StatusRequest {}).await.unwrap().into_inner();
     assert!(status.db_size < VALUE as i64, "{} bytes count", status.db_size);
@@ -166,8 +166,8 @@ async fn keys_of_redis_do_not_use_up_the_quota() {
     kv(channel(server.endpoint(), DEADLINE)).put(put("x", "y")).await.expect("there is room");
 }
 
-/// Regression: the uncompressed size of DynamoDB's items was subtracted from the size of the compressed files, so
-/// etcd's keys could exceed the quota by as much.
+/// Regression: the uncompressed size of DynamoDB items was subtracted from the size of the compressed files, so etcd
+/// keys could exceed the quota by the difference.
 #[tokio::test]
 async fn items_of_dynamodb_do_not_change_the_size() {
     let flags = ["--quorate-dynamodb-urls=http://127.0.0.1:0"];
@@ -191,7 +191,7 @@ async fn items_of_dynamodb_do_not_change_the_size() {
     assert!((VALUE..2 * VALUE).contains(&(size as usize)), "{size} bytes count");
 }
 
-/// Regression: when etcd's keys had used up the quota, ZooKeeper's locks and elections stopped.
+/// Regression: when etcd keys had used up the quota, ZooKeeper locks and elections stopped.
 #[tokio::test]
 async fn znodes_do_not_depend_on_the_quota() {
     let flags =
@@ -209,7 +209,7 @@ async fn znodes_do_not_depend_on_the_quota() {
     client.call(set_data("/a", &vec![0; VALUE])).await.unwrap();
 }
 
-/// Regression: a ZooKeeper client without a login raised the NOSPACE alarm for etcd's clients.
+/// Regression: a ZooKeeper client without a login raised the NOSPACE alarm for etcd clients.
 #[tokio::test]
 async fn znodes_have_a_quota_of_their_own_which_is_etcds_by_default() {
     let quota = format!("--quota-backend-bytes={}", 4 * VALUE);

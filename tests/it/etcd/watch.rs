@@ -186,7 +186,7 @@ async fn many_watchers_on_one_stream_and_on_every_member() {
     for endpoint in &endpoints {
         let mut watch = Watch::open(endpoint);
         for number in 0..1000 {
-            // Half of them match.
+            // Half of the keys match the watcher.
             let key = if number % 2 == 0 { "hit".to_owned() } else { format!("miss{number}") };
             begin(&mut watch, create(&key, "", 0)).await;
         }

@@ -1,6 +1,6 @@
-//! Damages the segments of the log. The log must either be refused, or open with exactly the records written up to some
-//! point. It must be refused if an intact later record shows that more records were durable, or if the marker of the
-//! newest segment does, which exists from format 2 on.
+//! Damages the segments of the log. The log must either be refused, or open with an exact prefix of the records. It
+//! must be refused if there is evidence that more records were durable: an intact later record or, from format 2 on,
+//! the marker of the newest segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ fn options(disk: &SimDisk) -> Options {
 /// An undamaged log of several segments with records of every kind. It starts in format `first` and switches to the
 /// newest format before the batch `newer_from`.
 fn pristine(first: u32, newer_from: u64) -> Files {
-    // The log draws salts at random. A saved input is reproducible only with the same ones.
+    // Seeds the generator of the log's salts, so that a saved input is reproducible.
     fastrand::seed(7);
     let disk = SimDisk::new();
     let wal = Wal::open(&Options { format: first, ..options(&disk) }, |_| Ok(())).unwrap();

@@ -376,7 +376,7 @@ fn fuzz_peer_messages() {
             inputs = 0;
         }
         if inputs.is_multiple_of(256) {
-            // After a vote for a high term, the member refuses the messages of this test, so a new one takes over.
+            // Replaces the member: after a vote for a high term, it refuses the messages of this test.
             runtime.block_on(victim.server.kill());
             victim = Victim::new(&runtime, cluster.clone());
         }

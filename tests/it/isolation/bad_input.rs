@@ -277,7 +277,7 @@ async fn clients_cannot_use_up_file_descriptors() {
     let mut streams = Vec::new();
     for _ in 0..2 * DESCRIPTORS {
         let mut stream = connect(&server).await;
-        // An idle connection would be closed by the member.
+        // Sends the preface, or the member would close the connection as idle.
         stream.write_all(&greeting()).await.ok();
         streams.push(stream);
     }

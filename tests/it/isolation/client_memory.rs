@@ -1,5 +1,5 @@
-//! The account of clients' memory on a whole member: no client of any API can use up the memory or the connections, and
-//! small clients carry on meanwhile.
+//! Accounting of client memory on a real member: no client of any API can exhaust the memory or the connections, and
+//! small clients are served meanwhile.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -87,7 +87,8 @@ impl SmallClients {
     }
 }
 
-/// Checks a member while `requests` asks for 400 MB and reads nothing. `smaller` needs some of that memory.
+/// Checks that memory stays bounded while `requests` asks for 400 MB and reads nothing. `smaller` is a request that
+/// needs some of that memory and must still complete.
 async fn assert_bounded<T>(
     member: &Server,
     requests: impl Future<Output = T>,
@@ -243,7 +244,7 @@ async fn unread_dynamodb_responses_are_bounded() {
     assert_bounded(&member, send_unread(&at, &request, UNREAD), smaller).await;
 }
 
-/// Together the responses exceed the limit, and one of them does so alone.
+/// The responses together exceed the limit, and so does the largest one alone.
 #[tokio::test]
 async fn clients_that_read_get_all_responses() {
     let (member, all) = start_with_keys().await;
@@ -258,7 +259,7 @@ async fn clients_that_read_get_all_responses() {
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
-/// Each client takes 500 kB with a request, until it is disconnected.
+/// Each client makes the member hold 500 kB more with every request, until it is disconnected.
 #[tokio::test]
 async fn largest_consumer_is_disconnected() {
     const REQUESTS_MAX: usize = 100;
@@ -296,7 +297,7 @@ async fn largest_consumer_is_disconnected() {
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
-/// The streams queue events of the past that no other stream needs any more.
+/// The streams queue past events, which they share with no other stream.
 #[tokio::test]
 async fn watch_streams_that_are_not_read_are_bounded() {
     let member = start();
@@ -327,7 +328,7 @@ async fn evicted_client_is_no_longer_blocked() {
 /// Regression: idle clients of ZooKeeper or DynamoDB took all file descriptors.
 #[tokio::test]
 async fn idle_clients_leave_file_descriptors_to_other_apis() {
-    /// Of 1,000 descriptors, 750 are for connections. DynamoDB's clients get half of these.
+    /// Of 1,000 descriptors, 750 are for connections. DynamoDB clients get half of these.
     const ADMITTED: usize = 375;
     let scratch = tempfile::tempdir().unwrap();
     let mut member = Server::launch(Launch {

@@ -23,10 +23,10 @@ use crate::support::zookeeper::{self, ZooKeeper};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The interval at which a test looks whether there is space again.
+/// Poll interval while waiting for free space.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Of a disk, 16 MiB are the reserve, and the log needs two segments.
+/// The size of a disk, which must hold the 16 MiB reserve and two log segments.
 const DISK_MIB: usize = 36;
 const FLAGS: [&str; 4] = [
     "--quorate-wal-segment-bytes=2097152",
@@ -166,7 +166,8 @@ impl Api {
         }
     }
 
-    /// Writes values from `first` on until there are `end_min` and one is refused. Returns the number of that one.
+    /// Writes values from number `first` on, and returns the number of the first one that is refused. Refusals below
+    /// `end_min` are retried.
     async fn fill(self, member: &Server, first: usize, end_min: usize) -> usize {
         let deadline = clock::now() + TIMEOUT;
         let mut number = first;
@@ -181,7 +182,7 @@ impl Api {
     }
 }
 
-/// Regression: the members exited while they returned the space, and could not start again.
+/// Regression: the members exited while they reclaimed the space, and could not start again.
 async fn deleting_frees_a_full_disk(api: Api, members: usize) {
     let Some(mut cluster) = SmallCluster::start(members).await else { return };
     let mut dynamodb = DynamoDb::to(&cluster.members[0]).await;
@@ -192,7 +193,7 @@ async fn deleting_frees_a_full_disk(api: Api, members: usize) {
     for member in &cluster.members {
         until_healthy(member).await;
     }
-    // These fit only if the space was returned.
+    // These values fit only if the space was reclaimed.
     api.fill(&cluster.members[0], count, count + VALUES_MIN * 3 / 5).await;
     cluster.restart().await;
 }
@@ -210,7 +211,7 @@ async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
     }
 }
 
-/// Regression: it was acknowledged, and then ended every member.
+/// Regression: such a write was acknowledged, and then made every member exit.
 #[tokio::test]
 async fn write_larger_than_the_free_space_is_refused() {
     let Some(cluster) = SmallCluster::start(1).await else { return };
@@ -255,7 +256,7 @@ async fn start_on_a_full_disk_waits_for_space() {
     let member = &mut cluster.members[0];
     assert!(Api::Redis.write(member, 0).await);
     member.kill().await;
-    // The member would give up its spare file, and start with that space.
+    // Removes the spare file, or the member would free it and start with that space.
     for file in files_below(&member.launched().data_dir) {
         if file.extension().is_some_and(|extension| extension == "spare") {
             fs::remove_file(file).unwrap();

@@ -1,5 +1,5 @@
 //! Keep-alives and pings do not wait for the state, and an unhealthy member sends its clients elsewhere. The simulation
-//! (`sim/scenarios/liveness.rs`) covers the times; these tests cover the front ends.
+//! (`sim/scenarios/liveness.rs`) covers the timing; these tests cover the front ends.
 
 use std::process::Command;
 use std::time::Duration;
@@ -31,7 +31,7 @@ const FLAGS: [&str; 5] = [
 /// The number of commands in a script that takes a few seconds.
 const SCRIPT_CALLS: u32 = if cfg!(debug_assertions) { 400_000 } else { 4_000_000 };
 
-/// Waits until `member` has committed an entry that it takes long to apply.
+/// Waits until `member` has committed an entry that takes long to apply.
 async fn until_busy(member: &Server) {
     let mut lagging = 0;
     while lagging < 10 {
@@ -40,7 +40,7 @@ async fn until_busy(member: &Server) {
     }
 }
 
-/// Regression: both waited for the script, so clients gave up their locks.
+/// Regression: keep-alives and pings waited for the script, so clients gave up their locks.
 #[tokio::test]
 async fn keep_alives_and_pings_are_answered_during_a_script() {
     let member = Server::start_alone_with(&program_under_test(), &FLAGS);
@@ -88,7 +88,7 @@ async fn keep_alives_and_pings_are_answered_during_a_script() {
     assert!(session.call(zookeeper::exists("/delayed", false)).await.is_ok(), "no second reply");
 }
 
-/// Regression: it kept its Redis clients, and named itself as the master.
+/// Regression: a partitioned member kept its Redis clients, and named itself as the master.
 #[tokio::test]
 async fn member_that_is_cut_off_sends_redis_clients_elsewhere() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &FLAGS);

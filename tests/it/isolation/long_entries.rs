@@ -82,7 +82,7 @@ async fn script_may_take_longer_than_the_election_timeout() {
     assert_eq!(terms(&cluster).await, before, "no other leader was elected");
 }
 
-/// Takes more steps than an entry has.
+/// A script that exceeds the step budget of one entry.
 const SLOW_SCRIPT: &str = "eval \"for i=1,1e7 do end return redis.call('incr','n')\" 0\r\n";
 
 /// Regression: a hundred slow scripts shared an entry, and other clients waited for all of them.

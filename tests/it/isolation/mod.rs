@@ -1,4 +1,4 @@
-//! No client can stop the cluster, or cost another client its lock.
+//! No client can stop the cluster, or make another client lose its lock.
 
 mod bad_input;
 mod client_memory;

@@ -103,7 +103,7 @@ async fn backup_is_restored_to_three_members() {
     kv.put(put("new", "1")).await.expect("a write");
     let compacted = kv.range(RangeRequest { revision: 249, ..get("new") }).await.unwrap_err();
     assert_eq!(compacted.code(), Code::OutOfRange);
-    // Restarted with the same flags, which do not match the membership it has by now.
+    // Restarts the member with the same flags, which no longer match its membership.
     members[0].kill().await;
     members[0].restart();
     members[0].until_ready().await;
@@ -274,7 +274,7 @@ async fn backups_are_current() {
     assert!(!refused.status.success(), "{refused:?}");
 }
 
-/// Clients that remember a later revision than the backup's would otherwise wait for it forever.
+/// Without a revision bump, clients that remember a later revision than the backup's would wait for it forever.
 #[tokio::test]
 async fn revisions_can_be_skipped() {
     let scratch = TempDir::new().unwrap();
@@ -324,7 +324,7 @@ async fn snapshot_status_describes_the_file() {
                 output(Command::new(&etcdutl).args([format, "snapshot", "status"]).arg(&file));
             let theirs = String::from_utf8(theirs.stdout).unwrap();
             assert_eq!(ours(&[format, "snapshot", "status"]), theirs);
-            // etcdutl writes to the file that it hashes.
+            // Uses a copy, because etcdutl writes to the file that it hashes.
             let copy = file.with_extension("copy");
             std::fs::copy(&file, &copy).unwrap();
             let theirs = output(Command::new(&etcdutl).args([format, "hashkv"]).arg(&copy));

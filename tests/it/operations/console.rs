@@ -11,7 +11,7 @@ use crate::support::server::{Server, program_under_test};
 
 const RANGE: &str = r#"{"key":"Zm9v"}"#;
 
-/// The response to a POST of `body` with the header lines `fields`: its status, head and body.
+/// The response to a POST of `body` with the header lines `fields`: its status, headers and body.
 async fn post(endpoint: &str, path: &str, fields: &str, body: &str) -> (u16, String, String) {
     let address = endpoint.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).await.unwrap();

@@ -223,7 +223,7 @@ fn get_with_watch_prints_later_changes() {
     assert_eq!(refused.status.code(), Some(128));
 }
 
-/// Regression: a further watcher used the token of the first one, and was refused if it had ended.
+/// Regression: a later watcher reused the token of the first one, and was refused if that token was no longer valid.
 #[test]
 fn further_watchers_log_in_again() {
     let ctl = Ctl::start();
@@ -236,14 +236,14 @@ fn further_watchers_log_in_again() {
     let mut input = watch.process.stdin.take().unwrap();
     writeln!(input, "watch a --rev=1").unwrap();
     assert_eq!(watch.lines(3), "PUT\na\nfirst\n");
-    // This ends all tokens.
+    // Disabling auth invalidates all tokens.
     ctl.run(&["--user=root:pw", "auth", "disable"]);
     ctl.run(&["auth", "enable"]);
     writeln!(input, "watch b --rev=1").unwrap();
     assert_eq!(watch.lines(3), "PUT\nb\nsecond\n");
 }
 
-/// Regression: it waited forever.
+/// Regression: the command waited forever.
 #[test]
 fn replacement_fails_if_the_new_member_is_removed() {
     let ctl = Ctl::start();

@@ -55,7 +55,7 @@ fn demo_has_three_members_and_cleans_up() {
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "the data are deleted");
 }
 
-/// Regression: it reported that a member did not start.
+/// Regression: the demo reported that a member did not start.
 #[test]
 fn demo_can_be_stopped_while_it_starts() {
     let _alone = DEMO.lock();
@@ -369,7 +369,7 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
     source.try_call("DEL l").await.unwrap();
     assert!(run(&["--overwrite"]).status.success());
     assert_eq!(target.try_call("EXISTS l").await.unwrap(), ":0");
-    // The zero before the port makes the addresses differ.
+    // A leading zero in the port gives the same server a second address.
     let (from, to) = (format!("--from=redis://{to}"), to.replace(':', ":0"));
     let mut to_itself = Command::new(quoratectl());
     to_itself.args(["migrate", "--overwrite", &from, &format!("--to=redis://{to}")]);

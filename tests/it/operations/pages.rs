@@ -193,7 +193,7 @@ async fn new_member_is_alive_before_the_others() {
 }
 
 /// Regression: connections stayed open after the start, and their first request got the response of a member that is
-/// starting. HTTP/1 responses did not announce that their connection ends.
+/// starting. HTTP/1 responses did not announce that the connection would be closed.
 #[tokio::test]
 async fn connections_end_when_the_member_has_started() {
     /// The connection preface of HTTP/2, which ends with an empty SETTINGS frame.

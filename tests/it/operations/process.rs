@@ -22,8 +22,8 @@ use crate::support::skip::skip;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Regression: log rotation and some supervisors send these signals. Each ended the member immediately, and its clients
-/// had to wait for an election.
+/// Regression: log rotation and some supervisors send these signals. Each killed the member immediately, and its
+/// clients had to wait for an election.
 #[tokio::test]
 async fn signals_cause_a_graceful_shutdown_or_are_ignored() {
     let mut server = Server::start_alone(&program_under_test());
@@ -129,7 +129,7 @@ async fn graceful_shutdown_completes_writes_in_progress() {
     }
 }
 
-/// Regression: a signal in the first milliseconds ended the process, also because it re-executes itself once.
+/// Regression: a signal in the first milliseconds killed the process, partly because it re-executes itself once.
 #[tokio::test]
 async fn early_signals_are_ignored() {
     let scratch = tempfile::tempdir().unwrap();
@@ -137,7 +137,7 @@ async fn early_signals_are_ignored() {
     let mut server = Server::launch(launch);
     let process = server.process_id().to_string();
     let is_in = |mask| signals(&process, mask) >> (Signal::USR1.as_raw() - 1) & 1 == 1;
-    // Before the program runs, a signal always ends the process.
+    // Waits until the program blocks or catches the signal. Before that, the signal always kills the process.
     while !is_in("SigBlk:") && !is_in("SigCgt:") {
         assert!(server.ended().is_none(), "{}", server.recent_log());
     }

@@ -200,8 +200,8 @@ fn happened(event: &str) -> String {
             )
         }
         Some(("only", "m1")) => {
-            // The other members never existed. As with the settings of the package, m1 advertises `localhost`. It
-            // listens at its address nevertheless, because all machines share the ports of 127.0.0.1.
+            // The other members never existed. As with the settings of the package, m1 advertises `localhost`. It still
+            // listens on its own address, because all machines share the ports of 127.0.0.1.
             "for m in m1 m2 m3; do MACHINE=$m systemctl disable --now quorate; rm -rf \"$LAB/$m/var/lib/quorate/data\"; done
              settings=$LAB/m1/etc/default/quorate
              sed -i '/INITIAL\\|ADVERTISE/d' \"$settings\"
@@ -272,7 +272,7 @@ fn run(title: &str) {
 #[test]
 fn every_chapter_has_a_test() {
     let tested = include_str!("runbook.rs");
-    // `crashing_entry.rs` follows the chapter that has steps instead of commands.
+    // One chapter has no commands; `tests/it/durability/crashing_entry.rs` tests its steps.
     for (title, _) in chapters().filter(|(_, text)| text.contains("```sh")) {
         assert!(tested.contains(&format!("run(\"{title}\")")) || title == SET_UP, "{title}");
     }

@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `ETCD_SERVER` | an etcd to start; without it only the fixtures are read |
 //!
-//! `fixtures/etcd-3.7` is the data directory of a killed etcd, some of whose last writes are only in its log.
-//! `QUORATE_BLESS=1` recreates it with `ETCD_SERVER`. `fixtures/etcd-3.4` is that of an etcd 3.4.23 with the flags
-//! `--enable-v2 --backend-batch-interval=1h`, with keys of both APIs, users and roles. Its last key, its last user and
-//! a learner are only in its log. `fixtures/etcd-3.4-full` is that of an etcd 3.4.23 that was killed while the alarm
-//! NOSPACE was active. Its log ends with writes that it refused.
+//! `fixtures/etcd-3.7` is the data directory of a killed etcd, some of whose last writes are only in its log. If it is
+//! missing, `QUORATE_BLESS=1` creates it with `ETCD_SERVER`. `fixtures/etcd-3.4` is that of an etcd 3.4.23 with the
+//! flags `--enable-v2 --backend-batch-interval=1h`, with keys of both APIs, users and roles. Its last key, its last
+//! user and a learner are only in its log. `fixtures/etcd-3.4-full` is that of an etcd 3.4.23 that was killed while the
+//! NOSPACE alarm was active. Its log ends with writes that it refused.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -384,8 +384,8 @@ async fn failed_takeover_leaves_etcd_unchanged() {
     assert_eq!(hash(&member).await, EXPECTED);
 }
 
-/// Release 0.2.0 moved the files before the takeover. A directory that it left in this state, because it was killed or
-/// refused the files, is taken over.
+/// Release 0.2.0 moved etcd's files before the takeover. If it was then killed or refused the files, this release still
+/// takes over the directory.
 #[tokio::test]
 async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     let scratch = TempDir::new().unwrap();

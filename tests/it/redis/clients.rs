@@ -280,7 +280,7 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
         let line = monitor.read().await.unwrap();
         assert!(line.contains(command), "{command}: {line}");
     }
-    // As in Redis: each command of a script follows the script, with the database that it has selected.
+    // As in Redis: the script is shown first, then each of its commands with the database that it has selected.
     let script = "eval \"redis.call('select',2) redis.call('set','it','1') return redis.pcall('nothing')\" 0";
     client
         .send(&format!(
@@ -320,11 +320,12 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
     let cut = format!(" rpush many{} ... (11 more arguments) ", &words[..2 * 29]);
     assert!(slow.contains(&cut), "{slow}");
     assert!(slow.contains(" set slow 1 ") && slow.contains(" ping "), "{slow}");
-    // Checking a password is slow, so attempts to log in would displace all other commands.
+    // Logins are not logged: checking a password is slow, so they would displace all other commands.
     assert!(!slow.contains(" auth ") && !slow.contains(" hello "), "{slow}");
 }
 
-/// Regression: a transaction was one entry, a pipeline only its first command, and the commands of scripts were missing.
+/// Regression: the slow log showed a transaction as one entry, only the first command of a pipeline, and no commands of
+/// scripts.
 async fn slowlog_shows_every_command(client: &mut Redis) {
     client.call("config set slowlog-log-slower-than 0").await;
     client.call("slowlog reset").await;
@@ -350,7 +351,7 @@ async fn slowlog_shows_every_command(client: &mut Redis) {
     client.call("config set slowlog-log-slower-than 10000").await;
 }
 
-/// Regression: CLIENT LIST, INFO and errors had only the name of the command.
+/// Regression: CLIENT LIST, INFO and errors named the command without its subcommand.
 async fn subcommands_are_named(member: &Server, client: &mut Redis) {
     let list = client.call("client list").await;
     assert!(list.contains(" cmd=client|list "), "{list}");
@@ -419,7 +420,7 @@ async fn info_has_what_tools_read(client: &mut Redis) {
     assert_eq!(client.call("command getkeys zunion 0 x").await, refusal);
 }
 
-/// Regression: the event of a missed key was never published.
+/// Regression: the `keymiss` event was never published.
 async fn misses_are_published(member: &Server, client: &mut Redis) {
     client.call("config set notify-keyspace-events Em").await;
     let mut listener = Redis::to(member).await;

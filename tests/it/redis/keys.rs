@@ -315,7 +315,8 @@ async fn full_memory_evicts_unread_keys() {
             let value = reader.call(&format!("get read:{number}")).await;
             assert_eq!(value.len(), 1000, "round {round}: {number} is read all the time");
         }
-        // Waits until the leader has made room. This member has applied the new keys; others may lag behind.
+        // Adds keys and waits until the leader has made room. Polls the member that took the write, since others may
+        // lag behind.
         assert_eq!(clients[1].call(&format!("eval \"{fill}\" 1 round{round}:")).await, "$-1");
         let has_room =
             async { while info(&mut clients[1], "used_memory").await > BYTES_MAX / 16 * 15 {} };
@@ -346,7 +347,7 @@ async fn keys_survive_a_kill_and_a_backup() {
     let file = dir.path().join("snapshot.db");
     std::fs::write(&file, save(member.endpoint()).await).unwrap();
     if let Some(etcdutl) = oracle("ETCDUTL") {
-        // The snapshot contains data that etcd has no place for; etcdutl ignores it.
+        // The snapshot contains data that etcd does not know; etcdutl ignores it.
         output(Command::new(etcdutl).args(["snapshot", "status"]).arg(&file));
     }
     let restored = dir.path().join("restored");

@@ -49,7 +49,7 @@ async fn subscriber_that_reads_nothing_is_disconnected() {
     assert!(count >= 30 * 4, "disconnected after {count} messages");
 }
 
-/// Regression: each channel took time in proportion to the earlier ones, and blocked the worker thread.
+/// Regression: each subscription took time in proportion to the number of earlier ones, and blocked the worker thread.
 #[tokio::test]
 async fn many_subscriptions_take_linear_time() {
     const CHANNELS: usize = 60_000;
@@ -178,8 +178,8 @@ async fn silent_clients_leave_file_descriptors_to_other_protocols() {
     member.until_line("maxclients is reduced", TIMEOUT).await;
 }
 
-/// Regression: WAIT in MULTI waited for members that do not exist, and the size of a transaction did not include what
-/// each command and each watched key takes besides its text.
+/// Regression: WAIT in MULTI waited for members that do not exist, and the size of a transaction did not include the
+/// overhead of each command and watched key.
 #[tokio::test]
 async fn transactions_neither_wait_nor_grow_without_limit() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -273,8 +273,8 @@ async fn xread_returns_although_it_began_without_a_leader() {
     assert!(reply.is_err() || reply.as_ref().is_ok_and(|it| it.starts_with('-')), "{reply:?}");
 }
 
-/// Regression: the later message overtook the earlier one on other members, because the index that it carried did not
-/// include the transaction.
+/// Regression: on other members, a later message overtook one published in a transaction, because the log index that it
+/// carried was lower than that of the transaction.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn messages_of_a_client_arrive_in_order_on_other_members() {

@@ -1,4 +1,4 @@
-//! What commands of a Redis client change about its connection and about the member, compared with Redis 7.2.
+//! Redis commands that change the state of the connection or of the member, compared with Redis 7.2.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use crate::support::server::{Server, program_under_test};
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Regression: messages had the form of MONITOR's lines, so that one with line ends became several replies.
+/// Regression: messages were encoded like MONITOR lines, so one that contained line breaks became several replies.
 #[tokio::test]
 async fn messages_keep_their_form_while_monitor_is_used() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
     let mut client = Redis::to(&member).await;
     let mut publisher = Redis::to(&member).await;
     assert_eq!(client.call("monitor").await, "+OK");
-    // The channel without a name is that of MONITOR itself.
+    // MONITOR uses the channel with the empty name internally.
     client.send("subscribe news \"\"\r\n").await;
     let mut received = Vec::new();
     for _ in 0..3 {
@@ -33,7 +33,7 @@ async fn messages_keep_their_form_while_monitor_is_used() {
         assert!(line.ends_with(&format!(r#""publish" "{channel}" "a\r\n+OK\r\n:5""#)), "{line}");
         assert_eq!(message, format!("message {channel} a\r\n+OK\r\n:5"));
     }
-    // Neither ends with the other.
+    // UNSUBSCRIBE does not stop MONITOR; RESET does.
     client.send("unsubscribe\r\n").await;
     for _ in 0..3 {
         client.read().await.unwrap();
@@ -64,7 +64,7 @@ async fn hello_with_a_wrong_option_changes_nothing() {
     assert_eq!(client.call("client getname").await, "x");
 }
 
-/// Regression: the settings of connections took effect when the next client connected.
+/// Regression: connection settings took effect only when the next client connected.
 #[tokio::test]
 async fn settings_of_a_transaction_take_effect_at_once() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);

@@ -90,7 +90,7 @@ pub(crate) fn run_seed(seed: u64) -> Report {
     let run = thread.spawn(move || drop(sender.send(run::run(seed)))).unwrap();
     match receiver.recv_timeout(REAL_TIME_MAX) {
         Err(RecvTimeoutError::Timeout) => {
-            // A thread cannot be killed, and simulated time may have stopped in it.
+            // Gives up on the whole process: a thread cannot be killed, and its simulated time may have stopped.
             eprintln!("seed {seed} has not ended after {REAL_TIME_MAX:?} of real time");
             eprintln!("  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --release sim_seeds");
             std::process::abort();

@@ -282,7 +282,7 @@ impl<'w> Nemesis<'w> {
                 let other = self.random_host();
                 world.net.cut(victim, other);
             }
-            // A start would wait for the disk, and the nemesis for the start.
+            // Skips a member that is down: its start would block on the hung disk, and the nemesis on that start.
             Fault::HungState if !self.hosts[victim].is_up() => {}
             Fault::HungState => {
                 self.hosts[victim].hang_state(true);
@@ -400,7 +400,7 @@ impl<'w> Nemesis<'w> {
     async fn remove_and_add(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
         self.hosts[victim].allow_error(&[REMOVED]);
-        // A timeout leaves it unknown whether the member was removed, so it counts as damaged from here on.
+        // The member counts as damaged from here on, because after a timeout it is unknown whether it was removed.
         self.damaged.insert(victim);
         if !self.change(victim, &Change::Remove(old)).await {
             return;
@@ -472,10 +472,10 @@ impl<'w> Nemesis<'w> {
     async fn change_release(&mut self, victim: usize) {
         let host = &self.hosts[victim];
         if host.is_starting() {
-            // It may be about to join, which requires the release of the others.
+            // Skips the member: it may be about to join, which requires the same release as the others.
             return;
         }
-        // It may be downgraded just before the feature level rises.
+        // The member may be downgraded just before the feature level rises.
         host.allow_error(TOO_OLD);
         host.pause(false);
         host.stop().await;

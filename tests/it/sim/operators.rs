@@ -153,12 +153,12 @@ impl<'w> Operators<'w> {
         let host = Arc::clone(host);
         drop(tasks::spawn("start", async move {
             host.start().await;
-            // The nemesis may have started it first.
+            // The nemesis may have started the member first.
             while host.is_starting() {
                 sleep(POLL_INTERVAL).await;
             }
             if host.id().is_none() {
-                // It was removed before it joined.
+                // The member was removed before it joined.
                 host.retire();
             }
         }));

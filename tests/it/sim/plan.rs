@@ -16,7 +16,7 @@ pub(crate) const FIRST_SHORT_SEED: u64 = 1 << 32;
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) members: usize,
-    /// Additional machines beside those of the first members.
+    /// Machines in addition to those of the initial members.
     pub(crate) spares: usize,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
@@ -112,7 +112,7 @@ impl Plan {
             if rng.u8(..10) < tenths { rng.usize(2..6) } else { 0 }
         };
         let redis = clients(0x4ed1_5eed, 4);
-        // A short run has no time for them.
+        // Short runs have no DynamoDB and ZooKeeper clients, for lack of time.
         let other_apis = if seed < FIRST_SHORT_SEED { 2 } else { 0 };
         let dynamodb = clients(0x0d1a_a0db, other_apis);
         let zookeeper = clients(0x2007_ee9e, other_apis);
@@ -129,7 +129,7 @@ impl Plan {
             bad_disks: rng.u8(..10) < 2,
             restored_disks: later.u8(..10) < 3,
             releases: later.u8(..10) < 3,
-            // A short run has no time for it.
+            // Short runs replace no machines, for lack of time.
             members: later.u8(..10) < 4 && seed < FIRST_SHORT_SEED,
             operators,
             restoration,

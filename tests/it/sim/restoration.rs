@@ -43,8 +43,8 @@ impl<'w> Restoration<'w> {
         }
         self.hosts.iter().for_each(|host| host.allow_error(NOT_ADDED));
         sleep(self.world.plan.election_timeout * 2).await;
-        // If the machine was killed during its first start, the disk may be empty. Nothing would distinguish that copy from
-        // the disk of a new cluster.
+        // If the machine was killed during its first start, the disk may be empty. Nothing would distinguish that copy
+        // from the disk of a new cluster.
         let is_claimed = async {
             while !self.hosts[0].copy().is_claimed() {
                 sleep(self.world.plan.heartbeat_interval).await;

@@ -1,4 +1,4 @@
-//! What clients of ZooKeeper rely on beyond the data model: the order of replies and events, and how sessions and
+//! What ZooKeeper clients rely on beyond the data model: the order of replies and events, and how sessions and
 //! connections begin and end. The numbers in the names (`t1`, `t2`, …) match those in
 //! `crates/zookeeper/tests/it/traps.rs`, which covers the data model.
 

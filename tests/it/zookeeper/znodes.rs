@@ -207,7 +207,7 @@ async fn requests_before_the_end_of_a_connection_are_executed() {
     let mut other = ZooKeeper::open(&at).await;
     other.call(create("/live", flag::PERSISTENT)).await.unwrap();
 
-    // ZooKeeper's C client ends its session without waiting for the reply.
+    // The ZooKeeper C client closes its session without waiting for the reply.
     let mut leaving = ZooKeeper::connect(&at, &new_session(40_000)).await.unwrap();
     leaving.call(create("/live/a", flag::EPHEMERAL)).await.unwrap();
     let last = [set_data("/live", b"1"), exists("/live", true), Request::CloseSession];
@@ -263,7 +263,7 @@ async fn a_member_without_leader_lets_its_clients_go() {
     assert!(ZooKeeper::connect(&addresses[0], &new_session(4000)).await.is_err());
 }
 
-/// Regression: a request of 16 kB took 60 MiB on every member, and one of 1 MB ended them.
+/// Regression: a request of 16 kB took 60 MiB on every member, and one of 1 MB crashed them.
 #[tokio::test]
 async fn acls_that_would_copy_identities_too_often_are_invalid() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);

@@ -357,8 +357,8 @@ impl Graph {
         }
     }
 
-    /// Adds a node for the end of each transaction, in the order of time. Edges lead from the transaction to this node,
-    /// and from the node to the next one and to the transactions that began between the two.
+    /// Adds a node for the end of each transaction, in time order. Each node has an edge from its transaction, an edge
+    /// to the next node, and edges to the transactions that began between the two nodes.
     fn add_real_time(&mut self, txns: &[Txn<'_>]) {
         let mut ends: Vec<(Duration, usize)> =
             txns.iter().enumerate().filter_map(|(at, txn)| Some((txn.end?, at))).collect();

@@ -19,9 +19,9 @@ const SOURCE: &str =
 /// Tolerances for the end of a lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tolerance {
-    /// How early a lease may end, for clocks that round.
+    /// How early a lease may expire, to allow for clocks that round.
     pub(crate) early: Duration,
-    /// How long after its TTL a lease may end, because of elections and other times without a leader.
+    /// How long after its TTL a lease may expire, because of elections and other times without a leader.
     pub(crate) late: Duration,
 }
 
@@ -165,7 +165,7 @@ fn check_revival(id: i64, lease: &Lease<'_>, seen: &Seen, verdict: &mut Verdict)
     }
 }
 
-/// No client may see the keys of a lease long after it should have ended.
+/// No client may see the keys of a lease long after it should have expired.
 fn check_late(
     history: &History,
     timeline: &Timeline,
@@ -177,7 +177,7 @@ fn check_late(
     timeline.events().iter().for_each(|(revision, events)| store.apply(*revision, events));
     let mut calls: Vec<&Call> = history.calls.iter().filter(|call| is_recent(call)).collect();
     calls.sort_by_key(|call| call.called_at);
-    // For each call, the one with the lowest revision among itself and all later calls.
+    // For each call, finds the call with the lowest revision from that call onwards.
     let mut oldest: Vec<&Call> = calls.clone();
     for at in (1..oldest.len()).rev() {
         if oldest[at].revision() < oldest[at - 1].revision() {

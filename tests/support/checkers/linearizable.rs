@@ -66,7 +66,7 @@ struct Register<'h> {
     unknown_writes: Vec<Step<'h>>,
     /// Start times of deletes of unknown outcome.
     doubtful_deletes: Vec<Duration>,
-    /// The key was attached to a lease, whose end may delete it at any time.
+    /// The key was attached to a lease, whose expiry or revocation may delete it at any time.
     is_leased: bool,
 }
 
@@ -346,7 +346,7 @@ impl Parts<'_> {
 impl Register<'_> {
     /// Decides which writes of unknown outcome took effect, and by when.
     ///
-    /// This requires a value that only one call writes. Other writes may take effect at any time.
+    /// Only a value that a single call writes identifies its write. Other writes may take effect at any time.
     fn resolve_unknown_writes(&mut self) {
         let mut needed_by = HashMap::<&Bytes, Duration>::new();
         for step in &self.steps {

@@ -504,7 +504,7 @@ fn expired(store: &Store, events: &[Event]) -> Option<i64> {
 /// Checks that each call is ordered after all revisions known when it began, and before all calls that began after it
 /// had returned.
 fn check_real_time(history: &History, writers: &Writers, seen: &Seen, verdict: &mut Verdict) {
-    // For each revision, the call that began last among the causes of all revisions up to it.
+    // For each revision, the call that began last among those that caused this revision or an earlier one.
     let mut latest: Vec<(i64, &Call)> = Vec::new();
     for (&revision, writer) in writers {
         if let Writer::Call(call) = writer {

@@ -48,11 +48,11 @@ enum Fault {
     RepeatedEvent,
     /// A watcher receives a wrong previous pair.
     WrongPrev,
-    /// A lease ends early.
+    /// A lease expires early.
     EarlyExpiry,
-    /// A lease does not end.
+    /// A lease does not expire.
     NoExpiry,
-    /// A lease ends, but one of its keys remains.
+    /// A lease expires, but one of its keys remains.
     HalfExpiry,
     /// A compacted revision can still be read.
     CompactedRead,

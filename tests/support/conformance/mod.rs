@@ -46,8 +46,8 @@
 //! | `addrole` `getrole` `listroles` `deleterole` `grantpermission` `revokepermission` | Auth: roles |
 //!
 //! `users` as the first line creates users, enables auth for this case, and makes the client root; see the module
-//! `users`. `as reader` sends the following requests as that user. `by nobody,reader VERB …` repeats one request for each
-//! of the users.
+//! `users`. `as reader` sends the following requests as that user. `by nobody,reader VERB …` repeats one request for
+//! each of the users.
 //!
 //! `quiet` before a verb prints only errors. `times=3` repeats a line with `%` replaced by 000, 001, 002.
 //! `meta.NAME=VALUE` adds request metadata. A header line `# needs: fresh store` marks a file that runs only at

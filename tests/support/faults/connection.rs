@@ -25,8 +25,8 @@ const NO_CONNECTION: &str = "no connection";
 /// Timeout of a client's call.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Keep-alive probes end a watch stream to a machine that does not answer them. A process that was killed while its
-/// network link was down cannot close the connection.
+/// Interval of the keep-alive probes that close a watch stream to an unresponsive machine. A process that was killed
+/// while its network link was down cannot close the connection itself.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 4;
 
@@ -98,7 +98,8 @@ impl ClusterClient for RealClient {
             Ok(Err(status)) => {
                 let outcome = Outcome::failed(status.code(), status.message());
                 if let Outcome::Unknown(_) = outcome {
-                    // The connection may be waiting for a TCP retransmission that comes only much later.
+                    // Reconnects, because the connection may be waiting for a TCP retransmission that comes only much
+                    // later.
                     self.connect_to(self.at.get());
                 }
                 outcome

@@ -62,7 +62,7 @@ pub(crate) struct NoSpace {
     pub(crate) ended: usize,
 }
 
-/// The members of one cluster. Dropping it ends the processes first, and then removes the rest.
+/// The members of one cluster. Dropping it kills the processes first, and then removes their disks and network.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     pub(crate) members: Vec<Member>,
@@ -175,7 +175,7 @@ impl Fleet {
         if !member.is_down {
             return;
         }
-        // It may be paused and about to terminate.
+        // The process may be paused and about to terminate.
         if member.server.ended().is_none() {
             member.server.signal(Signal::CONT);
             let deadline = clock::now() + STOP_TIMEOUT;
@@ -233,7 +233,7 @@ impl Fleet {
     pub(crate) fn check_exits(&mut self) {
         for (at, member) in self.members.iter_mut().enumerate() {
             let Some(status) = member.server.ended().filter(|_| !member.is_down) else { continue };
-            // Its last lines give the reason.
+            // Reads the member's remaining output, whose last lines give the reason.
             member.server.wait_until_silent();
             let lacks_space = status.code() == Some(EXIT_STORAGE_FAILED)
                 && member.had_full_disk

@@ -124,7 +124,7 @@ fn is_orphan(name: &str) -> bool {
     rest.and_then(|rest| rest.split('-').next()).is_some_and(is_gone)
 }
 
-/// Whether a process has ended; it may still be a zombie.
+/// Whether a process has exited; it may still be a zombie.
 fn is_gone(process: &str) -> bool {
     if process.parse::<u32>().is_err() {
         return false;

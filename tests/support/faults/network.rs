@@ -50,7 +50,7 @@ pub(crate) struct LinkQuality {
     pub(crate) twice_permille: u64,
 }
 
-/// A running `wire` process. Dropping it ends the process and removes its routes.
+/// A running `wire` process. Dropping it kills the process and removes its routes.
 #[derive(Debug)]
 struct Wire {
     from: usize,

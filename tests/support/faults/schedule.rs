@@ -187,8 +187,8 @@ impl Nemesis {
 
     /// Injects the faults of `plan`, each at its time, and undoes each after its duration.
     ///
-    /// With `goes_on`, which returns whether a write was acknowledged after a given time, a fault is undone only after
-    /// a write has succeeded during it. Panics if that takes longer than `outage_max`.
+    /// `goes_on` returns whether a write was acknowledged after a given time. If it is set, a fault is undone only
+    /// after a write has succeeded during it. Panics if that takes longer than `outage_max`.
     pub(crate) async fn run(
         &mut self,
         fleet: &mut Fleet,

@@ -3,7 +3,7 @@
  *     wire DEVICE OUT DELAY_US JITTER_US LOST_PERMILLE TWICE_PERMILLE SEED
  *
  * Runs inside the network namespace whose packets it carries. It creates the tunnel DEVICE, prints "ready", and
- * forwards each packet from it through OUT after its delay. When the program ends, the kernel removes the device and
+ * forwards each packet from it through OUT after its delay. When the program exits, the kernel removes the device and
  * its routes, so nothing has to be cleaned up. */
 
 #define _GNU_SOURCE

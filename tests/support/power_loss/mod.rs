@@ -71,7 +71,7 @@ impl SimulatedDisk {
         ]
     }
 
-    /// Processes the journal. Must be called once each time the program has ended.
+    /// Processes the journal. Must be called once after each exit of the program.
     pub(crate) fn ended(&mut self) {
         let records = journal::parse(&fs::read(&self.journal).unwrap_or_default());
         let lie = self.lie;
@@ -80,7 +80,7 @@ impl SimulatedDisk {
         self.disk.assert_complete(&self.root, records.last());
     }
 
-    /// Possible contents of the disk if the power was lost when the program ended.
+    /// Possible contents of the disk if the power was lost when the program exited.
     pub(crate) fn draw(&self, loss: Loss, rng: &mut Rng) -> Image {
         self.disk.cut(loss, rng)
     }

@@ -74,7 +74,7 @@ pub(crate) struct ModelChurn {
 }
 
 impl ModelChurn {
-    /// Writes through one member. Each client ends at its first failure, at the latest when the member is killed.
+    /// Writes through one member. Each client stops at its first failure, at the latest when the member is killed.
     pub(crate) async fn run(&self, at: &Addresses) {
         join(self.write_znodes(&at.zookeeper), self.write_items(&at.dynamodb)).await;
     }

@@ -35,7 +35,7 @@ impl Workload {
         }
     }
 
-    /// Sends a keep-alive; false if the lease has certainly ended.
+    /// Sends a keep-alive; false if the lease is certainly gone.
     async fn keep_alive<D: ClusterClient>(
         &self,
         client: &Client<'_, D>,

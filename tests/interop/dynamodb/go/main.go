@@ -1,9 +1,9 @@
-// Increments a counter and takes a lock through AWS's SDK for Go while a member dies:
+// Increments a counter and takes a lock through the AWS SDK for Go while a member dies:
 //
 //	DYNAMODB_URLS="http://127.0.0.1:8000 ..." coordinate SECONDS
 //
-// Each attempt of a call goes to the next member, as behind a load balancer. So a repeated increment reaches a member that
-// has not seen the first attempt, and no call fails in the end.
+// Each attempt of a call goes to the next member, as behind a load balancer. So a repeated increment reaches a member
+// that has not seen the first attempt, and no call fails in the end.
 package main
 
 import (
@@ -66,7 +66,7 @@ func connect(addresses []string) *dynamodb.Client {
 		BaseEndpoint: &addresses[0],
 		Credentials:  credentials.NewStaticCredentialsProvider("any", "any", ""),
 		HTTPClient:   &http.Client{Transport: transport, Timeout: 10 * time.Second},
-		// As many attempts as an election takes.
+		// Enough attempts to outlast an election.
 		Retryer: retry.NewStandard(func(options *retry.StandardOptions) {
 			options.MaxAttempts, options.MaxBackoff = 300, 100*time.Millisecond
 			options.RateLimiter = ratelimit.None

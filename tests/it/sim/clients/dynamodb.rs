@@ -1,8 +1,9 @@
 //! DynamoDB clients of the simulation, and the checks of their responses: counters, a lock, and transfers between
 //! accounts in transactions.
 //!
-//! They call the members directly, through the interface that the DynamoDB front end uses. Like AWS's SDKs, they repeat
-//! a call whose outcome is unknown, with the same invocation id or token and the next attempt number, at any member.
+//! They call the members directly, through the interface that the DynamoDB front end uses. Like the AWS SDKs, they
+//! repeat a call whose outcome is unknown, with the same invocation id or token and the next attempt number, at any
+//! member.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -304,7 +304,7 @@ pub(crate) fn time_does_not_jump_at_the_first_write(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let clients = Clients::new(&cluster.world, &cluster.hosts);
         let rng = &mut Rng::with_seed(seed);
-        // Until the cluster has risen to the latest feature level.
+        // Waits until the cluster has reached the latest feature level.
         sleep(Duration::from_secs(6)).await;
         cluster.hosts.iter().for_each(|host| host.shift_clock(HOUR_MS));
         for is_written in [false, true] {

@@ -42,8 +42,8 @@ fn digest(commit: &Commit<'_>) -> u32 {
 
 /// Whether a write is local to the member, and may differ between members.
 fn is_own(key: &[u8], is_put: bool) -> bool {
-    // The progress of deleting compacted revisions is local. So is the removal of obsolete records of Redis's keys,
-    // ZooKeeper's tree and DynamoDB's tables: a member deletes them once no snapshot reads them. Until then it stores
+    // The progress of deleting compacted revisions is local. So is the removal of obsolete records of Redis keys,
+    // the ZooKeeper tree and DynamoDB tables: a member deletes them once no snapshot reads them. Until then it stores
     // tombstones, whose `Slot::sub` is not 0.
     let is_of_model = key.first().is_some_and(|first| b"dkl".contains(first)) && key.len() >= 13;
     key == b"mcompact" || is_of_model && (!is_put || key[9..13] != [0; 4])

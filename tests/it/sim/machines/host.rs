@@ -256,7 +256,7 @@ impl Host {
                 self.apply_crash(Crash::Kill);
                 self.refused(&refusal);
             }
-            // It exited during the start, and has logged the reason.
+            // The member exited during its start, and has logged the reason.
             Err(_) => {
                 scope.gone().await;
                 self.apply_crash(Crash::Kill);
@@ -280,10 +280,10 @@ impl Host {
         }
     }
 
-    /// Ends the member abruptly.
+    /// Crashes the member.
     pub(crate) async fn crash(&self, crash: Crash) {
         if self.is_starting() {
-            // It waits to join, and has no data to lose.
+            // The member is waiting to join, and has no data to lose.
             return;
         }
         if !self.is_up() {
@@ -312,7 +312,7 @@ impl Host {
         self.world.net.process_ended(self.number, crash == Crash::Kill);
     }
 
-    /// Cleans up after a member that has ended. The next one starts only afterwards.
+    /// Cleans up after a member that has exited. The next one starts only afterwards.
     async fn clean_up(&self) {
         let _one_at_a_time = self.cleaning.lock().await;
         let process = {
@@ -324,7 +324,7 @@ impl Host {
         let scope = process.scope.clone();
         scope.enter(|| drop(process));
         scope.gone().await;
-        // It may have exited by itself, which the disk's state does not reflect yet.
+        // The member may have exited by itself, which the disk's state does not reflect yet.
         if self.is_used() {
             self.apply_crash(Crash::Kill);
         }
@@ -478,7 +478,7 @@ impl Host {
         self.machine.wall_offset_ms.fetch_add(milliseconds, Ordering::Relaxed);
     }
 
-    /// Makes the disk of the state hang, or work again. The log is on another one.
+    /// Hangs or resumes the disk that holds the state. The log is on another disk.
     pub(crate) fn hang_state(&self, is_hung: bool) {
         self.inner.lock().state_dir.hang(is_hung);
     }
@@ -751,7 +751,7 @@ fn open_state(
     State::open(Arc::new(state_dir.open()), options)
 }
 
-/// Like `src/bootstrap/open.rs`: rejects a gap between log and state, and a state beside a new log.
+/// Like `src/bootstrap/open.rs`: rejects a gap between log and state, and a non-empty state with a new log.
 fn check_together(log: &LogStore, applied: Option<u64>) -> Result<(), String> {
     let applied = applied.unwrap_or(0);
     if log.is_fresh() && applied > 0 {

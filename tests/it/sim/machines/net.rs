@@ -206,7 +206,7 @@ impl Net {
         self.inner.state.lock().endpoints.insert(endpoint, Endpoint::Serves(services));
     }
 
-    /// The process at `endpoint` has ended. If the machine is still on, it refuses connections.
+    /// Records that the process at `endpoint` has exited. If the machine is still on, it refuses connections.
     pub(crate) fn process_ended(&self, endpoint: usize, is_machine_on: bool) {
         let state = if is_machine_on { Endpoint::Refuses } else { Endpoint::Silent };
         self.inner.state.lock().endpoints.insert(endpoint, state);
@@ -381,7 +381,7 @@ struct SimConnection {
     net: Net,
     from: usize,
     to: usize,
-    /// It uses the first network of the members.
+    /// Whether the connection uses the first network of the members.
     is_first: bool,
 }
 
@@ -706,7 +706,7 @@ async fn forward_frames(
                 return Ok(());
             }
         }
-        // The sender's process has ended without closing the stream. Its machine resets the connection if it is on.
+        // The sender's process has exited without closing the stream. If its machine is on, it resets the connection.
         let is_on =
             !matches!(call.net.inner.state.lock().endpoints.get(&route.0), Some(Endpoint::Silent));
         if is_on {
@@ -724,7 +724,7 @@ async fn forward_frames(
         () = call.cancelled() => Err(Status::cancelled("simulated: the caller has gone")),
     };
     if let Err(status) = ended {
-        // Fails if the receiver has ended.
+        // Fails if the receiver was dropped.
         arrive.send(Err(status)).await.ok();
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Volume {
     /// Whether it is the member's current state, not a snapshot being received.
     counts: AtomicBool,
     disk: Mutex<Written>,
-    /// While the disk hangs, the backlog is too long for further commits.
+    /// Whether the disk hangs. If so, the storage reports a backlog that is too long for further commits.
     is_hung: AtomicBool,
     on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
 }
@@ -131,7 +131,7 @@ impl SimStateDir {
         }
     }
 
-    /// Makes the disk of the current state hang, or work again. A restart also ends it.
+    /// Hangs or resumes the disk of the current state. A restart also resumes it.
     pub(crate) fn hang(&self, is_hung: bool) {
         let volume = self.current.lock();
         volume.is_hung.store(is_hung, Ordering::Relaxed);
@@ -155,7 +155,8 @@ impl SimStateDir {
         }
     }
 
-    /// Ends the process. With `rng`, it ends abruptly, and may lose its last commits since the checkpoint.
+    /// Simulates the exit of the process. With `rng` it is a crash, which may lose the last commits since the
+    /// checkpoint.
     pub(crate) fn crash(&self, rng: Option<&mut Rng>) {
         let mut current = self.current.lock();
         let after = current.after_crash(|commits| match rng {

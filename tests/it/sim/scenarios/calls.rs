@@ -249,7 +249,7 @@ fn calls_without_a_quorum_fail_like_in_etcd() {
     );
 }
 
-/// A write that finds no leader reaches no log. It fails with DeadlineExceeded, after which etcd's clients retry, as in
+/// A write that finds no leader reaches no log. It fails with DeadlineExceeded, after which etcd clients retry, as in
 /// etcd 3.7.1 with two of three members killed.
 #[test]
 fn write_without_a_leader_can_be_retried() {

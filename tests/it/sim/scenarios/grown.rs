@@ -169,8 +169,8 @@ pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<Stri
     })
 }
 
-/// Regression: the other voter had just become the leader and could not commit anything alone. So it did not report what
-/// is committed, and the restored member led with its old state.
+/// Regression: the other voter had just become the leader and could not commit anything alone. So it did not report its
+/// commit index, and the restored member led with its old state.
 pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 1), async |cluster| {
         cluster.leader(0..1).await;
@@ -237,7 +237,7 @@ pub(crate) fn a_snapshot_brings_other_members(seed: u64) -> Vec<String> {
             cluster.hosts[replaced].retire();
         }
         cluster.put(3, KEYS, 100).await;
-        // The log is purged periodically.
+        // Waits for the periodic purge of the log.
         sleep(Duration::from_secs(60)).await;
         cluster.hosts[away].start().await;
         check_convergence(&cluster.world, &cluster.hosts).await;

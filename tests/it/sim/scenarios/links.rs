@@ -117,10 +117,10 @@ pub(crate) fn messages_reach_a_member_that_is_back(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: sessions that could not be renewed without a majority ended as soon as the majority was back, and their
-/// ephemeral nodes were deleted.
+/// Regression: sessions that could not be renewed without a majority expired as soon as the majority was back, and
+/// their ephemeral nodes were deleted.
 pub(crate) fn zookeeper_sessions_outlast_a_lost_majority(seed: u64) -> Vec<String> {
-    // With the longer timeout, the leader notices the outage only after the sessions should have ended.
+    // With the longer timeout, the leader notices the outage only after the sessions would have expired.
     let election_timeout = Duration::from_secs([1, 5][seed as usize % 2]);
     let heartbeat_interval = election_timeout / 10;
     let plan = Plan { election_timeout, heartbeat_interval, ..Plan::without_faults(seed) };

@@ -31,12 +31,12 @@ const LEARNS: &str = "a connected client learns of a change within a bound (src/
 const LEASE: i64 = 5;
 const TTL: Duration = Duration::from_secs(5);
 
-/// How long a trouble lasts: much longer than the TTL.
+/// How long a [`Trouble`] lasts: much longer than the TTL.
 const TROUBLE_TIME: Duration = Duration::from_secs(20);
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What happens to some of the members.
+/// A fault that affects some of the members.
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
     LogHangs,
@@ -74,7 +74,7 @@ impl SimCluster {
         assert!(matches!(granted, Outcome::Ok(_)), "{granted:?}");
     }
 
-    /// Sends a keep-alive, and returns the promised time; `None` without a response.
+    /// Sends a keep-alive, and returns the TTL in the response; `None` without a response.
     async fn keep_alive(&self, at: usize) -> Option<Duration> {
         match self.call(at, Op::KeepAlive(LeaseKeepAliveRequest { id: LEASE })).await {
             Outcome::Ok(Reply::KeepAlive(reply)) => Some(SECOND * reply.ttl as u32),
@@ -82,7 +82,7 @@ impl SimCluster {
         }
     }
 
-    /// Renews the lease as clientv3 does, for `time`. Such a client gives up when the promised time has passed.
+    /// Renews the lease as clientv3 does, for `time`. Such a client gives up when the last TTL it received has passed.
     async fn renew_for(&self, at: usize, time: Duration) {
         let end = clock::now() + time;
         while clock::now() < end {
@@ -152,7 +152,7 @@ pub(crate) fn outages_do_not_count_against_leases(seed: u64) -> Vec<String> {
             redis(&cluster.hosts[leader], &["set", "k", "v", "px", "40000"]).await;
             let set_at = clock::now();
             (0..3).for_each(|at| cluster.set_trouble(trouble, at, true));
-            // The client tries until it backs off.
+            // The client sends three keep-alives, and then backs off.
             let attempts = async {
                 for _ in 0..3 {
                     join(cluster.keep_alive(leader), sleep(TTL / 3)).await;
@@ -188,7 +188,7 @@ fn with_each(troubles: &[Trouble], scenario: impl Fn(Trouble) -> Vec<String>) ->
     troubles.iter().flat_map(run).collect()
 }
 
-/// Regression: the member that was elected after an outage counted the time without a leader.
+/// Regression: the member that was elected after an outage counted the time without a leader against the TTL.
 pub(crate) fn new_leader_does_not_count_an_outage(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;
@@ -218,7 +218,7 @@ pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<Strin
         cluster.renew_for(0, TROUBLE_TIME).await;
         let asked_at = clock::now();
         let promised = cluster.keep_alive(0).await.unwrap_or_default();
-        // The promise holds even if none of the renewals reach the disk.
+        // The acknowledged TTL holds even if none of the renewals reach the disk.
         cluster.hosts[0].crash(Crash::PowerLoss).await;
         cluster.hosts[0].stall(Duration::ZERO);
         cluster.hosts[0].start().await;

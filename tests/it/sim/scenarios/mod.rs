@@ -192,7 +192,7 @@ fn snapshot_comes_below_a_watcher(seed: u64) -> Vec<String> {
         watch.next().await.expect("it is created");
         (0..3).filter(|at| *at != lagging).for_each(|at| cluster.block(lagging, at, true));
         let revisions = cluster.put(leader, 200, 1000).await;
-        // The log is purged periodically.
+        // Waits for the periodic purge of the log.
         sleep(Duration::from_secs(60)).await;
         cluster.world.net.heal();
         cluster.check_events(&mut watch, revisions).await;
@@ -495,7 +495,7 @@ async fn catch_up(
     let lagging = (leader + 1) % 3;
     (0..3).filter(|at| *at != lagging).for_each(|at| cluster.block(lagging, at, true));
     cluster.put(leader, 64, 16 << 10).await;
-    // The log is purged periodically.
+    // Waits for the periodic purge of the log.
     sleep(Duration::from_secs(60)).await;
     cluster.world.net.heal();
     let slow = Some(kib_per_second << 10);

@@ -36,7 +36,7 @@ pub(super) fn version(tree: &Tree) -> i32 {
     stat(tree, COUNTER).map_or(0, |stat| stat.version)
 }
 
-/// An ephemeral node whose session has ended.
+/// An ephemeral node whose session no longer exists.
 fn orphan(tree: &Tree) -> Option<String> {
     let read = Read::GetChildren { path: LIVE, watch: false, has_stat: false };
     let Ok(Response::Children { names, .. }) = tree.read(&Caller::default(), &read) else {
@@ -243,7 +243,7 @@ impl ClientConnection {
         }
     }
 
-    /// Executes a write; `None` if the connection is over.
+    /// Executes a write; `None` if the connection is closed.
     async fn write(
         &self,
         open: &mut OpenSession,
@@ -293,7 +293,7 @@ impl ClientConnection {
         // Keeps the number of nodes small.
         let known = self.known.lock().nodes.first().cloned();
         if let Some(path) = known.filter(|_| self.rng.bool()) {
-            // Not by `update_known`: the request may be executed even if the client has given up this connection.
+            // Bypasses `update_known`: the request may be executed even if the client has given up this connection.
             self.known.lock().nodes.remove(&path);
             let deleted = self.write(open, Write::Delete { path: &path, version: -1 }).await?;
             if !matches!(deleted, None | Some(Ok(_))) {
@@ -323,12 +323,12 @@ impl ClientConnection {
         Ok(())
     }
 
-    /// Renews the session, and waits until that is certain.
+    /// Renews the session, and waits until the renewal is applied.
     async fn renew(&self, open: &OpenSession) -> Result<(), Error> {
         let begun = self.now();
         let command = Command::RenewSessions(vec![open.caller.session]);
         open.member.zookeeper_write(&open.client, &command).await?;
-        // The session may have ended before. This member learns that before it learns the outcome of the command.
+        // Checks that the session still exists. If it expired earlier, this member has applied the expiry by now.
         let session = open.caller.session;
         if open.connection.read(|tree, _, _| tree.session(session).is_some()) {
             self.update_known(|known| known.renewed = Some(begun));

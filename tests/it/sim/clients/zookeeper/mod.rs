@@ -49,7 +49,7 @@ struct Observed {
 /// What a client knows of its session.
 #[derive(Default)]
 struct Known {
-    /// The number of the current connection. Earlier connections are over, even if their tasks are still running.
+    /// The number of the current connection. Earlier connections are abandoned, even if their tasks are still running.
     connection: u64,
     session: Option<Grant>,
     last_zxid: i64,
