@@ -7,7 +7,7 @@ use quorate::clock;
 use quorate::pb::etcdserverpb::{MoveLeaderRequest, StatusRequest, StatusResponse};
 
 use super::client;
-use super::server::{Place, Server};
+use super::server::{MemberAddresses, Server};
 
 /// Timeout for electing a leader that the members agree on.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,10 +27,12 @@ impl Cluster {
 
     /// As [`Cluster::start`], with more flags for each member.
     pub(crate) fn start_with(program: &Path, count: usize, extra: &[&str]) -> Cluster {
-        let places: Vec<Place> =
-            (1..=count).map(|number| Place::free(&format!("member{number}"))).collect();
-        let mut members: Vec<Server> =
-            places.iter().map(|place| Server::spawn(program, place, &places, extra)).collect();
+        let all_addresses: Vec<MemberAddresses> =
+            (1..=count).map(|number| MemberAddresses::free(&format!("member{number}"))).collect();
+        let mut members: Vec<Server> = all_addresses
+            .iter()
+            .map(|addresses| Server::spawn(program, addresses, &all_addresses, extra))
+            .collect();
         for member in &mut members {
             member.wait_until_ready();
         }

@@ -65,7 +65,7 @@ fn free_url() -> String {
 
 /// The name and the addresses of a member.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct MemberAddresses {
     /// The value of `--name`.
     pub(crate) name: String,
     /// Where clients connect.
@@ -74,10 +74,10 @@ pub(crate) struct Place {
     pub(crate) peer_url: String,
 }
 
-impl Place {
+impl MemberAddresses {
     /// A member with two free ports.
-    pub(crate) fn free(name: &str) -> Place {
-        Place { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
+    pub(crate) fn free(name: &str) -> MemberAddresses {
+        MemberAddresses { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
     }
 
     /// This member's part of `--initial-cluster`.
@@ -94,10 +94,10 @@ pub(crate) struct Launch {
     /// appended. Usually empty.
     pub(crate) within: Vec<OsString>,
     /// The name and addresses of this member.
-    pub(crate) place: Place,
+    pub(crate) addresses: MemberAddresses,
     /// All members of the new cluster, including this one. Empty to start without `--initial-*`, as is possible with
     /// data.
-    pub(crate) all: Vec<Place>,
+    pub(crate) all: Vec<MemberAddresses>,
     /// The value of `--data-dir`.
     pub(crate) data_dir: PathBuf,
     /// Additional flags.
@@ -109,12 +109,12 @@ pub(crate) struct Launch {
 impl Launch {
     /// A single-member cluster.
     pub(crate) fn alone(program: &Path, data_dir: &Path, extra: &[&str]) -> Launch {
-        let place = Place::free("alone");
+        let addresses = MemberAddresses::free("alone");
         Launch {
             program: program.to_owned(),
             within: Vec::new(),
-            all: vec![place.clone()],
-            place,
+            all: vec![addresses.clone()],
+            addresses,
             data_dir: data_dir.to_owned(),
             extra: extra.iter().map(|&flag| flag.to_owned()).collect(),
             environment: Vec::new(),
@@ -122,15 +122,15 @@ impl Launch {
     }
 
     fn flags(&self) -> Vec<OsString> {
-        let place = &self.place;
-        let initial: Vec<String> = self.all.iter().map(Place::initial).collect();
+        let addresses = &self.addresses;
+        let initial: Vec<String> = self.all.iter().map(MemberAddresses::initial).collect();
         let pairs: [(&str, OsString); 8] = [
-            ("--name", (&place.name).into()),
+            ("--name", (&addresses.name).into()),
             ("--data-dir", (&self.data_dir).into()),
-            ("--listen-client-urls", (&place.client_url).into()),
-            ("--advertise-client-urls", (&place.client_url).into()),
-            ("--listen-peer-urls", (&place.peer_url).into()),
-            ("--initial-advertise-peer-urls", (&place.peer_url).into()),
+            ("--listen-client-urls", (&addresses.client_url).into()),
+            ("--advertise-client-urls", (&addresses.client_url).into()),
+            ("--listen-peer-urls", (&addresses.peer_url).into()),
+            ("--initial-advertise-peer-urls", (&addresses.peer_url).into()),
             ("--initial-cluster", initial.join(",").into()),
             ("--initial-cluster-state", "new".into()),
         ];
@@ -177,20 +177,26 @@ impl Server {
 
     /// As [`Server::start_alone`], with additional flags.
     pub(crate) fn start_alone_with(program: &Path, extra: &[&str]) -> Server {
-        let place = Place::free("alone");
-        let mut server = Server::spawn(program, &place, std::slice::from_ref(&place), extra);
+        let addresses = MemberAddresses::free("alone");
+        let mut server =
+            Server::spawn(program, &addresses, std::slice::from_ref(&addresses), extra);
         server.wait_until_ready();
         server
     }
 
     /// Starts `program` as the member at `addresses` in the cluster `all`, with the flags `extra`. Does not wait until
     /// it is ready, since that requires a majority of the members.
-    pub(crate) fn spawn(program: &Path, place: &Place, all: &[Place], extra: &[&str]) -> Server {
+    pub(crate) fn spawn(
+        program: &Path,
+        addresses: &MemberAddresses,
+        all: &[MemberAddresses],
+        extra: &[&str],
+    ) -> Server {
         let scratch = tempfile::tempdir().expect("a scratch directory");
         let mut server = Server::launch(Launch {
             program: program.to_owned(),
             within: Vec::new(),
-            place: place.clone(),
+            addresses: addresses.clone(),
             all: all.to_vec(),
             data_dir: scratch.path().join("data"),
             extra: extra.iter().map(|&flag| flag.to_owned()).collect(),
@@ -210,7 +216,7 @@ impl Server {
 
     /// Restarts the member after it has exited, with the same ports and data, and clears its log lines.
     pub(crate) fn restart(&mut self) {
-        assert!(self.ended().is_some(), "member {} still runs", self.launch.place.name);
+        assert!(self.ended().is_some(), "member {} still runs", self.launch.addresses.name);
         self.log = Arc::new(Mutex::new(Vec::new()));
         self.child = self.launch.spawn();
         self.ready = drain(&mut self.child, Arc::clone(&self.log));
@@ -322,7 +328,7 @@ impl Server {
 
     /// The URL that clients use.
     pub(crate) fn endpoint(&self) -> &str {
-        &self.launch.place.client_url
+        &self.launch.addresses.client_url
     }
 
     /// How it was started.
@@ -340,7 +346,7 @@ impl Server {
     }
 
     fn fail(&self, problem: &str) -> ! {
-        let name = &self.launch.place.name;
+        let name = &self.launch.addresses.name;
         panic!("member {name} {problem}; its recent log:\n{}", self.recent_log());
     }
 

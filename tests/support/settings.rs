@@ -39,8 +39,8 @@ pub(crate) async fn run(program: &Path, topic: &Topic) -> Vec<Outcome> {
 async fn run_case(program: &Path, case: &Case) -> Outcome {
     let folder = tempfile::tempdir().expect("a folder of its own");
     let mut launch = Launch::alone(program, &folder.path().join("data"), &[]);
-    let client = launch.place.client_url.clone();
-    let peer = launch.place.peer_url.clone();
+    let client = launch.addresses.client_url.clone();
+    let peer = launch.addresses.peer_url.clone();
     let names = [("$C", &*client), ("$P", &*peer), ("$D", path_text(folder.path()))];
     let filled = |text: &str| names.iter().fold(text.to_owned(), |text, (n, v)| text.replace(n, v));
     let mut file = Vec::new();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::client::{channel, get, kv, put};
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -16,24 +16,24 @@ async fn registry(size: &str) -> Server {
 }
 
 /// Starts a member that registers in `registry`.
-fn start(registry: &Server, place: &Place) -> Server {
+fn start(registry: &Server, addresses: &MemberAddresses) -> Server {
     let endpoints = format!("--discovery-endpoints={}", registry.endpoint());
-    let urls = format!("--initial-advertise-peer-urls={}", place.peer_url);
+    let urls = format!("--initial-advertise-peer-urls={}", addresses.peer_url);
     let flags: [&str; 3] = [&endpoints, "--discovery-token=t", &urls];
-    Server::spawn(&program_under_test(), place, &[], &flags)
+    Server::spawn(&program_under_test(), addresses, &[], &flags)
 }
 
 #[tokio::test]
 async fn members_find_each_other_and_excess_ones_are_refused() {
     let registry = registry("3").await;
-    let mut members = ["a", "b", "c"].map(|name| start(&registry, &Place::free(name)));
+    let mut members = ["a", "b", "c"].map(|name| start(&registry, &MemberAddresses::free(name)));
     members.iter_mut().for_each(Server::wait_until_ready);
     let mut client = members.each_ref().map(|member| kv(channel(member.endpoint(), TIMEOUT)));
     client[0].put(put("k", "v")).await.expect("a write");
     let found = client[2].range(get("k")).await.expect("a read").into_inner();
     assert_eq!(found.kvs[0].value, "v");
 
-    let late = start(&registry, &Place::free("d"));
+    let late = start(&registry, &MemberAddresses::free("d"));
     late.until_line("discovery: cluster is full", TIMEOUT).await;
 }
 
@@ -42,15 +42,15 @@ async fn members_find_each_other_and_excess_ones_are_refused() {
 #[tokio::test]
 async fn members_with_the_same_name_can_be_started_again_with_others() {
     let registry = registry("2").await;
-    let mut places = ["default"; 2].map(Place::free);
-    for mut refused in places.each_ref().map(|place| start(&registry, place)) {
+    let mut all_addresses = ["default"; 2].map(MemberAddresses::free);
+    for mut refused in all_addresses.each_ref().map(|addresses| start(&registry, addresses)) {
         refused.until_line("2 members are named", TIMEOUT).await;
         refused.until_exit(TIMEOUT).await;
     }
-    for (place, name) in places.iter_mut().zip(["a", "b"]) {
-        place.name = name.to_owned();
+    for (addresses, name) in all_addresses.iter_mut().zip(["a", "b"]) {
+        addresses.name = name.to_owned();
     }
-    let mut members = places.each_ref().map(|place| start(&registry, place));
+    let mut members = all_addresses.each_ref().map(|addresses| start(&registry, addresses));
     members.iter_mut().for_each(Server::wait_until_ready);
     kv(channel(members[0].endpoint(), TIMEOUT)).put(put("k", "v")).await.expect("a write");
     let found = kv(channel(members[1].endpoint(), TIMEOUT)).range(get("k")).await;

@@ -365,7 +365,7 @@ async fn injected_faults_take_effect() {
         fleet.heal().await;
         the_network_breaks(&mut fleet).await;
         assert!(fleet.fill_disk(1, 0));
-        let disk = fleet.members[1].disk.as_ref().expect("there is root").place().to_owned();
+        let disk = fleet.members[1].disk.as_ref().expect("there is root").mount_point().to_owned();
         let more = std::fs::write(disk.join("more"), vec![1; 8 << 20]);
         assert_eq!(more.expect_err("it is full").kind(), ErrorKind::StorageFull);
     }

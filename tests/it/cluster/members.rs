@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use crate::support::client::{channel, get, kv, put};
 use crate::support::cluster::{Cluster, status};
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,10 +30,10 @@ fn cluster(server: &Server) -> ClusterClient<Channel> {
 
 pub(crate) async fn add(
     server: &Server,
-    place: &Place,
+    addresses: &MemberAddresses,
     is_learner: bool,
 ) -> Result<Member, Status> {
-    let request = MemberAddRequest { peer_ur_ls: vec![place.peer_url.clone()], is_learner };
+    let request = MemberAddRequest { peer_ur_ls: vec![addresses.peer_url.clone()], is_learner };
     let response = cluster(server).member_add(request).await?.into_inner();
     assert!(response.members.contains(response.member.as_ref().expect("it was added")));
     Ok(response.member.expect("it was added"))
@@ -54,8 +54,8 @@ async fn id_of(server: &Server) -> u64 {
 }
 
 /// Starts a member that has been added to the cluster; `all` includes it.
-pub(crate) fn join(place: &Place, all: &[Place]) -> Server {
-    Server::spawn(&program_under_test(), place, all, &["--initial-cluster-state=existing"])
+pub(crate) fn join(addresses: &MemberAddresses, all: &[MemberAddresses]) -> Server {
+    Server::spawn(&program_under_test(), addresses, all, &["--initial-cluster-state=existing"])
 }
 
 async fn write(server: &Server, numbers: std::ops::Range<usize>) {
@@ -95,9 +95,9 @@ async fn until_ended(server: &mut Server) -> Option<i32> {
 }
 
 /// `addresses` with the machine's host name instead of its IP address.
-fn by_name(place: &Place) -> Place {
-    let peer_url = place.peer_url.replace("127.0.0.1", "LOCALHOST");
-    Place { peer_url, ..place.clone() }
+fn by_name(addresses: &MemberAddresses) -> MemberAddresses {
+    let peer_url = addresses.peer_url.replace("127.0.0.1", "LOCALHOST");
+    MemberAddresses { peer_url, ..addresses.clone() }
 }
 
 /// As in etcd, a member listed by host name can be started with its address, both in a new cluster and when it joins
@@ -106,12 +106,13 @@ fn by_name(place: &Place) -> Place {
 async fn member_listed_by_host_name_starts_by_address() {
     let etcd = oracle("ETCD_SERVER").map(PathBuf::from);
     for program in [program_under_test()].into_iter().chain(etcd) {
-        let places = ["a", "b"].map(Place::free);
-        let mut one = Server::spawn(&program, &places[0], &[by_name(&places[0])], &[]);
+        let all_addresses = ["a", "b"].map(MemberAddresses::free);
+        let mut one =
+            Server::spawn(&program, &all_addresses[0], &[by_name(&all_addresses[0])], &[]);
         one.until_ready().await;
-        let added = add(&one, &by_name(&places[1]), false).await.expect("it is added");
+        let added = add(&one, &by_name(&all_addresses[1]), false).await.expect("it is added");
         let flags = ["--initial-cluster-state=existing"];
-        let mut two = Server::spawn(&program, &places[1], &places, &flags);
+        let mut two = Server::spawn(&program, &all_addresses[1], &all_addresses, &flags);
         two.until_ready().await;
         assert_eq!(id_of(&two).await, added.id);
     }
@@ -121,21 +122,21 @@ async fn member_listed_by_host_name_starts_by_address() {
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn cluster_grows_to_three_without_interruption() {
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let mut one = Server::spawn(&program_under_test(), &places[0], &places[..1], &[]);
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let mut one = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses[..1], &[]);
     one.until_ready().await;
     write(&one, 0..10).await;
-    let added = add(&one, &places[1], false).await.expect("it is added");
+    let added = add(&one, &all_addresses[1], false).await.expect("it is added");
     assert!(!added.is_learner);
-    let refused = add(&one, &places[2], false).await.expect_err("the second does not run");
+    let refused = add(&one, &all_addresses[2], false).await.expect_err("the second does not run");
     assert_eq!(refused.code(), Code::Unknown, "{refused}");
     write(&one, 10..20).await;
-    let mut two = join(&places[1], &places[..2]);
+    let mut two = join(&all_addresses[1], &all_addresses[..2]);
     two.until_ready().await;
     assert_eq!(id_of(&two).await, added.id);
     assert_eq!(count(&two).await, 20);
-    add(&two, &places[2], false).await.expect("it is added by way of a follower");
-    let mut three = join(&places[2], &places);
+    add(&two, &all_addresses[2], false).await.expect("it is added by way of a follower");
+    let mut three = join(&all_addresses[2], &all_addresses);
     three.until_ready().await;
     write(&three, 20..30).await;
     let names: Vec<String> = list(&three).await.into_iter().map(|member| member.name).collect();
@@ -153,11 +154,11 @@ async fn cluster_grows_to_three_without_interruption() {
 /// cluster with the old IDs.
 #[tokio::test]
 async fn first_member_without_its_data_forms_no_new_cluster() {
-    let places: Vec<Place> = ["a", "b"].map(Place::free).into();
-    let mut one = Server::spawn(&program_under_test(), &places[0], &places[..1], &[]);
+    let all_addresses: Vec<MemberAddresses> = ["a", "b"].map(MemberAddresses::free).into();
+    let mut one = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses[..1], &[]);
     one.until_ready().await;
-    add(&one, &places[1], false).await.expect("it is added");
-    let mut two = join(&places[1], &places);
+    add(&one, &all_addresses[1], false).await.expect("it is added");
+    let mut two = join(&all_addresses[1], &all_addresses);
     two.until_ready().await;
     one.kill().await;
     fs::remove_dir_all(&one.launched().data_dir).expect("remove the data");
@@ -179,7 +180,7 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     lost.kill().await;
     let mut launch = lost.launched().clone();
     fs::remove_dir_all(&launch.data_dir).expect("remove the data");
-    let request = ReplaceRequest { id, peer_urls: vec![launch.place.peer_url.clone()] };
+    let request = ReplaceRequest { id, peer_urls: vec![launch.addresses.peer_url.clone()] };
     let channel = channel(cluster.members[0].endpoint(), TIMEOUT);
     OperateClient::new(channel).replace(request).await.expect("it is replaced");
     // Raises the election timeout, because the other members get only a fraction of it to respond.
@@ -218,18 +219,18 @@ async fn removed_member_exits_and_cannot_return() {
 
 #[tokio::test]
 async fn learner_serves_only_reads_until_promoted() {
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let mut one = Server::spawn(&program_under_test(), &places[0], &places[..1], &[]);
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let mut one = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses[..1], &[]);
     one.until_ready().await;
     write(&one, 0..10).await;
-    let learner = add(&one, &places[1], true).await.expect("it is added");
-    let refused = add(&one, &places[2], true).await.expect_err("one learner is enough");
+    let learner = add(&one, &all_addresses[1], true).await.expect("it is added");
+    let refused = add(&one, &all_addresses[2], true).await.expect_err("one learner is enough");
     assert_eq!(refused.message(), "etcdserver: too many learner members in cluster");
     let mut client = cluster(&one);
     let refused = client.member_promote(MemberPromoteRequest { id: learner.id }).await;
     let refused = refused.expect_err("it does not run");
     assert!(refused.message().contains("in sync with leader"), "{refused}");
-    let mut two = join(&places[1], &places[..2]);
+    let mut two = join(&all_addresses[1], &all_addresses[..2]);
     two.until_ready().await;
     let mut reader = kv(channel(two.endpoint(), TIMEOUT));
     let refused = reader.range(get("k/000001")).await.expect_err("it may be far behind");
@@ -255,13 +256,13 @@ async fn dead_member_is_replaced_in_one_change() {
     let id = id_of(&cluster.members[2]).await;
     let mut dead = cluster.members.remove(2);
     dead.kill().await;
-    let place = dead.launched().place.clone();
+    let addresses = dead.launched().addresses.clone();
     let all = dead.launched().all.clone();
     let channel = channel(cluster.members[0].endpoint(), TIMEOUT);
-    let request = ReplaceRequest { id, peer_urls: vec![place.peer_url.clone()] };
+    let request = ReplaceRequest { id, peer_urls: vec![addresses.peer_url.clone()] };
     let added = OperateClient::new(channel).replace(request).await.expect("it is added");
     let added = added.into_inner().member.expect("it was added").id;
-    let mut new = join(&place, &all);
+    let mut new = join(&addresses, &all);
     new.until_ready().await;
     write(&new, 10..20).await;
     let deadline = clock::now() + TIMEOUT;
@@ -283,17 +284,17 @@ async fn member_moves_to_another_address() {
     let mut moved = cluster_of_three.members.remove(2);
     moved.kill().await;
     let mut launch = moved.launched().clone();
-    launch.place.peer_url = Place::free("elsewhere").peer_url;
+    launch.addresses.peer_url = MemberAddresses::free("elsewhere").peer_url;
     let here = &cluster_of_three.members[0];
-    let peer_ur_ls = vec![launch.place.peer_url.clone()];
-    let used = vec![here.launched().place.peer_url.clone()];
+    let peer_ur_ls = vec![launch.addresses.peer_url.clone()];
+    let used = vec![here.launched().addresses.peer_url.clone()];
     let refused = cluster(here).member_update(MemberUpdateRequest { id, peer_ur_ls: used }).await;
     let refused = refused.expect_err("another member is there");
     assert_eq!(refused.message(), "etcdserver: Peer URLs already exists");
     let request = MemberUpdateRequest { id, peer_ur_ls };
     cluster(here).member_update(request).await.expect("it may move");
     // As in etcd's documentation: the flags give the new address, the data directory identifies the member.
-    launch.all[2] = launch.place.clone();
+    launch.all[2] = launch.addresses.clone();
     launch.extra.push("--initial-cluster-state=existing".to_owned());
     let mut back = Server::launch(launch);
     back.until_ready().await;
@@ -319,7 +320,7 @@ async fn recovery_from_a_lost_majority_keeps_the_remaining_data() {
     }
     // As in etcd, the error comes soon, not after the request timeout.
     let begun = clock::now();
-    let refused = add(&cluster.members[1], &Place::free("early"), false).await;
+    let refused = add(&cluster.members[1], &MemberAddresses::free("early"), false).await;
     assert_eq!(refused.expect_err("no majority").message(), "etcdserver: unhealthy cluster");
     assert!(clock::now() - begun < Duration::from_secs(5), "the time for a request is seven");
     cluster.members[1].kill().await;
@@ -340,9 +341,9 @@ async fn recovery_from_a_lost_majority_keeps_the_remaining_data() {
     // One of the other members turns out not to be lost.
     old.restart();
     assert_eq!(until_ended(&mut old).await, Some(0), "it is refused, not taken in");
-    let place = Place::free("new");
-    add(&left, &place, false).await.expect("it is added");
-    let mut new = join(&place, &[left.launched().place.clone(), place.clone()]);
+    let addresses = MemberAddresses::free("new");
+    add(&left, &addresses, false).await.expect("it is added");
+    let mut new = join(&addresses, &[left.launched().addresses.clone(), addresses.clone()]);
     new.until_ready().await;
     assert_eq!(count(&new).await, 60);
 }

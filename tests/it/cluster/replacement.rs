@@ -56,9 +56,10 @@ async fn turn_over(cluster: &mut Cluster, at: usize, is_dead: bool) -> Server {
     if !is_dead {
         gone.until_exit(TIMEOUT).await;
     }
-    let place = gone.launched().place.clone();
+    let addresses = gone.launched().addresses.clone();
     let all = gone.launched().all.clone();
-    let request = MemberAddRequest { peer_ur_ls: vec![place.peer_url.clone()], is_learner: false };
+    let request =
+        MemberAddRequest { peer_ur_ls: vec![addresses.peer_url.clone()], is_learner: false };
     while let Err(status) = operator.member_add(request.clone()).await {
         let is_done = status.message() == "etcdserver: Peer URLs already exists";
         assert!(is_done || clock::now() < deadline, "{status}");
@@ -68,7 +69,7 @@ async fn turn_over(cluster: &mut Cluster, at: usize, is_dead: bool) -> Server {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let flags = ["--initial-cluster-state=existing"];
-    let new = Server::spawn(&program_under_test(), &place, &all, &flags);
+    let new = Server::spawn(&program_under_test(), &addresses, &all, &flags);
     let old = std::mem::replace(&mut cluster.members[at], new);
     cluster.members[at].until_ready().await;
     old

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::support::client::http_get;
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -17,10 +17,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 #[tokio::test]
 async fn other_protocols_are_refused_until_the_member_is_ready() {
     let program = program_under_test();
-    let places = ["a", "b", "c"].map(Place::free);
-    let metrics = Place::free("metrics").client_url;
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let metrics = MemberAddresses::free("metrics").client_url;
     let ports = ["redis", "zookeeper", "dynamodb"].map(|name| {
-        let url = Place::free(name).client_url;
+        let url = MemberAddresses::free(name).client_url;
         url.trim_start_matches("http://").to_owned()
     });
     let [redis, zookeeper, dynamodb] = &ports;
@@ -35,8 +35,12 @@ async fn other_protocols_are_refused_until_the_member_is_ready() {
         connected.expect("the system answers").map(drop).map_err(|error| error.kind())
     };
 
-    let mut first =
-        Server::spawn(&program, &places[0], &places, &flags.each_ref().map(String::as_str));
+    let mut first = Server::spawn(
+        &program,
+        &all_addresses[0],
+        &all_addresses,
+        &flags.each_ref().map(String::as_str),
+    );
     first.until_line("waiting for other members to report whether it is new", DEADLINE).await;
     assert_eq!(http_get(&metrics, "/livez").await, "ok\n", "all ports are bound");
     for port in &ports {
@@ -44,7 +48,7 @@ async fn other_protocols_are_refused_until_the_member_is_ready() {
         let taken = TcpListener::bind(port).map_err(|error| error.kind());
         assert_eq!(taken.err(), Some(io::ErrorKind::AddrInUse), "{port}");
     }
-    let _second = Server::spawn(&program, &places[1], &places, &[]);
+    let _second = Server::spawn(&program, &all_addresses[1], &all_addresses, &[]);
     first.until_ready().await;
     for port in &ports {
         connect(port).await.expect("the member is ready");
@@ -53,15 +57,16 @@ async fn other_protocols_are_refused_until_the_member_is_ready() {
 
 #[tokio::test]
 async fn a_port_for_two_protocols_prevents_the_start() {
-    let place = Place::free("alone");
-    let url = Place::free("both").client_url;
+    let addresses = MemberAddresses::free("alone");
+    let url = MemberAddresses::free("both").client_url;
     let port = url.trim_start_matches("http://");
     let flags = [
         format!("--quorate-redis-urls=redis://{port}"),
         format!("--quorate-zookeeper-urls=zookeeper://{port}"),
     ];
     let flags = flags.each_ref().map(String::as_str);
-    let member = Server::spawn(&program_under_test(), &place, std::slice::from_ref(&place), &flags);
+    let member =
+        Server::spawn(&program_under_test(), &addresses, std::slice::from_ref(&addresses), &flags);
     let error = member.until_line("cannot start", DEADLINE).await;
     assert!(error.contains(&format!("cannot listen on {url}")), "{error}");
 }

@@ -17,23 +17,23 @@ use tokio::net::TcpStream;
 
 use crate::support::certificates::{Authority, channel, client_of, connect};
 use crate::support::client::{get, kv, put};
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of a member, with `https` URLs.
-fn place(name: &str) -> Place {
-    let Place { name, client_url, peer_url } = Place::free(name);
+fn addresses(name: &str) -> MemberAddresses {
+    let MemberAddresses { name, client_url, peer_url } = MemberAddresses::free(name);
     let secure = |url: String| url.replace("http://", "https://");
-    Place { name, client_url: secure(client_url), peer_url: secure(peer_url) }
+    MemberAddresses { name, client_url: secure(client_url), peer_url: secure(peer_url) }
 }
 
-fn start(all: &[Place], flags: &[String]) -> Vec<Server> {
+fn start(all: &[MemberAddresses], flags: &[String]) -> Vec<Server> {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let program = program_under_test();
     let mut servers: Vec<Server> =
-        all.iter().map(|place| Server::spawn(&program, place, all, &flags)).collect();
+        all.iter().map(|addresses| Server::spawn(&program, addresses, all, &flags)).collect();
     servers.iter_mut().for_each(Server::wait_until_ready);
     servers
 }
@@ -65,7 +65,7 @@ async fn page(server: &Server, mut config: ClientConfig, path: &str) -> String {
 #[tokio::test]
 async fn kubeadm_cluster_serves_clients_of_its_authority() {
     let authority = with_certificates();
-    let servers = start(&["a", "b", "c"].map(place), &authority.flags(KUBEADM));
+    let servers = start(&["a", "b", "c"].map(addresses), &authority.flags(KUBEADM));
     let client =
         |at: usize, name| kv(channel(servers[at].endpoint(), authority.client(name), TIMEOUT));
     client(0, Some("client")).put(put("k", "v")).await.unwrap();
@@ -108,7 +108,7 @@ async fn kubeadm_cluster_serves_clients_of_its_authority() {
 #[tokio::test]
 async fn members_can_use_self_signed_certificates() {
     let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
-    let servers = start(&["a", "b", "c"].map(place), &flags);
+    let servers = start(&["a", "b", "c"].map(addresses), &flags);
     let own = servers[0].launched().data_dir.join("fixtures/client/cert.pem");
     let mut config = client_of(&own).with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -119,13 +119,13 @@ async fn members_can_use_self_signed_certificates() {
 #[tokio::test]
 async fn one_port_serves_http_and_https() {
     let authority = with_certificates();
-    let place = place("a");
-    let plain = place.client_url.replace("https://", "http://");
+    let addresses = addresses("a");
+    let plain = addresses.client_url.replace("https://", "http://");
     let mut flags = authority.flags("--cert-file=@server.crt --key-file=@server.key");
-    flags.push(format!("--listen-client-urls={plain},{}", place.client_url));
+    flags.push(format!("--listen-client-urls={plain},{}", addresses.client_url));
     flags.extend(authority.flags("--peer-cert-file=@peer.crt --peer-key-file=@peer.key"));
     flags.extend(authority.flags("--peer-trusted-ca-file=@ca.pem"));
-    let servers = start(&[place], &flags);
+    let servers = start(&[addresses], &flags);
     let secure = channel(servers[0].endpoint(), authority.client(None), TIMEOUT);
     kv(secure).put(put("k", "v")).await.unwrap();
     let plain = crate::support::client::channel(&plain, TIMEOUT);
@@ -135,7 +135,7 @@ async fn one_port_serves_http_and_https() {
 #[tokio::test]
 async fn new_certificate_is_loaded_and_invalid_one_ignored() {
     let authority = with_certificates();
-    let servers = start(&[place("a")], &authority.flags(KUBEADM));
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
     let serves = async || {
         let client = authority.client(Some("client"));
         kv(channel(servers[0].endpoint(), client, TIMEOUT)).put(put("k", "v")).await.is_ok()
@@ -155,7 +155,7 @@ async fn new_certificate_is_loaded_and_invalid_one_ignored() {
 #[tokio::test]
 async fn slow_handshakes_time_out_without_delaying_others() {
     let authority = with_certificates();
-    let servers = start(&[place("a")], &authority.flags(KUBEADM));
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
     let at = servers[0].endpoint().trim_start_matches("https://");
     let slow = join_all((0..500).map(async |number| {
         let mut stream = TcpStream::connect(at).await.unwrap();

@@ -278,7 +278,7 @@ async fn metrics_pages_and_files_remain() {
     check_live("pages", async || {
         let mut found = Names::new();
         for member in &cluster.members {
-            let peers = member.launched().place.peer_url.as_str();
+            let peers = member.launched().addresses.peer_url.as_str();
             for (at, port, page) in [
                 (member.endpoint(), "client", "/health"),
                 (member.endpoint(), "client", "/version"),

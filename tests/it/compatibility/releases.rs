@@ -31,7 +31,7 @@ use crate::support::client::{assert_same_data, channel, kv, maintenance, put, sa
 use crate::support::cluster::Cluster;
 use crate::support::files::prints;
 use crate::support::load::{Clients, Load};
-use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, ended_well, program_under_test};
 use crate::support::{BUSY, is_strict, seed};
 
 /// The longest time without an acknowledged write while members are restarted.
@@ -115,7 +115,7 @@ async fn until_level(cluster: &Cluster, level: Level) {
     let deadline = clock::now() + TIMEOUT;
     for member in &cluster.members {
         while level_of(member) < level {
-            let name = &member.launched().place.name;
+            let name = &member.launched().addresses.name;
             assert!(clock::now() < deadline, "{name} is at level {} for ever", level_of(member));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -255,12 +255,12 @@ async fn absent_member_holds_back_a_restored_cluster() {
     let file = scratch.path().join("snapshot.db");
     let source = Server::start_alone(&old.program);
     fs::write(&file, save(source.endpoint()).await).unwrap();
-    let all: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let start = |place: &Place| {
-        let dir = scratch.path().join(&place.name);
-        restore(&file, place, &all, &dir, &[]);
+    let all: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let start = |addresses: &MemberAddresses| {
+        let dir = scratch.path().join(&addresses.name);
+        restore(&file, addresses, &all, &dir, &[]);
         let alone = Launch::alone(&old.program, &dir, &[]);
-        Server::launch(Launch { place: place.clone(), all: all.clone(), ..alone })
+        Server::launch(Launch { addresses: addresses.clone(), all: all.clone(), ..alone })
     };
     let mut cluster = Cluster { members: all[..2].iter().map(start).collect() };
     for member in &mut cluster.members {

@@ -47,7 +47,7 @@ use quorate::storage::sled::{SledBackend, SledOptions};
 use quorate::wal;
 
 use crate::support::client::{channel, get, kv, maintenance, put, revision};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 /// The format that this release writes.
 const FORMAT: &str = "format-2";
@@ -119,34 +119,34 @@ pub(crate) fn unpack(archive: &Path, dir: &Path) {
 }
 
 /// The members of a fixture, in the order of their names.
-fn places(names: &[&str]) -> Vec<Place> {
-    let place = |(number, name): (usize, &&str)| Place {
+fn all_addresses(names: &[&str]) -> Vec<MemberAddresses> {
+    let addresses = |(number, name): (usize, &&str)| MemberAddresses {
         peer_url: format!("http://127.90.{}.{}:47113", names.len(), number + 1),
-        ..Place::free(name)
+        ..MemberAddresses::free(name)
     };
-    names.iter().enumerate().map(place).collect()
+    names.iter().enumerate().map(addresses).collect()
 }
 
 /// The command line of a member with its data in `dir`.
-fn launch(place: &Place, all: &[Place], dir: &Path) -> Launch {
+fn launch(addresses: &MemberAddresses, all: &[MemberAddresses], dir: &Path) -> Launch {
     let mut extra: Vec<String> = FLAGS.map(str::to_owned).into();
     if all.len() == 1 {
         extra.push("--listen-peer-urls=http://127.0.0.1:0".to_owned());
     }
     Launch {
         program: program_under_test(),
-        place: place.clone(),
+        addresses: addresses.clone(),
         all: all.to_vec(),
-        data_dir: dir.join(&place.name),
+        data_dir: dir.join(&addresses.name),
         extra,
         environment: Vec::new(),
         within: Vec::new(),
     }
 }
 
-async fn start(all: &[Place], dir: &Path) -> Vec<Server> {
+async fn start(all: &[MemberAddresses], dir: &Path) -> Vec<Server> {
     let mut members: Vec<Server> =
-        all.iter().map(|place| Server::launch(launch(place, all, dir))).collect();
+        all.iter().map(|addresses| Server::launch(launch(addresses, all, dir))).collect();
     for member in &mut members {
         member.until_ready().await;
     }
@@ -366,7 +366,7 @@ async fn until_checkpoint(member: &Server) {
 }
 
 /// Creates a fixture: starts the members, writes data, kills the members and packs their directories.
-async fn bless(name: &str, all: &[Place]) {
+async fn bless(name: &str, all: &[MemberAddresses]) {
     let scratch = tempfile::tempdir().unwrap();
     let mut members = start(all, scratch.path()).await;
     let endpoint = all[0].client_url.clone();
@@ -408,12 +408,12 @@ async fn bless(name: &str, all: &[Place]) {
     }
     let folder = folder().join(FORMAT);
     let mut text = format!("{text}\n");
-    for place in all {
-        let dir = scratch.path().join(&place.name);
+    for addresses in all {
+        let dir = scratch.path().join(&addresses.name);
         let packed = pack(&dir);
-        fs::write(folder.join(format!("{name}-{}.gz", place.name)), &packed).unwrap();
-        writeln!(text, "{}:\n{}", place.name, stored(&dir).await.unwrap()).unwrap();
-        eprintln!("{name}-{}: {} bytes", place.name, packed.len());
+        fs::write(folder.join(format!("{name}-{}.gz", addresses.name)), &packed).unwrap();
+        writeln!(text, "{}:\n{}", addresses.name, stored(&dir).await.unwrap()).unwrap();
+        eprintln!("{name}-{}: {} bytes", addresses.name, packed.len());
     }
     fs::write(folder.join(format!("{name}.txt")), text).unwrap();
 }
@@ -421,7 +421,7 @@ async fn bless(name: &str, all: &[Place]) {
 /// Starts a cluster on a fixture of every format that has been released.
 async fn check(name: &str, names: &[&str]) {
     let _lock = lock().await;
-    let all = places(names);
+    let all = all_addresses(names);
     let text_file = folder().join(FORMAT).join(format!("{name}.txt"));
     if std::env::var_os("QUORATE_BLESS").is_some() && !text_file.exists() {
         bless(name, &all).await;
@@ -435,13 +435,13 @@ async fn check(name: &str, names: &[&str]) {
         let scratch = tempfile::tempdir().unwrap();
         let expected = fs::read_to_string(format.join(format!("{name}.txt"))).unwrap();
         let mut on_disk = String::new();
-        for place in &all {
-            let archive = format.join(format!("{name}-{}.gz", place.name));
-            unpack(&archive, &scratch.path().join(&place.name));
+        for addresses in &all {
+            let archive = format.join(format!("{name}-{}.gz", addresses.name));
+            unpack(&archive, &scratch.path().join(&addresses.name));
             // A copy, because reading a log modifies its files.
-            let copy = scratch.path().join("copy").join(&place.name);
+            let copy = scratch.path().join("copy").join(&addresses.name);
             unpack(&archive, &copy);
-            writeln!(on_disk, "{}:\n{}", place.name, stored(&copy).await.unwrap()).unwrap();
+            writeln!(on_disk, "{}:\n{}", addresses.name, stored(&copy).await.unwrap()).unwrap();
         }
         let members = start(&all, scratch.path()).await;
         // The history hashes of the first format change once the cluster reaches feature level 1.

@@ -350,10 +350,10 @@ async fn backup_of_release_0_3_0_is_restored() {
     let mut packed = GzDecoder::new(File::open(fixture("backup.db.gz")).unwrap());
     io::copy(&mut packed, &mut File::create(&file).unwrap()).unwrap();
     let dir = scratch.path().join("data");
-    let place = launch(&dir).place;
+    let addresses = launch(&dir).addresses;
     let mut restore = Command::new(quoratectl());
     restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&dir);
-    restore.args(["--name", &place.name, "--initial-advertise-peer-urls", &place.peer_url]);
-    output(restore.arg(format!("--initial-cluster={}={}", place.name, place.peer_url)));
+    restore.args(["--name", &addresses.name, "--initial-advertise-peer-urls", &addresses.peer_url]);
+    output(restore.arg(format!("--initial-cluster={}={}", addresses.name, addresses.peer_url)));
     check(&dir).await;
 }

@@ -14,7 +14,7 @@ use quorate::{clock, level};
 use super::upgrade::{folder, pack, unpack};
 use crate::support::program::{output, quoratectl};
 use crate::support::redis::Redis;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -44,13 +44,13 @@ const QUESTIONS: [&str; 12] = [
 /// The member's ID is derived from its peer URL, so the fixture keeps that URL. It is never dialed.
 pub(crate) fn launch(dir: &Path) -> Launch {
     let peer_url = "http://127.90.9.1:47113".to_owned();
-    let place = Place { peer_url, ..Place::free("alone") };
+    let addresses = MemberAddresses { peer_url, ..MemberAddresses::free("alone") };
     let mut extra: Vec<String> = FLAGS.map(str::to_owned).into();
     extra.push("--listen-peer-urls=http://127.0.0.1:0".to_owned());
     Launch {
         program: program_under_test(),
-        place: place.clone(),
-        all: vec![place],
+        addresses: addresses.clone(),
+        all: vec![addresses],
         data_dir: dir.to_owned(),
         extra,
         environment: Vec::new(),

@@ -17,7 +17,7 @@ use crate::support::client::{channel, get, http_get, kv, maintenance, put, read_
 use crate::support::cluster::{Cluster, status};
 use crate::support::files::{files_below, left_by_etcd, prints};
 use crate::support::program::quoratectl;
-use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, ended_well, program_under_test};
 use crate::support::skip::skip;
 
 /// How long a member may take to refuse, to stop, or to respond.
@@ -136,7 +136,7 @@ async fn assert_refuses(launch: Launch, words: &[&str]) {
 #[tokio::test]
 async fn port_in_use_is_reported() {
     let home = Home::new(&[]);
-    for url in [&home.launch.place.client_url, &home.launch.place.peer_url] {
+    for url in [&home.launch.addresses.client_url, &home.launch.addresses.peer_url] {
         let address = url.strip_prefix("http://").expect("a URL of this test");
         let _taken = TcpListener::bind(address).expect("the port was free a moment ago");
         let words = ["cannot listen on", url, "is another server running there?"];
@@ -171,10 +171,10 @@ const WAITS_TO_LEARN: &str = "waiting for other members to report whether it is 
 
 #[tokio::test]
 async fn new_member_without_peers_stops_on_sigterm() {
-    let places = ["a", "b", "c"].map(Place::free);
-    let mut server = Server::spawn(&program_under_test(), &places[0], &places, &[]);
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let mut server = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses, &[]);
     let line = server.until_line(WAITS_TO_LEARN, TIMEOUT).await;
-    for other in &places[1..] {
+    for other in &all_addresses[1..] {
         let reason = format!("{}: connection refused", other.peer_url);
         assert!(line.to_lowercase().contains(&reason), "{line}");
     }
@@ -183,8 +183,9 @@ async fn new_member_without_peers_stops_on_sigterm() {
 
 #[tokio::test]
 async fn new_cluster_starts_without_a_minority() {
-    let places = ["a", "b", "c"].map(Place::free);
-    let spawn = |at: usize| Server::spawn(&program_under_test(), &places[at], &places, &[]);
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let spawn =
+        |at: usize| Server::spawn(&program_under_test(), &all_addresses[at], &all_addresses, &[]);
     let mut first = [spawn(0), spawn(1)];
     for server in &mut first {
         server.until_ready().await;
@@ -199,8 +200,9 @@ async fn new_cluster_starts_without_a_minority() {
 /// The log of a member without a majority may lack the entry which shows that the empty member has run before.
 #[tokio::test]
 async fn member_without_data_waits_for_a_majority() {
-    let places = ["a", "b", "c"].map(Place::free);
-    let spawn = |at: usize| Server::spawn(&program_under_test(), &places[at], &places, &[]);
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let spawn =
+        |at: usize| Server::spawn(&program_under_test(), &all_addresses[at], &all_addresses, &[]);
     let mut first = [spawn(0), spawn(1)];
     for server in &mut first {
         server.until_ready().await;
@@ -253,12 +255,12 @@ async fn force_new_cluster_is_refused_while_a_majority_works() {
 #[tokio::test]
 async fn force_new_cluster_is_refused_when_it_was_left_in_the_flags() {
     let program = program_under_test();
-    let places = ["a", "b"].map(Place::free);
+    let all_addresses = ["a", "b"].map(MemberAddresses::free);
     let forced = ["--force-new-cluster"];
-    let mut first = Server::spawn(&program, &places[0], &places[..1], &forced);
+    let mut first = Server::spawn(&program, &all_addresses[0], &all_addresses[..1], &forced);
     first.until_ready().await;
-    add(&first, &places[1], false).await.expect("it is added");
-    let mut second = join(&places[1], &places);
+    add(&first, &all_addresses[1], false).await.expect("it is added");
+    let mut second = join(&all_addresses[1], &all_addresses);
     second.until_ready().await;
     write(&second, 0..3).await;
     second.kill().await;
@@ -278,7 +280,7 @@ async fn unreachable_member_is_dialed_with_backoff() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let away = (cluster.leader().await + 1) % 3;
     cluster.members[away].kill().await;
-    let url = cluster.members[away].launched().place.peer_url.clone();
+    let url = cluster.members[away].launched().addresses.peer_url.clone();
     let address = url.strip_prefix("http://").expect("an http URL");
     let listener = tokio::net::TcpListener::bind(address).await.expect("its port is free");
     let mut dialed = 0;
@@ -303,8 +305,8 @@ async fn file_as_data_directory_is_reported() {
 #[tokio::test]
 async fn data_of_another_member_or_cluster_is_refused() {
     let home = Home::used(&[], 3).await;
-    let other = Place { name: "other".to_owned(), ..Place::free("other") };
-    let launch = Launch { all: vec![other.clone()], place: other, ..home.launch.clone() };
+    let other = MemberAddresses { name: "other".to_owned(), ..MemberAddresses::free("other") };
+    let launch = Launch { all: vec![other.clone()], addresses: other, ..home.launch.clone() };
     let words = ["belongs to member", "check --data-dir, --name and --initial-cluster"];
     assert_refuses(launch, &words).await;
 
@@ -317,7 +319,7 @@ async fn data_of_another_member_or_cluster_is_refused() {
 #[tokio::test]
 async fn member_with_data_needs_no_initial_flags() {
     let home = Home::used(&["--initial-cluster-token=own"], 3).await;
-    let urls = format!("--initial-advertise-peer-urls={}", home.launch.place.peer_url);
+    let urls = format!("--initial-advertise-peer-urls={}", home.launch.addresses.peer_url);
     for extra in [vec![], vec![urls]] {
         let mut server = Server::launch(Launch { all: Vec::new(), extra, ..home.launch.clone() });
         server.until_ready().await;
@@ -342,8 +344,8 @@ async fn newer_data_format_is_refused() {
 async fn second_process_on_the_same_data_is_refused() {
     let home = Home::new(&[]);
     let first = home.start().await;
-    let place = Place::free("alone");
-    let launch = Launch { all: vec![place.clone()], place, ..home.launch.clone() };
+    let addresses = MemberAddresses::free("alone");
+    let launch = Launch { all: vec![addresses.clone()], addresses, ..home.launch.clone() };
     let pid = format!("(pid {})", first.process_id());
     let words = ["is in use by another process", &pid, "stop it or choose another directory"];
     assert_refuses(launch, &words).await;
@@ -356,8 +358,8 @@ async fn paused_process_keeps_its_data() {
     let home = Home::new(&[]);
     let first = home.start().await;
     first.signal(Signal::STOP);
-    let place = Place::free("alone");
-    let launch = Launch { all: vec![place.clone()], place, ..home.launch.clone() };
+    let addresses = MemberAddresses::free("alone");
+    let launch = Launch { all: vec![addresses.clone()], addresses, ..home.launch.clone() };
     assert_refuses(launch, &["is in use by another process"]).await;
     first.signal(Signal::CONT);
     write(&first, 0..1).await;
@@ -518,8 +520,8 @@ async fn refuses_or_has(home: &Home, count: usize, what: &str) {
     assert_eq!(status.code(), Some(EXIT_CANNOT_START), "{what}: {}", server.recent_log());
     let line = server.until_line("cannot start", TIMEOUT).await;
     eprintln!("{what}: refused: {line}");
-    let place = home.file("state");
-    assert!(line.contains(place.to_str().expect("a path of this test")), "{what}: {line}");
+    let addresses = home.file("state");
+    assert!(line.contains(addresses.to_str().expect("a path of this test")), "{what}: {line}");
     assert!(line.contains("remove the member from the cluster"), "{what}: {line}");
     assert!(!line.contains("sled:"), "{what}: no source files of others: {line}");
 }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::support::client::{assert_same_data, channel, get, kv, put};
 use crate::support::cluster::Cluster;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -17,14 +17,14 @@ const FLAG: &str = "--quorate-skip-entry=";
 /// Three members. Those with `is_affected` crash in a put of the key `poison`.
 fn start(is_affected: [bool; 3]) -> (Cluster, TempDir) {
     let scratch = tempfile::tempdir().unwrap();
-    let all: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let launch = |(place, is_affected): (&Place, bool)| {
+    let all: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let launch = |(addresses, is_affected): (&MemberAddresses, bool)| {
         let failpoints = ("FAILPOINTS".into(), "apply_put_of_key=return(poison)".into());
         Server::launch(Launch {
-            place: place.clone(),
+            addresses: addresses.clone(),
             all: all.clone(),
             environment: is_affected.then_some(failpoints).into_iter().collect(),
-            ..Launch::alone(&program_under_test(), &scratch.path().join(&place.name), &[])
+            ..Launch::alone(&program_under_test(), &scratch.path().join(&addresses.name), &[])
         })
     };
     let mut members: Vec<Server> = all.iter().zip(is_affected).map(launch).collect();

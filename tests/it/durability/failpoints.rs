@@ -72,7 +72,7 @@ mod crashes {
     use crate::support::power_loss::disk::Loss;
     use crate::support::power_loss::members::{Churn, Cluster, TIMEOUT};
     use crate::support::redis::Redis;
-    use crate::support::server::{Launch, Place};
+    use crate::support::server::{Launch, MemberAddresses};
     use crate::support::{number, seed};
 
     /// The number of SIGABRT.
@@ -232,7 +232,7 @@ mod crashes {
         const KEYS: u64 = 300;
 
         fn of(launch: &mut Launch) -> Counter {
-            let url = Place::free("redis").client_url.replace("http:", "redis:");
+            let url = MemberAddresses::free("redis").client_url.replace("http:", "redis:");
             launch.extra.push(format!("--quorate-redis-urls={url}"));
             Counter { address: url.replace("redis://", ""), noted: Cell::new(0) }
         }
@@ -343,8 +343,8 @@ mod crashes {
             number += 1;
         }
         let entry = mark << 40 | 1 << 32 | 100;
-        for (place, value) in [entry, number, number - 1, 1].into_iter().enumerate() {
-            segment[at + place * 8..][..8].copy_from_slice(&u64::to_le_bytes(value));
+        for (addresses, value) in [entry, number, number - 1, 1].into_iter().enumerate() {
+            segment[at + addresses * 8..][..8].copy_from_slice(&u64::to_le_bytes(value));
         }
     }
 

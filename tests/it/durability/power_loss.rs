@@ -378,17 +378,19 @@ fn data_of_a_failed_state_flush_is_not_used() {
             Err(why) => return skip(&format!("it needs root and a loop device: {why}")),
         };
         // Creates the store's directories before the disk fills up: the file system cannot survive losing metadata.
-        drop(SledBackend::open(volume.place().join("store"), SledOptions::default()).unwrap());
+        drop(
+            SledBackend::open(volume.mount_point().join("store"), SledOptions::default()).unwrap(),
+        );
         volume.limit(room_kib).unwrap();
-        let said = run_small_store(volume.place(), usize::MAX);
+        let said = run_small_store(volume.mount_point(), usize::MAX);
         assert!(said.contains("StorageFull"), "with room for {room_kib} KiB: {said}");
         volume.give(64 << 10).unwrap();
         volume.repair().unwrap();
-        let said = run_small_store(volume.place(), 3);
+        let said = run_small_store(volume.mount_point(), 3);
         let checkpoint = last_said(&said, "checkpoint");
         let checkpoint = checkpoint.unwrap_or_else(|| panic!("after {room_kib} KiB: {said}"));
         volume.lose_power().unwrap();
-        let said = run_small_store(volume.place(), 1);
+        let said = run_small_store(volume.mount_point(), 1);
         let opened = last_said(&said, "opened");
         assert!(opened >= Some(checkpoint), "with room for {room_kib} KiB at first: {said}");
     }

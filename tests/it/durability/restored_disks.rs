@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use crate::cluster::members::{add, join};
 use crate::support::client::{channel, get, kv, put};
 use crate::support::cluster::Cluster;
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -129,9 +129,9 @@ async fn restored_disk_causes_no_data_loss() {
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_an_old_disk_stops() {
-    let place = Place::free("a");
-    let all = std::slice::from_ref(&place);
-    stops_with_old_disk(Server::spawn(&program_under_test(), &place, all, &[])).await;
+    let addresses = MemberAddresses::free("a");
+    let all = std::slice::from_ref(&addresses);
+    stops_with_old_disk(Server::spawn(&program_under_test(), &addresses, all, &[])).await;
 }
 
 /// A copy from before the first vote has an identity, but an empty log. Regression: while the other members had no
@@ -148,8 +148,10 @@ async fn first_member_with_a_disk_from_before_its_first_vote_follows_no_leader()
 }
 
 async fn stops_with_disk_from_before_its_first_vote(others_have_leader: bool) {
-    let places = [Place::free("a"), Place::free("x"), Place::free("y")];
-    let mut first = Server::spawn(&program_under_test(), &places[0], &places[..1], &[]);
+    let all_addresses =
+        [MemberAddresses::free("a"), MemberAddresses::free("x"), MemberAddresses::free("y")];
+    let mut first =
+        Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses[..1], &[]);
     let data_dir = first.launched().data_dir.clone();
     while !data_dir.join("member/IDENTITY").exists() {
         tokio::task::yield_now().await;
@@ -163,8 +165,8 @@ async fn stops_with_disk_from_before_its_first_vote(others_have_leader: bool) {
     write(&first, 0..20).await;
     let mut others = Vec::new();
     for end in 2..=3 {
-        add(&first, &places[end - 1], false).await.expect("it is added");
-        let mut other = join(&places[end - 1], &places[..end]);
+        add(&first, &all_addresses[end - 1], false).await.expect("it is added");
+        let mut other = join(&all_addresses[end - 1], &all_addresses[..end]);
         other.until_ready().await;
         others.push(other);
     }
@@ -198,7 +200,11 @@ async fn old_disk_of_a_recovered_member_does_not_stop_the_others() {
 
 /// Grows a cluster from `first`, whose disk is then restored from a copy made before.
 async fn stops_with_old_disk(mut first: Server) {
-    let places = [first.launched().place.clone(), Place::free("x"), Place::free("y")];
+    let all_addresses = [
+        first.launched().addresses.clone(),
+        MemberAddresses::free("x"),
+        MemberAddresses::free("y"),
+    ];
     first.until_ready().await;
     write(&first, 0..20).await;
     let scratch = tempfile::tempdir().expect("a scratch directory");
@@ -210,8 +216,8 @@ async fn stops_with_old_disk(mut first: Server) {
     first.until_ready().await;
     let mut others = Vec::new();
     for end in 2..=3 {
-        add(&first, &places[end - 1], false).await.expect("it is added");
-        let mut other = join(&places[end - 1], &places[..end]);
+        add(&first, &all_addresses[end - 1], false).await.expect("it is added");
+        let mut other = join(&all_addresses[end - 1], &all_addresses[..end]);
         other.until_ready().await;
         others.push(other);
     }

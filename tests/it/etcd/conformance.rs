@@ -32,29 +32,30 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 
 /// A server to run scripts against, with its process if this test started it.
-struct Place {
+struct TargetServer {
     endpoint: String,
     _process: Option<Server>,
 }
 
-impl Place {
+impl TargetServer {
     /// The server at the URL in the variable `endpoint`, or else a new process of `program`.
-    fn find(endpoint: &str, program: impl FnOnce() -> Option<PathBuf>) -> Option<Place> {
+    fn find(endpoint: &str, program: impl FnOnce() -> Option<PathBuf>) -> Option<TargetServer> {
         if let Ok(endpoint) = env::var(endpoint) {
-            return Some(Place { endpoint, _process: None });
+            return Some(TargetServer { endpoint, _process: None });
         }
         let process = Server::start_alone_with(&program()?, CHEAP);
-        Some(Place { endpoint: process.endpoint().to_owned(), _process: Some(process) })
+        Some(TargetServer { endpoint: process.endpoint().to_owned(), _process: Some(process) })
     }
 
     /// The Quorate under test.
-    fn quorate() -> Place {
-        Place::find("QUORATE_ENDPOINT", || Some(program_under_test())).expect("there is a program")
+    fn quorate() -> TargetServer {
+        TargetServer::find("QUORATE_ENDPOINT", || Some(program_under_test()))
+            .expect("there is a program")
     }
 
     /// The real etcd, if the environment names one.
-    fn etcd() -> Option<Place> {
-        Place::find("ETCD_ENDPOINT", || env::var_os("ETCD_SERVER").map(PathBuf::from))
+    fn etcd() -> Option<TargetServer> {
+        TargetServer::find("ETCD_ENDPOINT", || env::var_os("ETCD_SERVER").map(PathBuf::from))
     }
 }
 
@@ -128,7 +129,7 @@ async fn single_member_responds_like_etcd() {
     if is_asked("UPDATE_GOLDENFILES") {
         return skip("the answers are being recorded");
     }
-    compare_with_recorded(&Place::quorate().endpoint, false).await;
+    compare_with_recorded(&TargetServer::quorate().endpoint, false).await;
 }
 
 /// A follower in a cluster of three responds to every script as etcd does: forwarding changes nothing.
@@ -148,7 +149,7 @@ async fn follower_responds_like_etcd() {
 async fn recorded_responses_are_those_of_etcd() {
     let _serial = SERIAL.lock().await;
     let is_update = is_asked("UPDATE_GOLDENFILES");
-    let Some(etcd) = Place::etcd() else {
+    let Some(etcd) = TargetServer::etcd() else {
         assert!(!is_update, "answers are recorded from an etcd: set ETCD_SERVER or ETCD_ENDPOINT");
         return skip("no ETCD_SERVER and no ETCD_ENDPOINT");
     };
@@ -197,8 +198,9 @@ async fn write_the_compatibility_table() {
         env::var_os("QUORATE_TEST_SERVER").is_none(),
         "the table is about our own binary: unset QUORATE_TEST_SERVER"
     );
-    let etcd = Place::etcd().expect("the table needs an etcd: set ETCD_SERVER or ETCD_ENDPOINT");
-    let quorate = Place::quorate();
+    let etcd =
+        TargetServer::etcd().expect("the table needs an etcd: set ETCD_SERVER or ETCD_ENDPOINT");
+    let quorate = TargetServer::quorate();
     let mut theirs = Target::connect(&etcd.endpoint).await;
     let mut ours = Target::connect(&quorate.endpoint).await;
     let mut rows = Vec::new();

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::support::client::{channel, get, http_get, http_post, http_request, kv, put};
 use crate::support::conformance::client::Client;
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -18,9 +18,9 @@ const RANGE: &str = r#"{"key":"Zm9v"}"#;
 
 /// Starts a single member with `flags`.
 fn member(flags: &[&str]) -> Server {
-    let place = Place::free("alone");
+    let addresses = MemberAddresses::free("alone");
     let mut server =
-        Server::spawn(&program_under_test(), &place, std::slice::from_ref(&place), flags);
+        Server::spawn(&program_under_test(), &addresses, std::slice::from_ref(&addresses), flags);
     server.wait_until_ready();
     server
 }
@@ -35,7 +35,7 @@ async fn gateway_can_be_disabled() {
 /// gRPC and HTTP on separate ports, as etcd recommends.
 #[tokio::test]
 async fn http_can_have_its_own_port() {
-    let at = Place::free("http").client_url;
+    let at = MemberAddresses::free("http").client_url;
     let server = member(&[&format!("--listen-client-http-urls={at}")]);
     kv(channel(server.endpoint(), DEADLINE)).put(put("foo", "1")).await.unwrap();
     let (status, answer) = http_post(&at, "/v3/kv/range", RANGE).await;
@@ -159,10 +159,10 @@ async fn other_origins_get_no_websocket() {
 /// Tools that know only `--initial-cluster` query the peer port for the members.
 #[tokio::test]
 async fn peer_port_lists_the_members() {
-    let place = Place::free("alone");
-    let at = place.peer_url.clone();
+    let addresses = MemberAddresses::free("alone");
+    let at = addresses.peer_url.clone();
     let mut server =
-        Server::spawn(&program_under_test(), &place, std::slice::from_ref(&place), &[]);
+        Server::spawn(&program_under_test(), &addresses, std::slice::from_ref(&addresses), &[]);
     server.wait_until_ready();
     let (head, members) = http_request(&at, "GET", "/members", "").await;
     assert!(head.to_ascii_lowercase().contains("x-etcd-cluster-id: "), "{head}");

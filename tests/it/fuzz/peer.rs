@@ -30,7 +30,7 @@ use tokio::time::timeout;
 use crate::support::conformance::client::{Client, Metadata};
 use crate::support::fuzz::fuzz;
 use crate::support::memory::Map;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 /// How long to wait for the response to a call; some calls never get one.
 const HEARD_FOR: Duration = Duration::from_millis(50);
@@ -43,23 +43,24 @@ const SERVICE: &str = "/quorate.peer.Peer/";
 /// The cluster: the member under test, and the two that this test simulates.
 #[derive(Clone)]
 struct Cluster {
-    places: Vec<Place>,
+    all_addresses: Vec<MemberAddresses>,
     ids: Vec<u64>,
     cluster_id: u64,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        let mut places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
+        let mut all_addresses: Vec<MemberAddresses> =
+            ["a", "b", "c"].map(MemberAddresses::free).into();
         // Nothing listens on these URLs. They are constant, so that the member IDs derived from them match the corpus.
-        places[1].peer_url = "http://127.0.0.1:1".to_owned();
-        places[2].peer_url = "http://127.0.0.1:2".to_owned();
-        let ids = places
+        all_addresses[1].peer_url = "http://127.0.0.1:1".to_owned();
+        all_addresses[2].peer_url = "http://127.0.0.1:2".to_owned();
+        let ids = all_addresses
             .iter()
-            .map(|place| MemberId::of_initial_member(&[&place.peer_url], "etcd-cluster"));
+            .map(|addresses| MemberId::of_initial_member(&[&addresses.peer_url], "etcd-cluster"));
         let ids: Vec<MemberId> = ids.collect();
         let cluster_id = ClusterId::of_members(&ids).0;
-        Cluster { places, ids: ids.into_iter().map(|id| id.0).collect(), cluster_id }
+        Cluster { all_addresses, ids: ids.into_iter().map(|id| id.0).collect(), cluster_id }
     }
 
     /// Initializes `path` as the first member's data directory. Otherwise the member would first query the others, to
@@ -96,15 +97,15 @@ impl Cluster {
     }
 
     fn membership(&self) -> Membership {
-        let node = |(place, id): (&Place, &u64)| Node {
+        let node = |(addresses, id): (&MemberAddresses, &u64)| Node {
             id: *id,
-            name: place.name.clone(),
-            peer_urls: vec![place.peer_url.clone()],
+            name: addresses.name.clone(),
+            peer_urls: vec![addresses.peer_url.clone()],
             ..Node::default()
         };
         Membership {
             voter_sets: vec![VoterSet { ids: self.ids.clone() }],
-            nodes: self.places.iter().zip(&self.ids).map(node).collect(),
+            nodes: self.all_addresses.iter().zip(&self.ids).map(node).collect(),
         }
     }
 
@@ -283,12 +284,12 @@ impl Victim {
         let data_dir = dir.path().join("data");
         cluster.claim(&data_dir);
         let launch = Launch {
-            place: cluster.places[0].clone(),
-            all: cluster.places.clone(),
+            addresses: cluster.all_addresses[0].clone(),
+            all: cluster.all_addresses.clone(),
             ..Launch::alone(&program, &data_dir, &extra)
         };
         let server = Server::launch(launch);
-        let url = cluster.places[0].peer_url.clone();
+        let url = cluster.all_addresses[0].peer_url.clone();
         let client = runtime.block_on(async {
             let deadline = quorate::clock::now() + SERVED_WITHIN;
             let address = url.strip_prefix("http://").unwrap();

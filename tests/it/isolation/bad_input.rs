@@ -288,7 +288,7 @@ async fn clients_cannot_use_up_file_descriptors() {
     assert!(server.ended().is_none(), "{}", server.recent_log());
 
     // Peers can still connect, up to a limit of their own.
-    let peers = server.launched().place.peer_url.replace("http://", "");
+    let peers = server.launched().addresses.peer_url.replace("http://", "");
     let mut members = Vec::new();
     for _ in 0..DESCRIPTORS {
         members.push(TcpStream::connect(&peers).await.expect("the member accepts"));

@@ -17,7 +17,7 @@ use crate::support::client::{channel, http_get, kv, maintenance, put, revision};
 use crate::support::dynamodb::{self, DynamoDb};
 use crate::support::files::files_below;
 use crate::support::redis::Redis;
-use crate::support::server::{Launch, Place, Server, ended_well, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, ended_well, program_under_test};
 use crate::support::skip::skip;
 use crate::support::zookeeper::{self, ZooKeeper};
 
@@ -54,10 +54,11 @@ impl SmallCluster {
             skip("this user may not mount a small file system");
             return None;
         };
-        let all: Vec<Place> = (0..count).map(|number| Place::free(&format!("m{number}"))).collect();
-        let launch = |(disk, place): (&SmallDisk, &Place)| {
+        let all: Vec<MemberAddresses> =
+            (0..count).map(|number| MemberAddresses::free(&format!("m{number}"))).collect();
+        let launch = |(disk, addresses): (&SmallDisk, &MemberAddresses)| {
             let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), &FLAGS);
-            Server::launch(Launch { place: place.clone(), all: all.clone(), ..alone })
+            Server::launch(Launch { addresses: addresses.clone(), all: all.clone(), ..alone })
         };
         let mut members: Vec<Server> = disks.iter().zip(&all).map(launch).collect();
         for member in &mut members {

@@ -20,7 +20,7 @@ use crate::compatibility::upgrade_redis::until_raised;
 use crate::support::client::{channel, get, kv, maintenance, put, save};
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -54,20 +54,26 @@ async fn hash(server: &Server) -> (u32, i64) {
     (hash.hash, hash.header.expect("a header").revision)
 }
 
-pub(crate) fn restore(file: &Path, place: &Place, all: &[Place], data_dir: &Path, more: &[&str]) {
+pub(crate) fn restore(
+    file: &Path,
+    addresses: &MemberAddresses,
+    all: &[MemberAddresses],
+    data_dir: &Path,
+    more: &[&str],
+) {
     let cluster: Vec<String> =
-        all.iter().map(|place| format!("{}={}", place.name, place.peer_url)).collect();
+        all.iter().map(|addresses| format!("{}={}", addresses.name, addresses.peer_url)).collect();
     let mut command = Command::new(quoratectl());
     command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(data_dir);
-    command.args(["--name", &place.name, "--initial-cluster", &cluster.join(",")]);
-    output(command.args(["--initial-advertise-peer-urls", &place.peer_url]).args(more));
+    command.args(["--name", &addresses.name, "--initial-cluster", &cluster.join(",")]);
+    output(command.args(["--initial-advertise-peer-urls", &addresses.peer_url]).args(more));
 }
 
 /// A member on `data_dir`. Its flags name the members in `all`, which may be only itself, as after restoring an etcd
 /// backup.
-fn launch(place: &Place, all: &[Place], data_dir: &Path) -> Server {
+fn launch(addresses: &MemberAddresses, all: &[MemberAddresses], data_dir: &Path) -> Server {
     let alone = Launch::alone(&program_under_test(), data_dir, &[]);
-    Server::launch(Launch { place: place.clone(), all: all.to_vec(), ..alone })
+    Server::launch(Launch { addresses: addresses.clone(), all: all.to_vec(), ..alone })
 }
 
 async fn all_ready(members: &mut [Server]) {
@@ -82,12 +88,12 @@ async fn backup_is_restored_to_three_members() {
     let (source, file) = saved(scratch.path()).await;
     let expected = hash(&source).await;
     drop(source);
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
     let mut members = Vec::new();
-    for place in &places {
-        let data_dir = scratch.path().join(&place.name);
-        restore(&file, place, &places, &data_dir, &[]);
-        members.push(launch(place, std::slice::from_ref(place), &data_dir));
+    for addresses in &all_addresses {
+        let data_dir = scratch.path().join(&addresses.name);
+        restore(&file, addresses, &all_addresses, &data_dir, &[]);
+        members.push(launch(addresses, std::slice::from_ref(addresses), &data_dir));
     }
     all_ready(&mut members).await;
     for member in &members {
@@ -117,16 +123,18 @@ async fn restored_majority_starts_at_the_latest_level() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
     drop(source);
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let dir = |place: &Place| scratch.path().join(&place.name);
-    places.iter().for_each(|place| restore(&file, place, &places, &dir(place), &[]));
-    let start = |place: &Place| launch(place, &places, &dir(place));
-    let mut majority: Vec<Server> = places[..2].iter().map(start).collect();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let dir = |addresses: &MemberAddresses| scratch.path().join(&addresses.name);
+    all_addresses
+        .iter()
+        .for_each(|addresses| restore(&file, addresses, &all_addresses, &dir(addresses), &[]));
+    let start = |addresses: &MemberAddresses| launch(addresses, &all_addresses, &dir(addresses));
+    let mut majority: Vec<Server> = all_addresses[..2].iter().map(start).collect();
     all_ready(&mut majority).await;
-    until_raised(&dir(&places[0])).await;
-    let mut last = start(&places[2]);
+    until_raised(&dir(&all_addresses[0])).await;
+    let mut last = start(&all_addresses[2]);
     last.until_ready().await;
-    until_raised(&dir(&places[2])).await;
+    until_raised(&dir(&all_addresses[2])).await;
 }
 
 /// An empty member that did not know of the backup would have formed an empty cluster with another empty member.
@@ -136,10 +144,12 @@ async fn member_without_the_backup_gets_it_from_the_others() {
     let (source, file) = saved(scratch.path()).await;
     let expected = hash(&source).await;
     drop(source);
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    restore(&file, &places[0], &places, &scratch.path().join("a"), &[]);
-    let start = |place: &Place| launch(place, &places, &scratch.path().join(&place.name));
-    let mut members: Vec<Server> = places.iter().map(start).collect();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    restore(&file, &all_addresses[0], &all_addresses, &scratch.path().join("a"), &[]);
+    let start = |addresses: &MemberAddresses| {
+        launch(addresses, &all_addresses, &scratch.path().join(&addresses.name))
+    };
+    let mut members: Vec<Server> = all_addresses.iter().map(start).collect();
     all_ready(&mut members).await;
     kv(channel(members[2].endpoint(), DEADLINE)).put(put("new", "1")).await.expect("a write");
     for member in &members {
@@ -169,11 +179,11 @@ async fn two_saved(dir: &Path) -> [(PathBuf, (u32, i64)); 2] {
 async fn newest_backup_wins_even_if_its_member_starts_last() {
     let scratch = TempDir::new().unwrap();
     let [(older, _), (newer, expected)] = two_saved(scratch.path()).await;
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let data_dir = |at: usize| scratch.path().join(&places[at].name);
-    restore(&older, &places[0], &places, &data_dir(0), &[]);
-    restore(&newer, &places[2], &places, &data_dir(2), &[]);
-    let start = |at: usize| launch(&places[at], &places, &data_dir(at));
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let data_dir = |at: usize| scratch.path().join(&all_addresses[at].name);
+    restore(&older, &all_addresses[0], &all_addresses, &data_dir(0), &[]);
+    restore(&newer, &all_addresses[2], &all_addresses, &data_dir(2), &[]);
+    let start = |at: usize| launch(&all_addresses[at], &all_addresses, &data_dir(at));
     let mut members = vec![start(0), start(1)];
     members[0].until_line("or for a majority that has such data", DEADLINE).await;
     members.push(start(2));
@@ -188,12 +198,12 @@ async fn newest_backup_wins_even_if_its_member_starts_last() {
 async fn late_member_follows_a_majority_with_data() {
     let scratch = TempDir::new().unwrap();
     let [(older, expected), (newer, _)] = two_saved(scratch.path()).await;
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let data_dir = |at: usize| scratch.path().join(&places[at].name);
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let data_dir = |at: usize| scratch.path().join(&all_addresses[at].name);
     for (at, file) in [&older, &older, &newer].into_iter().enumerate() {
-        restore(file, &places[at], &places, &data_dir(at), &[]);
+        restore(file, &all_addresses[at], &all_addresses, &data_dir(at), &[]);
     }
-    let start = |at: usize| launch(&places[at], &places, &data_dir(at));
+    let start = |at: usize| launch(&all_addresses[at], &all_addresses, &data_dir(at));
     let mut members = vec![start(0), start(1)];
     all_ready(&mut members).await;
     members.push(start(2));
@@ -210,11 +220,11 @@ async fn one_member_of_three_starts_alone_from_a_backup() {
     let (source, file) = saved(scratch.path()).await;
     let expected = hash(&source).await;
     drop(source);
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
     let data_dir = scratch.path().join("a");
-    restore(&file, &places[0], &places, &data_dir, &[]);
+    restore(&file, &all_addresses[0], &all_addresses, &data_dir, &[]);
     let alone = Launch::alone(&program_under_test(), &data_dir, &["--force-new-cluster"]);
-    let launch = Launch { place: places[0].clone(), all: places, ..alone };
+    let launch = Launch { addresses: all_addresses[0].clone(), all: all_addresses, ..alone };
     let mut member = Server::launch(launch);
     member.until_ready().await;
     assert_eq!(hash(&member).await, expected);
@@ -226,12 +236,12 @@ async fn late_backup_is_kept() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
     drop(source);
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let data_dir = |at: usize| scratch.path().join(&places[at].name);
-    let start = |at: usize| launch(&places[at], &places, &data_dir(at));
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let data_dir = |at: usize| scratch.path().join(&all_addresses[at].name);
+    let start = |at: usize| launch(&all_addresses[at], &all_addresses, &data_dir(at));
     let mut members = vec![start(0), start(1)];
     all_ready(&mut members).await;
-    restore(&file, &places[2], &places, &data_dir(2), &[]);
+    restore(&file, &all_addresses[2], &all_addresses, &data_dir(2), &[]);
     let mut late = start(2);
     assert_eq!(late.until_exit(DEADLINE).await.code(), Some(1));
     late.until_line("was not imported: its cluster is already running with other data", DEADLINE)
@@ -242,10 +252,10 @@ async fn late_backup_is_kept() {
 /// Regression: if `restore` had been killed, the member formed a new, empty cluster.
 #[tokio::test]
 async fn member_does_not_start_beside_an_incomplete_backup() {
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let scratch = TempDir::new().unwrap();
     std::fs::create_dir_all(scratch.path().join("restore.part")).unwrap();
-    let mut member = launch(&place, std::slice::from_ref(&place), scratch.path());
+    let mut member = launch(&addresses, std::slice::from_ref(&addresses), scratch.path());
     assert_eq!(member.until_exit(DEADLINE).await.code(), Some(1));
     member.until_line("run it again", DEADLINE).await;
 }
@@ -281,12 +291,12 @@ async fn revisions_can_be_skipped() {
     let (source, file) = saved(scratch.path()).await;
     let (_, revision) = hash(&source).await;
     drop(source);
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let data_dir = scratch.path().join("a");
-    let all = std::slice::from_ref(&place);
+    let all = std::slice::from_ref(&addresses);
     let more = ["--bump-revision=1000000", "--mark-compacted"];
-    restore(&file, &place, all, &data_dir, &more);
-    let mut member = launch(&place, all, &data_dir);
+    restore(&file, &addresses, all, &data_dir, &more);
+    let mut member = launch(&addresses, all, &data_dir);
     member.until_ready().await;
     let mut kv = kv(channel(member.endpoint(), DEADLINE));
     let found = kv.range(get("k/001")).await.expect("it is there").into_inner();

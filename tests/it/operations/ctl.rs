@@ -19,7 +19,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::support::program::{output, quoratectl};
-use crate::support::server::{Place, Server, program_under_test};
+use crate::support::server::{MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
 /// The endpoint to test, and the process if this test started it.
@@ -249,7 +249,7 @@ fn replacement_fails_if_the_new_member_is_removed() {
     let ctl = Ctl::start();
     let old = ctl.run(&["member", "list"]);
     let old = old.split(',').next().unwrap();
-    let urls = format!("--peer-urls={}", Place::free("new").peer_url);
+    let urls = format!("--peer-urls={}", MemberAddresses::free("new").peer_url);
     let mut replacement = Running::start(&mut ctl.command(&["member", "replace", old, &urls]));
     let added = replacement.lines(1);
     let new = added.split_whitespace().nth(1).unwrap();
@@ -367,12 +367,12 @@ fn only_the_owner_can_read_snapshots() {
 #[test]
 fn writes_refused_by_a_learner_are_sent_to_a_voter() {
     let ctl = Ctl::start();
-    let place = Place::free("learner");
-    let peer_url = format!("--peer-urls={}", place.peer_url);
+    let addresses = MemberAddresses::free("learner");
+    let peer_url = format!("--peer-urls={}", addresses.peer_url);
     ctl.run(&["member", "add", "learner", "--learner", &peer_url]);
-    let all = [ctl.server.launched().place.clone(), place.clone()];
+    let all = [ctl.server.launched().addresses.clone(), addresses.clone()];
     let existing = ["--initial-cluster-state=existing"];
-    let mut learner = Server::spawn(&program_under_test(), &place, &all, &existing);
+    let mut learner = Server::spawn(&program_under_test(), &addresses, &all, &existing);
     learner.wait_until_ready();
     let endpoints = format!("{},{}", ctl.server.endpoint(), learner.endpoint());
     for number in 0..20 {

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use crate::support::client::{channel, get, http_get, kv, maintenance, put};
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::skip;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -312,8 +312,8 @@ fn variables(compose: &str) -> BTreeMap<String, Vec<(String, String)>> {
 async fn the_members_of_the_compose_file_form_a_cluster() {
     let services = variables(&text("compose.yaml"));
     assert_eq!(services.len(), 3);
-    let places: BTreeMap<&str, Place> =
-        services.keys().map(|name| (name.as_str(), Place::free(name))).collect();
+    let all_addresses: BTreeMap<&str, MemberAddresses> =
+        services.keys().map(|name| (name.as_str(), MemberAddresses::free(name))).collect();
     let scratch = tempfile::tempdir().unwrap();
     let mut members = Processes(Vec::new());
     for (name, variables) in &services {
@@ -323,22 +323,22 @@ async fn the_members_of_the_compose_file_form_a_cluster() {
         command.env_clear().current_dir(&folder).stderr(Stdio::null());
         for (variable, value) in variables {
             let mut value = value.clone();
-            for (name, place) in &places {
-                value = value.replace(&format!("http://{name}:2379"), &place.client_url);
-                value = value.replace(&format!("http://{name}:2380"), &place.peer_url);
+            for (name, addresses) in &all_addresses {
+                value = value.replace(&format!("http://{name}:2379"), &addresses.client_url);
+                value = value.replace(&format!("http://{name}:2380"), &addresses.peer_url);
             }
-            let own = &places[name.as_str()];
+            let own = &all_addresses[name.as_str()];
             value = value.replace("http://0.0.0.0:2379", &own.client_url);
             value = value.replace("http://0.0.0.0:2380", &own.peer_url);
             command.env(variable, value);
         }
         members.0.push(command.spawn().unwrap());
     }
-    for (number, place) in places.values().enumerate() {
+    for (number, addresses) in all_addresses.values().enumerate() {
         let deadline = clock::now() + TIMEOUT;
-        let mut kv = kv(channel(&place.client_url, TIMEOUT));
+        let mut kv = kv(channel(&addresses.client_url, TIMEOUT));
         while let Err(error) = kv.put(put("a", number.to_string())).await {
-            assert!(clock::now() < deadline, "{}: {error}", place.name);
+            assert!(clock::now() < deadline, "{}: {error}", addresses.name);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -450,19 +450,19 @@ async fn image_needs_no_other_files() {
     };
     let version = output(enter("/usr/local/bin/etcd").arg("--version")).stdout;
     assert!(version.starts_with(b"etcd Version: "));
-    let place = Place::free("image");
+    let addresses = MemberAddresses::free("image");
     let mut server = enter(config["config"]["Entrypoint"][0].as_str().unwrap());
     server.args(["--data-dir=/var/lib/quorate/data", "--name=image"]);
     for (flag, url) in [
-        ("listen-client-urls", &place.client_url),
-        ("advertise-client-urls", &place.client_url),
-        ("listen-peer-urls", &place.peer_url),
-        ("initial-advertise-peer-urls", &place.peer_url),
+        ("listen-client-urls", &addresses.client_url),
+        ("advertise-client-urls", &addresses.client_url),
+        ("listen-peer-urls", &addresses.peer_url),
+        ("initial-advertise-peer-urls", &addresses.peer_url),
     ] {
         server.arg(format!("--{flag}={url}"));
     }
     let _server = Processes(vec![server.stderr(Stdio::null()).spawn().unwrap()]);
-    let endpoint = format!("--endpoints={}", place.client_url);
+    let endpoint = format!("--endpoints={}", addresses.client_url);
     let mut client = enter("/usr/local/bin/etcdctl");
     output(client.args([&endpoint, "--command-timeout=60s", "put", "a", "1"]));
     assert!(!root.join("bin").exists(), "there is no shell");

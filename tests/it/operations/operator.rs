@@ -19,7 +19,7 @@ use crate::support::client::http_get;
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
 use crate::support::redis::{Redis, address};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -94,17 +94,17 @@ fn help_is_printed_for_commands() {
 fn members_and_clients_use_the_certificates_of_cert_init() {
     let folder = tempfile::tempdir().unwrap();
     let certs = folder.path().join("certs");
-    let places = ["m1", "m2", "m3"].map(Place::free).map(|mut place| {
-        place.client_url = place.client_url.replace("http:", "https:");
-        place.peer_url = place.peer_url.replace("http:", "https:");
-        place
+    let all_addresses = ["m1", "m2", "m3"].map(MemberAddresses::free).map(|mut addresses| {
+        addresses.client_url = addresses.client_url.replace("http:", "https:");
+        addresses.peer_url = addresses.peer_url.replace("http:", "https:");
+        addresses
     });
     let mut init = Command::new(quoratectl());
     init.args(["cert", "init", "--client=root,ann"]).arg("--dir").arg(&certs);
     output(init.args(["m1=127.0.0.1", "m2=127.0.0.1", "m3=127.0.0.1"]));
     let mut members: Vec<Server> = Vec::new();
-    for place in &places {
-        let file = |name: &str| certs.join(&place.name).join(name).display().to_string();
+    for addresses in &all_addresses {
+        let file = |name: &str| certs.join(&addresses.name).join(name).display().to_string();
         let flags = ["", "peer-"].map(|side| {
             [
                 format!("--{side}cert-file={}", file("tls.crt")),
@@ -116,15 +116,19 @@ fn members_and_clients_use_the_certificates_of_cert_init() {
         members.push(Server::launch(Launch {
             program: program_under_test(),
             within: Vec::new(),
-            place: place.clone(),
-            all: places.to_vec(),
-            data_dir: folder.path().join(&place.name),
+            addresses: addresses.clone(),
+            all: all_addresses.to_vec(),
+            data_dir: folder.path().join(&addresses.name),
             extra: flags.concat(),
             environment: Vec::new(),
         }));
     }
     members.iter_mut().for_each(Server::wait_until_ready);
-    let endpoints = places.iter().map(|place| &place.client_url[..]).collect::<Vec<_>>().join(",");
+    let endpoints = all_addresses
+        .iter()
+        .map(|addresses| &addresses.client_url[..])
+        .collect::<Vec<_>>()
+        .join(",");
     let file = |name: &str| certs.join(name).display().to_string();
     let authority = file("ca.crt");
     let certificate = file("ann/tls.crt");
@@ -132,11 +136,11 @@ fn members_and_clients_use_the_certificates_of_cert_init() {
     let tls = ["--cacert", &authority, "--cert", &certificate, "--key", &key];
     let (put, error) = ctl(&endpoints, &[&tls[..], &["put", "a", "b"]].concat());
     assert_eq!(put, "OK\n", "{error}");
-    let peer_url = &places[0].peer_url;
+    let peer_url = &all_addresses[0].peer_url;
     assert_eq!(members_page(&certs, "m2", peer_url).unwrap(), "HTTP/1.1 200");
     members_page(&certs, "ann", peer_url).expect_err("she is no member");
 
-    let first = &places[0].client_url;
+    let first = &all_addresses[0].client_url;
     let short = ["--command-timeout=5s", "get", "a"];
     let (_, error) = ctl(first.trim_start_matches("https://"), &short);
     assert!(error.contains("uses TLS: use https://"), "{error}");
@@ -279,7 +283,11 @@ async fn members_without_a_majority_are_described_and_awaited() {
     assert!(error.contains("passwords can only be checked with a majority"), "{error}");
     let (state, error) = ctl(&endpoint, &[&login[..], &["top", "--interval=10ms"]].concat());
     let state: Value = serde_json::from_str(&state).expect(&error);
-    assert_eq!(state["members"][0]["name"], cluster.members[0].launched().place.name, "{state}");
+    assert_eq!(
+        state["members"][0]["name"],
+        cluster.members[0].launched().addresses.name,
+        "{state}"
+    );
 
     let mut health = Command::new(quoratectl());
     health.args(["--endpoints", &endpoint, "--user=root:secret", "--dial-timeout=100ms"]);
@@ -295,7 +303,7 @@ async fn members_without_a_majority_are_described_and_awaited() {
 fn unreachable_endpoints_are_explained() {
     let server = Server::start_alone(&program_under_test());
     let tls = server.endpoint().replace("http://", "https://");
-    let closed = Place::free("closed").client_url;
+    let closed = MemberAddresses::free("closed").client_url;
     for (endpoint, expected) in [(&tls, "does not use TLS"), (&closed, "Connection refused")] {
         for command in [&["endpoint", "health"][..], &["endpoint", "status"], &["defrag"]] {
             let (_, error) = ctl(endpoint, &[&["--command-timeout=300ms"], command].concat());

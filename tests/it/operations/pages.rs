@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::support::client::{channel, get, http_get, http_request, kv, put};
 use crate::support::cluster::{Cluster, status};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -71,8 +71,9 @@ async fn operations_inside_txns_are_counted() {
 #[tokio::test]
 async fn member_that_never_started_has_its_name() {
     let program = program_under_test();
-    let places = ["a", "b", "never"].map(Place::free);
-    let mut members = [0, 1].map(|at| Server::spawn(&program, &places[at], &places, &[]));
+    let all_addresses = ["a", "b", "never"].map(MemberAddresses::free);
+    let mut members =
+        [0, 1].map(|at| Server::spawn(&program, &all_addresses[at], &all_addresses, &[]));
     members.iter_mut().for_each(Server::wait_until_ready);
     let mut cluster = ClusterClient::new(channel(members[0].endpoint(), DEADLINE));
     let list = cluster.member_list(MemberListRequest { linearizable: true }).await.unwrap();
@@ -128,9 +129,9 @@ async fn pages_accept_the_same_methods_as_etcd() {
 #[tokio::test]
 async fn only_allowed_origins_have_access() {
     let program = program_under_test();
-    let place = Place::free("alone");
+    let addresses = MemberAddresses::free("alone");
     let extra = ["--cors=http://a.example:80,http://b.example:8080"];
-    let mut server = Server::spawn(&program, &place, std::slice::from_ref(&place), &extra);
+    let mut server = Server::spawn(&program, &addresses, std::slice::from_ref(&addresses), &extra);
     server.wait_until_ready();
     for (origin, allowed) in [("http://b.example:8080", true), ("http://c.example:8080", false)] {
         let more = format!("origin: {origin}\r\n");
@@ -144,11 +145,11 @@ async fn only_allowed_origins_have_access() {
 #[tokio::test]
 async fn metrics_can_have_their_own_port() {
     let program = program_under_test();
-    let place = Place::free("alone");
-    let at = Place::free("metrics").client_url;
+    let addresses = MemberAddresses::free("alone");
+    let at = MemberAddresses::free("metrics").client_url;
     let extra = [format!("--listen-metrics-urls={at}")];
     let mut server =
-        Server::spawn(&program, &place, std::slice::from_ref(&place), &[extra[0].as_str()]);
+        Server::spawn(&program, &addresses, std::slice::from_ref(&addresses), &[extra[0].as_str()]);
     server.wait_until_ready();
     for endpoint in [&*at, server.endpoint()] {
         let health = http_get(endpoint, "/health").await;
@@ -169,10 +170,10 @@ async fn metrics_can_have_their_own_port() {
 #[tokio::test]
 async fn new_member_is_alive_before_the_others() {
     let program = program_under_test();
-    let places = ["a", "b", "c"].map(Place::free);
-    let at = Place::free("metrics").client_url;
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let at = MemberAddresses::free("metrics").client_url;
     let flag = format!("--listen-metrics-urls={at}");
-    let mut first = Server::spawn(&program, &places[0], &places, &[&flag]);
+    let mut first = Server::spawn(&program, &all_addresses[0], &all_addresses, &[&flag]);
     first.until_line("waiting for other members to report whether it is new", DEADLINE).await;
     let alive = timeout(DEADLINE, http_get(&at, "/livez")).await;
     assert_eq!(alive.expect("it responds"), "ok\n");
@@ -186,7 +187,7 @@ async fn new_member_is_alive_before_the_others() {
     }
     let status = kv(channel(&at, DEADLINE)).put(put("a", "1")).await.expect_err("it is starting");
     assert!(status.message().contains("404 Not Found"), "HTTP/2 has a response, too: {status}");
-    let _second = Server::spawn(&program, &places[1], &places, &[]);
+    let _second = Server::spawn(&program, &all_addresses[1], &all_addresses, &[]);
     first.until_ready().await;
     assert_eq!(http_get(&at, "/readyz").await, "ok\n");
     assert_eq!(metric(&at, "etcd_server_has_leader").await, 1.0);
@@ -199,10 +200,10 @@ async fn connections_end_when_the_member_has_started() {
     /// The connection preface of HTTP/2, which ends with an empty SETTINGS frame.
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let program = program_under_test();
-    let places = ["a", "b", "c"].map(Place::free);
-    let at = Place::free("metrics").client_url;
+    let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
+    let at = MemberAddresses::free("metrics").client_url;
     let flag = format!("--listen-metrics-urls={at}");
-    let mut first = Server::spawn(&program, &places[0], &places, &[&flag]);
+    let mut first = Server::spawn(&program, &all_addresses[0], &all_addresses, &[&flag]);
     first.until_line("waiting for other members to report whether it is new", DEADLINE).await;
     let connect = async |sent| {
         let mut client = TcpStream::connect(at.trim_start_matches("http://")).await.unwrap();
@@ -214,7 +215,7 @@ async fn connections_end_when_the_member_has_started() {
     let mut client = connect(b"GET /livez HTTP/1.1\r\nhost: member\r\n\r\n").await;
     client.read_to_string(&mut response).await.unwrap();
     assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
-    let _second = Server::spawn(&program, &places[1], &places, &[]);
+    let _second = Server::spawn(&program, &all_addresses[1], &all_addresses, &[]);
     first.until_ready().await;
     for mut client in idle {
         let ended = timeout(DEADLINE, client.read_to_end(&mut Vec::new())).await;
@@ -226,11 +227,12 @@ async fn connections_end_when_the_member_has_started() {
 #[tokio::test]
 async fn local_pages_respond_without_a_quorum() {
     let program = program_under_test();
-    let places = ["a", "b", "never"].map(Place::free);
-    let at = Place::free("metrics").client_url;
+    let all_addresses = ["a", "b", "never"].map(MemberAddresses::free);
+    let at = MemberAddresses::free("metrics").client_url;
     let flag = format!("--listen-metrics-urls={at}");
-    let mut members =
-        [0, 1].map(|member| Server::spawn(&program, &places[member], &places, &[&*flag][member..]));
+    let mut members = [0, 1].map(|member| {
+        Server::spawn(&program, &all_addresses[member], &all_addresses, &[&*flag][member..])
+    });
     members.iter_mut().for_each(Server::wait_until_ready);
     for member in &mut members {
         member.kill().await;
@@ -288,8 +290,9 @@ async fn metrics_of_common_dashboards_exist() {
 #[tokio::test]
 async fn writes_without_a_quorum_are_counted_as_failed() {
     let program = program_under_test();
-    let places = ["a", "b", "never"].map(Place::free);
-    let mut members = [0, 1].map(|at| Server::spawn(&program, &places[at], &places, &[]));
+    let all_addresses = ["a", "b", "never"].map(MemberAddresses::free);
+    let mut members =
+        [0, 1].map(|at| Server::spawn(&program, &all_addresses[at], &all_addresses, &[]));
     members.iter_mut().for_each(Server::wait_until_ready);
     let [member, other] = &mut members;
     other.kill().await;

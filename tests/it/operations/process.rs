@@ -184,7 +184,7 @@ async fn clients_can_use_unix_sockets() {
     let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("member.sock");
     let mut launch = Launch::alone(&program_under_test(), &scratch.path().join("data"), &[]);
-    launch.place.client_url = format!("unix://{}", path.display());
+    launch.addresses.client_url = format!("unix://{}", path.display());
     let mut server = Server::launch(launch);
     server.until_ready().await;
     let mut keys = kv(channel(server.endpoint(), DEADLINE));

@@ -30,7 +30,7 @@ use tempfile::TempDir;
 use crate::support::client::{channel, get, kv, maintenance, put};
 use crate::support::files::{left_by_etcd, prints};
 use crate::support::program::quoratectl;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -41,13 +41,13 @@ fn etcd() -> Option<PathBuf> {
 
 fn launch(
     program: &Path,
-    place: &Place,
-    all: &[Place],
+    addresses: &MemberAddresses,
+    all: &[MemberAddresses],
     data_dir: PathBuf,
     more: &[&str],
 ) -> Server {
     let alone = Launch::alone(program, &data_dir, more);
-    Server::launch(Launch { place: place.clone(), all: all.to_vec(), ..alone })
+    Server::launch(Launch { addresses: addresses.clone(), all: all.to_vec(), ..alone })
 }
 
 /// Writes some keys, a lease and history.
@@ -87,9 +87,11 @@ async fn stop(server: &mut Server) {
 
 /// Starts three members of `etcd`, with their data below `scratch`, and waits until they serve.
 async fn three(etcd: &Path, scratch: &Path) -> Vec<Server> {
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
-    let start = |place: &Place| launch(etcd, place, &places, scratch.join(&place.name), &[]);
-    let mut members: Vec<Server> = places.iter().map(start).collect();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
+    let start = |addresses: &MemberAddresses| {
+        launch(etcd, addresses, &all_addresses, scratch.join(&addresses.name), &[])
+    };
+    let mut members: Vec<Server> = all_addresses.iter().map(start).collect();
     for member in &mut members {
         member.until_ready().await;
     }
@@ -127,7 +129,7 @@ async fn etcd_cluster_is_replaced_member_by_member() {
     kv.put(put("new", "1")).await.expect("a write");
     for member in &mut members {
         stop(member).await;
-        assert!(scratch.path().join(&member.launched().place.name).join("etcd/TAKEN").exists());
+        assert!(scratch.path().join(&member.launched().addresses.name).join("etcd/TAKEN").exists());
     }
     // An etcd that is started on this directory again must not serve the old data.
     members[0].restart_as(&etcd);
@@ -230,11 +232,12 @@ async fn last_writes_of_etcd_survive_a_late_member() {
 async fn uninstalled_etcd_snapshot_is_used() {
     let Some(etcd) = etcd() else { return };
     let scratch = TempDir::new().unwrap();
-    let places: Vec<Place> = ["a", "b", "c"].map(Place::free).into();
+    let all_addresses: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
     let short = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
-    let start =
-        |place: &Place| launch(&etcd, place, &places, scratch.path().join(&place.name), &short);
-    let mut members: Vec<Server> = places.iter().map(start).collect();
+    let start = |addresses: &MemberAddresses| {
+        launch(&etcd, addresses, &all_addresses, scratch.path().join(&addresses.name), &short)
+    };
+    let mut members: Vec<Server> = all_addresses.iter().map(start).collect();
     for member in &mut members {
         member.until_ready().await;
     }
@@ -271,10 +274,10 @@ async fn uninstalled_etcd_snapshot_is_used() {
 async fn data_of_a_killed_etcd_is_complete() {
     let Some(etcd) = etcd() else { return };
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let wal_dir = format!("--wal-dir={}", scratch.path().join("wal").display());
-    let all = std::slice::from_ref(&place);
-    let mut member = launch(&etcd, &place, all, scratch.path().join("a"), &[&wal_dir]);
+    let all = std::slice::from_ref(&addresses);
+    let mut member = launch(&etcd, &addresses, all, scratch.path().join("a"), &[&wal_dir]);
     member.until_ready().await;
     fill(&member).await;
     let mut kv = kv(channel(member.endpoint(), DEADLINE));
@@ -295,11 +298,11 @@ async fn data_of_a_killed_etcd_is_complete() {
 #[tokio::test]
 async fn etcd_3_4_is_taken_over_from_its_log() {
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let data_dir = scratch.path().join("a");
     left_by_etcd("etcd-3.4", &data_dir.join("member"), &data_dir.join("member/wal"));
-    let all = std::slice::from_ref(&place);
-    let mut member = launch(&program_under_test(), &place, all, data_dir, &[]);
+    let all = std::slice::from_ref(&addresses);
+    let mut member = launch(&program_under_test(), &addresses, all, data_dir, &[]);
     member.until_ready().await;
     let ask = |user: &str, words: &[&str]| {
         let mut command = Command::new(quoratectl());
@@ -324,11 +327,11 @@ async fn etcd_3_4_is_taken_over_from_its_log() {
 #[tokio::test]
 async fn writes_that_etcd_refused_are_not_taken_over() {
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let data_dir = scratch.path().join("a");
     left_by_etcd("etcd-3.4-full", &data_dir.join("member"), &data_dir.join("member/wal"));
-    let all = std::slice::from_ref(&place);
-    let mut member = launch(&program_under_test(), &place, all, data_dir, &[]);
+    let all = std::slice::from_ref(&addresses);
+    let mut member = launch(&program_under_test(), &addresses, all, data_dir, &[]);
     member.until_ready().await;
     let mut kv = kv(channel(member.endpoint(), DEADLINE));
     let all = RangeRequest { range_end: vec![0].into(), ..get("\0") };
@@ -353,14 +356,14 @@ fn record_after(log: &[u8], offset: usize) -> usize {
 #[tokio::test]
 async fn failed_takeover_leaves_etcd_unchanged() {
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let data_dir = scratch.path().join("a");
     left_by_etcd("etcd-3.7", &data_dir.join("member"), &data_dir.join("member/wal"));
     let before = prints(&data_dir, "");
-    let port = place.peer_url.strip_prefix("http://").unwrap();
+    let port = addresses.peer_url.strip_prefix("http://").unwrap();
     let taken = std::net::TcpListener::bind(port).unwrap();
-    let all = std::slice::from_ref(&place);
-    let mut member = launch(&program_under_test(), &place, all, data_dir.clone(), &[]);
+    let all = std::slice::from_ref(&addresses);
+    let mut member = launch(&program_under_test(), &addresses, all, data_dir.clone(), &[]);
     assert!(!member.until_exit(DEADLINE).await.success(), "its port is in use");
     assert_eq!(prints(&data_dir, ""), before);
     drop(taken);
@@ -389,7 +392,7 @@ async fn failed_takeover_leaves_etcd_unchanged() {
 #[tokio::test]
 async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
+    let addresses = MemberAddresses::free("a");
     let data_dir = scratch.path().join("a");
     let wal_dir = scratch.path().join("wal");
     left_by_etcd("etcd-3.7", &data_dir.join("etcd/member"), &wal_dir.join("etcd"));
@@ -398,8 +401,8 @@ async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     fs::write(data_dir.join("member/LOCK"), "1\n").unwrap();
     fs::create_dir(wal_dir.join("wal")).unwrap();
     let flag = format!("--wal-dir={}", wal_dir.display());
-    let all = std::slice::from_ref(&place);
-    let mut member = launch(&program_under_test(), &place, all, data_dir, &[&flag]);
+    let all = std::slice::from_ref(&addresses);
+    let mut member = launch(&program_under_test(), &addresses, all, data_dir, &[&flag]);
     member.until_ready().await;
     assert_eq!(hash(&member).await, EXPECTED);
 }
@@ -413,13 +416,13 @@ async fn crash_during_a_takeover_loses_nothing() {
     let layouts = [None, Some("wal"), Some("a/member/wal")];
     for (point, layout) in TAKEOVER.into_iter().flat_map(|point| layouts.map(|it| (point, it))) {
         let scratch = TempDir::new().unwrap();
-        let place = Place::free("a");
+        let addresses = MemberAddresses::free("a");
         let data_dir = scratch.path().join("a");
         let wal_dir = scratch.path().join(layout.unwrap_or("a/member/wal"));
         left_by_etcd("etcd-3.7", &data_dir.join("member"), &wal_dir);
         let mut launch = Launch::alone(&program_under_test(), &data_dir, &[]);
-        launch.all = vec![place.clone()];
-        launch.place = place;
+        launch.all = vec![addresses.clone()];
+        launch.addresses = addresses;
         launch.extra.extend(layout.map(|_| format!("--wal-dir={}", wal_dir.display())));
         let unknown =
             if point == "switch_between_names" { ";exchange_is_unknown=return" } else { "" };
@@ -452,11 +455,11 @@ async fn fixture_of_etcd_is_taken_over() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/etcd-3.7");
     let packed = |file: &str| fixture.join(format!("{}.gz", file.split('/').next().unwrap()));
     let scratch = TempDir::new().unwrap();
-    let place = Place::free("a");
-    let all = std::slice::from_ref(&place);
+    let addresses = MemberAddresses::free("a");
+    let all = std::slice::from_ref(&addresses);
     let data_dir = scratch.path().join("a");
     if let Some(etcd) = std::env::var_os("QUORATE_BLESS").and_then(|_| etcd()) {
-        let mut member = launch(&etcd, &place, all, data_dir.clone(), &[]);
+        let mut member = launch(&etcd, &addresses, all, data_dir.clone(), &[]);
         member.until_ready().await;
         fill(&member).await;
         eprintln!("const EXPECTED: (u32, i64) = {:?};", hash(&member).await);
@@ -475,7 +478,7 @@ async fn fixture_of_etcd_is_taken_over() {
         return;
     }
     left_by_etcd("etcd-3.7", &data_dir.join("member"), &data_dir.join("member/wal"));
-    let mut member = launch(&program_under_test(), &place, all, data_dir.clone(), &[]);
+    let mut member = launch(&program_under_test(), &addresses, all, data_dir.clone(), &[]);
     member.until_ready().await;
     assert_eq!(hash(&member).await, EXPECTED);
     let mut kv = kv(channel(member.endpoint(), DEADLINE));

@@ -13,34 +13,34 @@ const GRAIN_BYTES: u64 = 64 << 10;
 /// A mounted disk. Dropping it unmounts it.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    place: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl Disk {
     /// Mounts a new disk of `mib` MiB, with all its files below `dir`. Returns the reason if that is not possible.
     pub(crate) fn mount(dir: &Path, mib: u64) -> Result<Disk, String> {
         let image = dir.join("image");
-        let place = dir.join("disk");
-        fs::create_dir_all(&place).expect("make a directory");
+        let mount_point = dir.join("disk");
+        fs::create_dir_all(&mount_point).expect("make a directory");
         let file = File::create(&image).expect("make a file");
         file.set_len(mib << 20).expect("a file with a hole");
         // No blocks reserved for root, since the test runs as root.
         let make = ["mkfs.ext4".as_ref(), "-q".as_ref(), "-m".as_ref(), "0".as_ref()];
         run(&[&make[..], &[image.as_os_str()]].concat())?;
         let mount = ["mount".as_ref(), "-o".as_ref(), "loop".as_ref()];
-        run(&[&mount[..], &[image.as_os_str(), place.as_os_str()]].concat())?;
-        Ok(Disk { place })
+        run(&[&mount[..], &[image.as_os_str(), mount_point.as_os_str()]].concat())?;
+        Ok(Disk { mount_point })
     }
 
     /// The mount point.
-    pub(crate) fn place(&self) -> &Path {
-        &self.place
+    pub(crate) fn mount_point(&self) -> &Path {
+        &self.mount_point
     }
 
     /// Allocates all space but about `left` bytes.
     pub(crate) fn fill(&self, left: u64) {
         for number in 0_u64.. {
-            let all = statvfs(&self.place).expect("a mounted disk reports its free space");
+            let all = statvfs(&self.mount_point).expect("a mounted disk reports its free space");
             let free = all.f_bavail * all.f_frsize;
             let Some(bytes) = free.checked_sub(left + GRAIN_BYTES) else { return };
             // The first file takes all of these bytes. It may not fit, because other processes allocate space too. Each
@@ -71,13 +71,13 @@ impl Disk {
     }
 
     fn ballast(&self) -> PathBuf {
-        self.place.join("ballast")
+        self.mount_point.join("ballast")
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
         // A lazy unmount, because a member may still be exiting.
-        run(&["umount".as_ref(), "-l".as_ref(), self.place.as_os_str()]).ok();
+        run(&["umount".as_ref(), "-l".as_ref(), self.mount_point.as_os_str()]).ok();
     }
 }

@@ -14,7 +14,7 @@ use super::machine::{compile, is_root, scratch, sweep};
 use super::network::Network;
 use super::page::Page;
 use crate::support::client;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::skip;
 
 /// Small segments and few retained entries, so that logs are purged and lagging members receive a snapshot.
@@ -81,11 +81,11 @@ impl Fleet {
         let shared = ["-shared", "-fPIC"];
         let library = compile(scratch.path(), "interpose.so", include_str!("interpose.c"), &shared);
         let network = build_network(count, scratch.path());
-        let place = |at| match &network {
-            Some(network) => place_inside(network, at),
-            None => Place::free(&name(at)),
+        let addresses = |at| match &network {
+            Some(network) => addresses_inside(network, at),
+            None => MemberAddresses::free(&name(at)),
         };
-        let all: Vec<Place> = (0..count).map(place).collect();
+        let all: Vec<MemberAddresses> = (0..count).map(addresses).collect();
         let no_space = NoSpace::default();
         let mut fleet =
             Fleet { members: Vec::new(), network, no_space, library, _scratch: scratch };
@@ -97,7 +97,7 @@ impl Fleet {
         fleet
     }
 
-    fn launch(&self, at: usize, all: &[Place]) -> Member {
+    fn launch(&self, at: usize, all: &[MemberAddresses]) -> Member {
         let home = self._scratch.path().join(name(at));
         std::fs::create_dir(&home).expect("make a directory");
         let disk = self.network.is_some().then(|| Disk::mount(&home, DISK_MIB));
@@ -110,9 +110,9 @@ impl Fleet {
         let server = Server::launch(Launch {
             program: program_under_test(),
             within,
-            place: all[at].clone(),
+            addresses: all[at].clone(),
             all: all.to_vec(),
-            data_dir: disk.as_ref().map_or(&*home, Disk::place).join("data"),
+            data_dir: disk.as_ref().map_or(&*home, Disk::addresses).join("data"),
             extra: FLAGS.map(str::to_owned).to_vec(),
             environment: Vec::new(),
         });
@@ -284,9 +284,9 @@ fn name(at: usize) -> String {
     format!("member{at}")
 }
 
-fn place_inside(network: &Network, at: usize) -> Place {
+fn addresses_inside(network: &Network, at: usize) -> MemberAddresses {
     let (client_url, peer_url) = network.urls(at);
-    Place { name: name(at), client_url, peer_url }
+    MemberAddresses { name: name(at), client_url, peer_url }
 }
 
 /// The network, or `None` if this user or this machine does not support it.

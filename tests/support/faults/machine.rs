@@ -110,9 +110,11 @@ fn sweep_scratch() {
         if !is_orphan(name) {
             continue;
         }
-        let places = mounts.lines().filter_map(|line| line.split(' ').nth(1));
-        for place in places.filter(|place| Path::new(place).starts_with(&path)) {
-            run(&["umount", "-l", place]).ok();
+        let mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        for mount_point in
+            mount_points.filter(|mount_point| Path::new(mount_point).starts_with(&path))
+        {
+            run(&["umount", "-l", mount_point]).ok();
         }
         fs::remove_dir_all(&path).ok();
     }

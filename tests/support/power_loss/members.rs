@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::SimulatedDisk;
 use super::disk::Loss;
 use crate::support::client::{channel, get, kv, put, read_all, revision};
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 /// Timeout for a member to start, to stop or to respond.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,14 +38,19 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    fn new(scratch: &Path, place: &Place, all: &[Place], rng: &mut Rng) -> Member {
-        let root = scratch.join(&place.name);
+    fn new(
+        scratch: &Path,
+        addresses: &MemberAddresses,
+        all: &[MemberAddresses],
+        rng: &mut Rng,
+    ) -> Member {
+        let root = scratch.join(&addresses.name);
         fs::create_dir(&root).expect("make the directory");
-        let journal = scratch.join(format!("{}.journal", place.name));
+        let journal = scratch.join(format!("{}.journal", addresses.name));
         let disk = SimulatedDisk::new(&root, &journal, rng.u32(1..SYNC_US_MAX));
         let launch = Launch {
             all: all.to_vec(),
-            place: place.clone(),
+            addresses: addresses.clone(),
             environment: disk.environment(),
             ..Launch::alone(&program_under_test(), &root.join("data"), &FLAGS)
         };
@@ -64,7 +69,7 @@ impl Member {
 
     /// The URL that clients use.
     pub(crate) fn endpoint(&self) -> String {
-        self.launch.place.client_url.clone()
+        self.launch.addresses.client_url.clone()
     }
 }
 
@@ -78,10 +83,13 @@ impl Cluster {
     /// `count` members of a new cluster, none of them started.
     pub(crate) fn new(count: usize, rng: &mut Rng) -> Cluster {
         let scratch = tempfile::tempdir().expect("a scratch directory");
-        let places: Vec<Place> =
-            (1..=count).map(|number| Place::free(&format!("member{number}"))).collect();
+        let all_addresses: Vec<MemberAddresses> =
+            (1..=count).map(|number| MemberAddresses::free(&format!("member{number}"))).collect();
         let home = scratch.path().canonicalize().expect("it was made just now");
-        let members = places.iter().map(|place| Member::new(&home, place, &places, rng)).collect();
+        let members = all_addresses
+            .iter()
+            .map(|addresses| Member::new(&home, addresses, &all_addresses, rng))
+            .collect();
         Cluster { members, scratch }
     }
 

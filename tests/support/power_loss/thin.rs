@@ -17,16 +17,16 @@ const VOLUME_BYTES: u64 = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct ThinVolume {
     store: PathBuf,
-    place: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl ThinVolume {
     /// Mounts a new volume below `dir` with space for `room_kib` KiB of data. Returns the reason if that is not
     /// possible.
     pub(crate) fn mount(dir: &Path, room_kib: u64) -> Result<ThinVolume, String> {
-        let volume = ThinVolume { store: dir.join("store"), place: dir.join("place") };
+        let volume = ThinVolume { store: dir.join("store"), mount_point: dir.join("place") };
         fs::create_dir_all(&volume.store).expect("make a directory");
-        fs::create_dir_all(&volume.place).expect("make a directory");
+        fs::create_dir_all(&volume.mount_point).expect("make a directory");
         run_line(&format!("mount -t tmpfs -o size=1g thin {}", volume.store.display()))?;
         let image = volume.image();
         fs::write(&image, "").expect("make a file");
@@ -37,14 +37,14 @@ impl ThinVolume {
         let bytes = fs::read(&image).expect("read a file");
         file.write_all(&bytes).expect("there is memory");
         volume.plug_in()?;
-        run(&["fstrim".as_ref(), volume.place.as_os_str()])?;
+        run(&["fstrim".as_ref(), volume.mount_point.as_os_str()])?;
         volume.give(room_kib)?;
         Ok(volume)
     }
 
     /// The mount point.
-    pub(crate) fn place(&self) -> &Path {
-        &self.place
+    pub(crate) fn mount_point(&self) -> &Path {
+        &self.mount_point
     }
 
     /// Resizes the store to `room_kib` KiB more than it currently uses.
@@ -65,25 +65,26 @@ impl ThinVolume {
     /// Mounts the file system again if it has become read-only. ext4 aborts its journal if it cannot write a block of
     /// metadata that it has allocated after `mkfs`, such as a directory or a list of extents.
     pub(crate) fn repair(&self) -> Result<(), String> {
-        let probe = fs::File::create(self.place.join("probe")).and_then(|file| file.sync_all());
+        let probe =
+            fs::File::create(self.mount_point.join("probe")).and_then(|file| file.sync_all());
         probe.or_else(|_| self.lose_power())
     }
 
     /// Drops the kernel's page cache after it has written back the dirty pages. No file may be open.
     pub(crate) fn lose_power(&self) -> Result<(), String> {
-        run(&["umount".as_ref(), self.place.as_os_str()])?;
+        run(&["umount".as_ref(), self.mount_point.as_os_str()])?;
         self.plug_in()
     }
 
     fn plug_in(&self) -> Result<(), String> {
         let mount = ["mount".as_ref(), "-o".as_ref(), "loop".as_ref()];
-        run(&[&mount[..], &[self.image().as_os_str(), self.place.as_os_str()]].concat())?;
+        run(&[&mount[..], &[self.image().as_os_str(), self.mount_point.as_os_str()]].concat())?;
         let device = run(&[
             "findmnt".as_ref(),
             "-n".as_ref(),
             "-o".as_ref(),
             "SOURCE".as_ref(),
-            self.place.as_os_str(),
+            self.mount_point.as_os_str(),
         ])?;
         // A loop device may write only a part of a longer request and still report success, so requests are limited to
         // one block.
@@ -99,7 +100,7 @@ impl ThinVolume {
 
 impl Drop for ThinVolume {
     fn drop(&mut self) {
-        for mounted in [&self.place, &self.store] {
+        for mounted in [&self.mount_point, &self.store] {
             run(&["umount".as_ref(), "-l".as_ref(), mounted.as_os_str()]).ok();
         }
     }
