@@ -2,7 +2,7 @@
 # Applies deliberate bugs (mutants) to a copy of this tree, and checks that the simulation detects each of them. Takes
 # hours, so it runs at night.
 #
-#   tests/mutants.sh            QUORATE_MUTANT=NAME tries only that one; QUORATE_MUTANTS_TABLE=1 writes
+#   tests/mutants.sh            QUORATE_MUTANT=NAME tries only that one; QUORATE_BLESS=1 writes
 #                               the table in docs/testing.md
 #   tests/mutants.sh renew      updates tests/mutants.patch after lines around a mutant have changed;
 #                               if that is ambiguous, it leaves the copy to be resolved by hand
@@ -42,5 +42,5 @@ status=0
     CARGO_TARGET_DIR=$target CARGO_PROFILE_DEV_OPT_LEVEL=1 tests/run.sh --features=failpoints --nocapture \
         mutants_are_all_caught
 ) || status=$?
-if [ "${QUORATE_MUTANTS_TABLE:-0}" = 1 ]; then cp "$tree/docs/testing.md" docs/testing.md; fi
+if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/docs/testing.md" docs/testing.md; fi
 exit "$status"

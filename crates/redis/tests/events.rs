@@ -4,7 +4,7 @@
 //! from a server, and **deletes all its data**:
 //!
 //! ```text
-//! REDIS_SERVER=127.0.0.1:6379 UPDATE_GOLDENFILES=1 cargo test -p quorate-redis --test events
+//! REDIS_SERVER=127.0.0.1:6379 QUORATE_BLESS=1 cargo test -p quorate-redis --test events
 //! ```
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
@@ -121,7 +121,7 @@ impl Server {
 #[test]
 fn commands_publish_the_events_of_redis() {
     let script = std::fs::read_to_string(SCRIPT).unwrap();
-    if std::env::var("UPDATE_GOLDENFILES").is_ok()
+    if std::env::var_os("QUORATE_BLESS").is_some()
         && let Ok(address) = std::env::var("REDIS_SERVER")
     {
         let mut server = Server::connect(&address);

@@ -702,8 +702,8 @@ fn entry_larger_than_segment() {
     assert!(Wal::check_size(LOG_RECORD_BYTES_MAX + 1).is_err());
 }
 
-/// The bytes on disk match the fixtures of all formats, which every later release must read. A fixture may change only
-/// together with the format number; `QUORATE_BLESS=1` writes them.
+/// The bytes on disk match the fixtures of all formats, which every later release must read. `QUORATE_BLESS=1` writes a
+/// missing fixture. An existing one never changes.
 #[test]
 fn formats_match_fixtures() {
     for format in 1..=FORMAT_MAX {
@@ -725,7 +725,7 @@ fn check_fixture(format: u32) {
     let path =
         format!("{}/../../tests/fixtures/format-{format}/log.wal", env!("CARGO_MANIFEST_DIR"));
     let name = Segment::name(1);
-    if std::env::var_os("QUORATE_BLESS").is_some() {
+    if std::env::var_os("QUORATE_BLESS").is_some() && !std::path::Path::new(&path).exists() {
         std::fs::write(&path, &disk.files()[&name]).unwrap();
     }
     let fixture = std::fs::read(&path).unwrap();

@@ -9,7 +9,7 @@
 //! | `QUORATE_TEST_SERVER` | the binary to start instead of our own |
 //! | `ETCD_ENDPOINT` | a running etcd that may be written to |
 //! | `ETCD_SERVER` | an etcd binary to start, if there is no `ETCD_ENDPOINT` |
-//! | `UPDATE_GOLDENFILES=1` | record the responses of the etcd |
+//! | `QUORATE_BLESS=1` | records the responses of that etcd; has no effect without one |
 //! | `QUORATE_TOPIC` | only scripts with this in their paths |
 
 use std::env;
@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::sync::Mutex;
 
+use crate::support::client::http_get;
 use crate::support::cluster::Cluster;
 use crate::support::conformance::run::{Target, difference};
 use crate::support::conformance::script::Topic;
@@ -87,9 +88,21 @@ fn etcd_program() -> PathBuf {
     env::var_os("ETCD_SERVER").expect("settings are those of a program: set ETCD_SERVER").into()
 }
 
-/// Whether the variable `name` is set to `1`.
-fn is_asked(name: &str) -> bool {
-    env::var(name).is_ok_and(|value| value == "1")
+/// Whether the scripts are being recorded: `QUORATE_BLESS=1` is set, and the environment names an etcd.
+fn is_recording() -> bool {
+    let has_etcd = env::var_os("ETCD_ENDPOINT").is_some() || env::var_os("ETCD_SERVER").is_some();
+    has_etcd && env::var("QUORATE_BLESS").is_ok_and(|value| value == "1")
+}
+
+/// Panics unless the server at `endpoint` is a real etcd. Quorate can be installed under the name `etcd`, and scripts
+/// recorded from it would prove nothing.
+async fn assert_is_etcd(endpoint: &str) {
+    let metrics = http_get(endpoint, "/metrics").await;
+    let has_metric = |prefix: &str| metrics.lines().any(|line| line.starts_with(prefix));
+    assert!(
+        has_metric("etcd_server_") && !has_metric("quorate_"),
+        "scripts are recorded only from a real etcd, and {endpoint} is not one"
+    );
 }
 
 /// Runs every topic against `endpoint` and panics with all differences from the recorded responses.
@@ -126,8 +139,8 @@ async fn compare_with_recorded(endpoint: &str, is_etcd: bool) {
 #[tokio::test]
 async fn single_member_responds_like_etcd() {
     let _serial = SERIAL.lock().await;
-    if is_asked("UPDATE_GOLDENFILES") {
-        return skip("the answers are being recorded");
+    if is_recording() {
+        return skip("the responses are being recorded");
     }
     compare_with_recorded(&TargetServer::quorate().endpoint, false).await;
 }
@@ -137,25 +150,24 @@ async fn single_member_responds_like_etcd() {
 #[ignore = "slow: tests/long.sh runs it"]
 async fn follower_responds_like_etcd() {
     let _serial = SERIAL.lock().await;
-    if is_asked("UPDATE_GOLDENFILES") {
-        return skip("the answers are being recorded");
+    if is_recording() {
+        return skip("the responses are being recorded");
     }
     let cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
     compare_with_recorded(&cluster.follower().await, false).await;
 }
 
-/// The recorded responses match those of a real etcd; `UPDATE_GOLDENFILES=1` records them anew.
+/// The recorded responses match those of a real etcd; `QUORATE_BLESS=1` records them again.
 #[tokio::test]
 async fn recorded_responses_are_those_of_etcd() {
     let _serial = SERIAL.lock().await;
-    let is_update = is_asked("UPDATE_GOLDENFILES");
     let Some(etcd) = TargetServer::etcd() else {
-        assert!(!is_update, "answers are recorded from an etcd: set ETCD_SERVER or ETCD_ENDPOINT");
         return skip("no ETCD_SERVER and no ETCD_ENDPOINT");
     };
-    if !is_update {
+    if !is_recording() {
         return compare_with_recorded(&etcd.endpoint, true).await;
     }
+    assert_is_etcd(&etcd.endpoint).await;
     let mut target = Target::connect(&etcd.endpoint).await;
     for mut topic in topics() {
         let outcomes = target.run(&topic).await.expect("recording begins with a fresh store");
@@ -170,7 +182,11 @@ async fn recorded_responses_are_those_of_etcd() {
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn settings_are_handled_like_etcd() {
-    let is_update = is_asked("UPDATE_GOLDENFILES");
+    let is_update = is_recording() && env::var_os("ETCD_SERVER").is_some();
+    if is_update {
+        let etcd = Server::start_alone(&etcd_program());
+        assert_is_etcd(etcd.endpoint()).await;
+    }
     let mut differences = Vec::new();
     for mut topic in settings_topics() {
         if is_update {

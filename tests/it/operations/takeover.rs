@@ -458,7 +458,10 @@ async fn fixture_of_etcd_is_taken_over() {
     let addresses = MemberAddresses::free("a");
     let all = std::slice::from_ref(&addresses);
     let data_dir = scratch.path().join("a");
-    if let Some(etcd) = std::env::var_os("QUORATE_BLESS").and_then(|_| etcd()) {
+    if std::env::var_os("QUORATE_BLESS").is_some()
+        && !fixture.exists()
+        && let Some(etcd) = etcd()
+    {
         let mut member = launch(&etcd, &addresses, all, data_dir.clone(), &[]);
         member.until_ready().await;
         fill(&member).await;

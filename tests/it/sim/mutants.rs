@@ -2,7 +2,7 @@
 //!
 //! The product contains no mutants: `tests/mutants.patch` adds them to a copy, and `tests/mutants.sh` runs this test
 //! there. It runs the simulation with one mutant after another until each is caught; none may need more than
-//! [`SEEDS_MAX`] seeds. `QUORATE_MUTANTS_TABLE=1` writes the results into `docs/testing.md`; `QUORATE_MUTANT=name` runs
+//! [`SEEDS_MAX`] seeds. `QUORATE_BLESS=1` writes the results into `docs/testing.md`; `QUORATE_MUTANT=name` runs
 //! only that mutant. Mutants are enabled for the whole process, so no other test may run at the same time.
 
 use std::fmt::Write as _;
@@ -140,7 +140,7 @@ fn mutants_are_all_caught() {
         }
     }
     assert!(missed.is_empty(), "not caught within {SEEDS_MAX} seeds: {missed:?}");
-    if only.is_none() && number("QUORATE_MUTANTS_TABLE", 0) == 1 {
+    if only.is_none() && number("QUORATE_BLESS", 0) == 1 {
         write_table(&table);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Three members without faults run each scenario, and the trace is compared with the golden file in
 //! `tests/scripts/traces/`. The files document how Quorate works, and the test reports when that changes.
-//! `UPDATE_GOLDENFILES=1` rewrites them.
+//! `QUORATE_BLESS=1` rewrites them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -287,7 +287,7 @@ fn traces_match_their_golden_files() {
         let head: String =
             before.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
         let after = format!("{head}\n{}", scenario(1));
-        if std::env::var("UPDATE_GOLDENFILES").is_ok() {
+        if std::env::var_os("QUORATE_BLESS").is_some() {
             fs::write(&path, after).unwrap();
         } else {
             assert_eq!(before, after, "the trace of {name} has changed");

@@ -1,6 +1,6 @@
 //! Golden scripts on a state: each file lists commands with their results, and reads as one scenario.
 //!
-//! `UPDATE_GOLDENFILES=1` rewrites the results; explain in the commit why they changed.
+//! `QUORATE_BLESS=1` rewrites the results; explain in the commit why they changed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ fn run(folder: &str) {
     for file in scripts(folder) {
         let before = fs::read_to_string(&file).unwrap();
         let after = script::run(&before);
-        if std::env::var("UPDATE_GOLDENFILES").is_ok() {
+        if std::env::var_os("QUORATE_BLESS").is_some() {
             fs::write(&file, after).unwrap();
         } else {
             assert_eq!(before, after, "{} has changed", file.display());
