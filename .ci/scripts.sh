@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
-# Lints the shell, Python and Go files. Those that release 0.3.0 had are exempt, because they predate this check.
+# Lints the shell, Python, Go and TypeScript files that were added to git since release 0.3.0, including tests, and
+# type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if they have been moved.
+# console/check.sh covers the sources and tests of the console.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
@@ -11,26 +13,89 @@ if ! git cat-file -e "$baseline^{commit}" 2>/dev/null; then
     exit
 fi
 
-# Sets $files to the new files that match the patterns; fails if there are none.
+# Prints the language of the file $1, judging by its suffix or else by its first line.
+language() {
+    case $1 in
+        *.sh | *.bash) echo shell ;;
+        *.py | *.pyi) echo python ;;
+        *.go) echo go ;;
+        console/src/* | console/test/*) ;;
+        *.ts | *.tsx | *.mts | *.cts) echo typescript ;;
+        *) sed -nE '/^#!.*[/ ](ba|da)?sh( |$)|^# shellcheck shell=/s/.*/shell/p; /^#!.*python/s/.*/python/p; q' "$1" ;;
+    esac
+}
+
+# Diffs the whole tree, because with a pathspec git would report some moved files as added.
+added=$(git -c core.quotePath=false diff --name-only --find-renames -l0 --diff-filter=A "$baseline")
+declare -A languages
+while IFS= read -r file; do
+    [ ! -f "$file" ] || languages[$file]=$(language "$file")
+done <<<"$added"
+
+# Sets $files to the new files in the language $1, and $product_files to those outside tests. Fails if there are none.
 select_new() {
-    mapfile -t files < <(git diff --name-only --diff-filter=A "$baseline" -- "$@")
+    local file
+    files=() product_files=()
+    for file in "${!languages[@]}"; do
+        [ "${languages[$file]}" = "$1" ] || continue
+        files+=("$file")
+        [[ /$file == */tests/* ]] || product_files+=("$file")
+    done
     [ ${#files[@]} -gt 0 ]
 }
 
 # Runs the installer $1 for the program $2; reports a skip and fails if the program cannot be installed.
 need() { "$@" || { tests/report.sh skipped "lint of scripts: $2 cannot be installed"; false; }; }
 
-if select_new '*.sh' && need need_debian shellcheck shellcheck; then
+# Adds the program $1 to PATH, in the version that the console pins.
+need_console_tool() {
+    need_debian npm npm && (cd console && npm ci --silent --ignore-scripts) || return 1
+    PATH=$PWD/console/node_modules/.bin:$PATH
+    command -v "$1" >/dev/null
+}
+
+if select_new shell && need need_debian shellcheck shellcheck; then
     shellcheck --external-sources "${files[@]}"
 fi
-if select_new '*.py' && need need_python ruff ruff==0.17.8; then
+
+if select_new python && need need_python ruff ruff==0.17.8; then
     ruff check --no-cache "${files[@]}"
 fi
-if select_new '*.py' ':!tests' ':!*/tests/*' && need need_python mypy mypy==2.5.0; then
-    mypy --cache-dir=target/mypy --ignore-missing-imports "${files[@]}"
+if [ ${#product_files[@]} -gt 0 ] && need need_python mypy mypy==2.5.0; then
+    # One run per file, because scripts in different directories may have the same module name. Errors in imported
+    # files are not reported, since those may be exempt.
+    for file in "${product_files[@]}"; do
+        mypy --cache-dir=target/mypy --disallow-untyped-defs --ignore-missing-imports --follow-imports=silent "$file"
+    done
 fi
-if select_new '*.go' && need need_debian go golang-go; then
+
+if select_new go && need need_debian go golang-go; then
     unformatted=$(gofmt -l "${files[@]}")
     [ -z "$unformatted" ] || { echo "gofmt would change: $unformatted" >&2; exit 1; }
-    dirname "${files[@]}" | sort -u | while read -r folder; do (cd "$folder" && go vet .); done
+    # `go vet` needs whole packages. Outside a module, a package has to be given as a list of files.
+    dirname "${files[@]}" | sort -u | while read -r directory; do
+        (
+            cd "$directory"
+            if [ -f "$(go env GOMOD)" ]; then go vet .; else go vet ./*.go; fi
+        )
+    done
+fi
+
+if select_new typescript && need need_console_tool biome; then
+    # Applies Biome's recommended rules to copies, because it rejects a tree with a nested configuration: the console's.
+    rm -rf target/typescript
+    mkdir -p target/typescript
+    cp --parents "${files[@]}" target/typescript
+    (cd target/typescript && echo '{}' >biome.json && biome lint --error-on-warnings "${files[@]}")
+    if [ ${#product_files[@]} -gt 0 ]; then
+        cat >target/typescript/tsconfig.json <<END
+{
+  "extends": "../../console/tsconfig.json",
+  "compilerOptions": { "typeRoots": ["../../console/node_modules/@types"] },
+  "include": [],
+  "files": [$(printf '"../../%s",' "${product_files[@]}")]
+}
+END
+        tsc --project target/typescript
+    fi
 fi
