@@ -93,7 +93,7 @@ fn patches_apply_to_the_tree() {
         let errors = String::from_utf8(output.stderr).expect("git writes UTF-8");
         assert!(
             output.status.success(),
-            "{patch} does not apply; the head of its script says how to renew it:\n{errors}"
+            "{patch} does not apply; the header comment of its script says how to renew it:\n{errors}"
         );
     }
 }
