@@ -65,7 +65,7 @@ fn free_url() -> String {
 
 /// The name and the addresses of a member.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct MemberAddresses {
     /// The value of `--name`.
     pub(crate) name: String,
     /// Where clients connect.
@@ -74,10 +74,10 @@ pub(crate) struct Place {
     pub(crate) peer_url: String,
 }
 
-impl Place {
-    /// A place with two free ports.
-    pub(crate) fn free(name: &str) -> Place {
-        Place { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
+impl MemberAddresses {
+    /// A member with two free ports.
+    pub(crate) fn free(name: &str) -> MemberAddresses {
+        MemberAddresses { name: name.to_owned(), client_url: free_url(), peer_url: free_url() }
     }
 
     /// This member's part of `--initial-cluster`.
@@ -94,10 +94,10 @@ pub(crate) struct Launch {
     /// appended. Usually empty.
     pub(crate) within: Vec<OsString>,
     /// The name and addresses of this member.
-    pub(crate) place: Place,
+    pub(crate) addresses: MemberAddresses,
     /// All members of the new cluster, including this one. Empty to start without `--initial-*`, as is possible with
     /// data.
-    pub(crate) all: Vec<Place>,
+    pub(crate) all: Vec<MemberAddresses>,
     /// The value of `--data-dir`.
     pub(crate) data_dir: PathBuf,
     /// Additional flags.
@@ -109,12 +109,12 @@ pub(crate) struct Launch {
 impl Launch {
     /// A single-member cluster.
     pub(crate) fn alone(program: &Path, data_dir: &Path, extra: &[&str]) -> Launch {
-        let place = Place::free("alone");
+        let addresses = MemberAddresses::free("alone");
         Launch {
             program: program.to_owned(),
             within: Vec::new(),
-            all: vec![place.clone()],
-            place,
+            all: vec![addresses.clone()],
+            addresses,
             data_dir: data_dir.to_owned(),
             extra: extra.iter().map(|&flag| flag.to_owned()).collect(),
             environment: Vec::new(),
@@ -122,15 +122,15 @@ impl Launch {
     }
 
     fn flags(&self) -> Vec<OsString> {
-        let place = &self.place;
-        let initial: Vec<String> = self.all.iter().map(Place::initial).collect();
+        let addresses = &self.addresses;
+        let initial: Vec<String> = self.all.iter().map(MemberAddresses::initial).collect();
         let pairs: [(&str, OsString); 8] = [
-            ("--name", (&place.name).into()),
+            ("--name", (&addresses.name).into()),
             ("--data-dir", (&self.data_dir).into()),
-            ("--listen-client-urls", (&place.client_url).into()),
-            ("--advertise-client-urls", (&place.client_url).into()),
-            ("--listen-peer-urls", (&place.peer_url).into()),
-            ("--initial-advertise-peer-urls", (&place.peer_url).into()),
+            ("--listen-client-urls", (&addresses.client_url).into()),
+            ("--advertise-client-urls", (&addresses.client_url).into()),
+            ("--listen-peer-urls", (&addresses.peer_url).into()),
+            ("--initial-advertise-peer-urls", (&addresses.peer_url).into()),
             ("--initial-cluster", initial.join(",").into()),
             ("--initial-cluster-state", "new".into()),
         ];
@@ -177,20 +177,26 @@ impl Server {
 
     /// As [`Server::start_alone`], with additional flags.
     pub(crate) fn start_alone_with(program: &Path, extra: &[&str]) -> Server {
-        let place = Place::free("alone");
-        let mut server = Server::spawn(program, &place, std::slice::from_ref(&place), extra);
+        let addresses = MemberAddresses::free("alone");
+        let mut server =
+            Server::spawn(program, &addresses, std::slice::from_ref(&addresses), extra);
         server.wait_until_ready();
         server
     }
 
-    /// Starts `program` as the member `place` of the cluster `all` with the flags `extra`. Does not wait until it is
-    /// ready, since that requires a majority of the members.
-    pub(crate) fn spawn(program: &Path, place: &Place, all: &[Place], extra: &[&str]) -> Server {
+    /// Starts `program` as the member at `addresses` in the cluster `all`, with the flags `extra`. Does not wait until
+    /// it is ready, since that requires a majority of the members.
+    pub(crate) fn spawn(
+        program: &Path,
+        addresses: &MemberAddresses,
+        all: &[MemberAddresses],
+        extra: &[&str],
+    ) -> Server {
         let scratch = tempfile::tempdir().expect("a scratch directory");
         let mut server = Server::launch(Launch {
             program: program.to_owned(),
             within: Vec::new(),
-            place: place.clone(),
+            addresses: addresses.clone(),
             all: all.to_vec(),
             data_dir: scratch.path().join("data"),
             extra: extra.iter().map(|&flag| flag.to_owned()).collect(),
@@ -208,9 +214,9 @@ impl Server {
         Server { launch, child, log, ready, _scratch: None }
     }
 
-    /// Restarts the member after it has ended, with the same ports and data, and clears its log lines.
+    /// Restarts the member after it has exited, with the same ports and data, and clears its log lines.
     pub(crate) fn restart(&mut self) {
-        assert!(self.ended().is_some(), "member {} still runs", self.launch.place.name);
+        assert!(self.ended().is_some(), "member {} still runs", self.launch.addresses.name);
         self.log = Arc::new(Mutex::new(Vec::new()));
         self.child = self.launch.spawn();
         self.ready = drain(&mut self.child, Arc::clone(&self.log));
@@ -247,7 +253,7 @@ impl Server {
         }
     }
 
-    /// Sends SIGKILL and waits until the process has ended.
+    /// Sends SIGKILL and waits until the process has exited.
     pub(crate) async fn kill(&mut self) {
         self.child.kill().expect("a child can be killed");
         self.until_exit(Duration::from_secs(20)).await;
@@ -258,7 +264,7 @@ impl Server {
         kill_process(self.pid(), signal).expect("a child can be signalled");
     }
 
-    /// The exit status, if the process has ended.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be asked")
     }
@@ -280,7 +286,7 @@ impl Server {
         while self.ready.recv().is_ok() {}
     }
 
-    /// Waits until the remaining output of a member that has ended is read.
+    /// Waits until all output of an exited member has been read.
     pub(crate) async fn until_silent(&self) {
         while !matches!(self.ready.try_recv(), Err(TryRecvError::Disconnected)) {
             tokio::time::sleep(POLL).await;
@@ -322,7 +328,7 @@ impl Server {
 
     /// The URL that clients use.
     pub(crate) fn endpoint(&self) -> &str {
-        &self.launch.place.client_url
+        &self.launch.addresses.client_url
     }
 
     /// How it was started.
@@ -340,7 +346,7 @@ impl Server {
     }
 
     fn fail(&self, problem: &str) -> ! {
-        let name = &self.launch.place.name;
+        let name = &self.launch.addresses.name;
         panic!("member {name} {problem}; its recent log:\n{}", self.recent_log());
     }
 
@@ -353,14 +359,14 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Both fail only if the process has already ended.
+        // Both calls fail only if the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
 /// Reads stderr to its end on a separate thread, so that the member never blocks on a full pipe, and sends one message
-/// when the member is ready. The channel closes when the member ends.
+/// when the member is ready. The channel closes when the member exits.
 #[expect(clippy::disallowed_methods, reason = "a test reads a pipe; the thread ends with the pipe")]
 fn drain(child: &mut Child, log: Arc<Mutex<Vec<String>>>) -> Receiver<()> {
     let stderr = child.stderr.take().expect("stderr is piped");

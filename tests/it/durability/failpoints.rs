@@ -72,10 +72,10 @@ mod crashes {
     use crate::support::power_loss::disk::Loss;
     use crate::support::power_loss::members::{Churn, Cluster, TIMEOUT};
     use crate::support::redis::Redis;
-    use crate::support::server::{Launch, Place};
+    use crate::support::server::{Launch, MemberAddresses};
     use crate::support::{number, seed};
 
-    /// SIGABRT, which ends a process that aborts.
+    /// The number of SIGABRT.
     const ABORTED: i32 = 6;
 
     /// Leases granted in [`Scenario::Leases`].
@@ -232,7 +232,7 @@ mod crashes {
         const KEYS: u64 = 300;
 
         fn of(launch: &mut Launch) -> Counter {
-            let url = Place::free("redis").client_url.replace("http:", "redis:");
+            let url = MemberAddresses::free("redis").client_url.replace("http:", "redis:");
             launch.extra.push(format!("--quorate-redis-urls={url}"));
             Counter { address: url.replace("redis://", ""), noted: Cell::new(0) }
         }
@@ -343,12 +343,12 @@ mod crashes {
             number += 1;
         }
         let entry = mark << 40 | 1 << 32 | 100;
-        for (place, value) in [entry, number, number - 1, 1].into_iter().enumerate() {
-            segment[at + place * 8..][..8].copy_from_slice(&u64::to_le_bytes(value));
+        for (addresses, value) in [entry, number, number - 1, 1].into_iter().enumerate() {
+            segment[at + addresses * 8..][..8].copy_from_slice(&u64::to_le_bytes(value));
         }
     }
 
-    /// Leaves the member's storage with a snapshot of its metadata, but without the log that follows the snapshot.
+    /// Leaves the storage with a snapshot of its metadata, but without the metadata log that follows that snapshot.
     async fn between_logs(stage: &mut Stage) {
         let first_flush = Failpoint {
             name: "state_before_flush",

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use crate::durability::broken_environment::SmallDisk;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::skip;
 
 /// Members that have a small disk each.
@@ -25,8 +25,8 @@ impl SmallCluster {
             skip("this user may not mount a small file system");
             return None;
         };
-        let all: Vec<Place> = (0..count).map(|number| Place::free(&format!("m{number}"))).collect();
-        let launch = |(disk, place): (&SmallDisk, &Place)| {
+        let all: Vec<MemberAddresses> = (0..count).map(|number| MemberAddresses::free(&format!("m{number}"))).collect();
+        let launch = |(disk, addresses): (&SmallDisk, &MemberAddresses)| {
             let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), flags);
             Server::launch(Launch {
                 place: place.clone(),

@@ -14,7 +14,7 @@ use super::machine::{compile, is_root, scratch, sweep};
 use super::network::Network;
 use super::page::Page;
 use crate::support::client;
-use crate::support::server::{Launch, Place, Server, program_under_test};
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
 use crate::support::skip::skip;
 
 /// Small segments and few retained entries, so that logs are purged and lagging members receive a snapshot.
@@ -62,7 +62,7 @@ pub(crate) struct NoSpace {
     pub(crate) ended: usize,
 }
 
-/// The members of one cluster. Dropping it ends the processes first, and then removes the rest.
+/// The members of one cluster. Dropping it kills the processes first, and then removes their disks and network.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     pub(crate) members: Vec<Member>,
@@ -81,11 +81,11 @@ impl Fleet {
         let shared = ["-shared", "-fPIC"];
         let library = compile(scratch.path(), "interpose.so", include_str!("interpose.c"), &shared);
         let network = build_network(count, scratch.path());
-        let place = |at| match &network {
-            Some(network) => place_inside(network, at),
-            None => Place::free(&name(at)),
+        let addresses = |at| match &network {
+            Some(network) => addresses_inside(network, at),
+            None => MemberAddresses::free(&name(at)),
         };
-        let all: Vec<Place> = (0..count).map(place).collect();
+        let all: Vec<MemberAddresses> = (0..count).map(addresses).collect();
         let no_space = NoSpace::default();
         let mut fleet =
             Fleet { members: Vec::new(), network, no_space, library, _scratch: scratch };
@@ -97,7 +97,7 @@ impl Fleet {
         fleet
     }
 
-    fn launch(&self, at: usize, all: &[Place]) -> Member {
+    fn launch(&self, at: usize, all: &[MemberAddresses]) -> Member {
         let home = self._scratch.path().join(name(at));
         std::fs::create_dir(&home).expect("make a directory");
         let disk = self.network.is_some().then(|| Disk::mount(&home, DISK_MIB));
@@ -110,9 +110,9 @@ impl Fleet {
         let server = Server::launch(Launch {
             program: program_under_test(),
             within,
-            place: all[at].clone(),
+            addresses: all[at].clone(),
             all: all.to_vec(),
-            data_dir: disk.as_ref().map_or(&*home, Disk::place).join("data"),
+            data_dir: disk.as_ref().map_or(&*home, Disk::addresses).join("data"),
             extra: FLAGS.map(str::to_owned).to_vec(),
             environment: Vec::new(),
         });
@@ -175,7 +175,7 @@ impl Fleet {
         if !member.is_down {
             return;
         }
-        // It may be paused and about to terminate.
+        // The process may be paused and about to terminate.
         if member.server.ended().is_none() {
             member.server.signal(Signal::CONT);
             let deadline = clock::now() + STOP_TIMEOUT;
@@ -233,7 +233,7 @@ impl Fleet {
     pub(crate) fn check_exits(&mut self) {
         for (at, member) in self.members.iter_mut().enumerate() {
             let Some(status) = member.server.ended().filter(|_| !member.is_down) else { continue };
-            // Its last lines give the reason.
+            // Reads the member's remaining output, whose last lines give the reason.
             member.server.wait_until_silent();
             let lacks_space = status.code() == Some(EXIT_STORAGE_FAILED)
                 && member.had_full_disk
@@ -284,9 +284,9 @@ fn name(at: usize) -> String {
     format!("member{at}")
 }
 
-fn place_inside(network: &Network, at: usize) -> Place {
+fn addresses_inside(network: &Network, at: usize) -> MemberAddresses {
     let (client_url, peer_url) = network.urls(at);
-    Place { name: name(at), client_url, peer_url }
+    MemberAddresses { name: name(at), client_url, peer_url }
 }
 
 /// The network, or `None` if this user or this machine does not support it.

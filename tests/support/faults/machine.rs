@@ -110,9 +110,11 @@ fn sweep_scratch() {
         if !is_orphan(name) {
             continue;
         }
-        let places = mounts.lines().filter_map(|line| line.split(' ').nth(1));
-        for place in places.filter(|place| Path::new(place).starts_with(&path)) {
-            run(&["umount", "-l", place]).ok();
+        let mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        for mount_point in
+            mount_points.filter(|mount_point| Path::new(mount_point).starts_with(&path))
+        {
+            run(&["umount", "-l", mount_point]).ok();
         }
         fs::remove_dir_all(&path).ok();
     }
@@ -124,7 +126,7 @@ fn is_orphan(name: &str) -> bool {
     rest.and_then(|rest| rest.split('-').next()).is_some_and(is_gone)
 }
 
-/// Whether a process has ended; it may still be a zombie.
+/// Whether a process has exited; it may still be a zombie.
 fn is_gone(process: &str) -> bool {
     if process.parse::<u32>().is_err() {
         return false;
