@@ -1,8 +1,9 @@
-//! Builds Lua: the sources of the crate `lua-src` with `quorate.patch`. See `README.md` in this folder.
+//! Builds Lua: the sources of the crate `lua-src` with `quorate.patch`. See `README.md` in this directory.
 //!
 //! `mlua-sys` builds the unchanged sources as well. Ours come first on the linker's command line and are linked as a
 //! whole, so the linker takes nothing from that library. Its feature `external` would avoid the second build, but mlua
-//! then allocates differently, and scripts at feature level 1 would end at other steps than in earlier releases.
+//! then allocates differently, and scripts at feature level 1 would be aborted at different steps than in earlier
+//! releases.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,9 +26,9 @@ fn main() {
 
     let mut build = cc::Build::new();
     build.files(sources).define("LUA_USE_LINUX", None).define("LUAI_PATCH", &*checksum.to_string());
-    // Lua checks for some overflows after they have happened, and an optimizer may otherwise drop these checks.
+    // Lua detects some signed overflows after the fact. Without `-fwrapv`, the optimizer may drop these checks.
     build.flag("-fwrapv").flag_if_supported("-fno-common").warnings(false);
-    // Tests are to meet the errors that only optimized code has.
+    // Optimize in debug builds too, so that tests catch bugs that only appear in optimized code.
     if env::var("OPT_LEVEL").is_ok_and(|level| level == "0" || level == "1") {
         build.opt_level(2);
     }
@@ -39,10 +40,10 @@ fn main() {
     build.link_lib_modifier("+whole-archive").compile("quorate-lua");
 }
 
-/// The folder with Lua's sources, which cargo has downloaded because `lua-src` is a build dependency.
+/// The directory with Lua's sources, which cargo has downloaded because `lua-src` is a build dependency.
 ///
-/// Cargo is asked about a package that depends on nothing else. For our own workspace, it would need the dependencies
-/// of all tests and platforms, which a build does not download.
+/// Runs `cargo metadata` on a stub package that depends only on `lua-src`. On our own workspace, the command would need
+/// the dependencies of all tests and platforms, which a build does not download.
 fn find_sources(out_dir: &Path) -> PathBuf {
     let package = out_dir.join("find-lua");
     let manifest = format!(
@@ -50,9 +51,10 @@ fn find_sources(out_dir: &Path) -> PathBuf {
          [dependencies]\nlua-src = \"={LUA_SRC_VERSION}\"\n"
     );
     let mut errors = String::new();
-    // Cargo looks for its configuration, which may name a mirror or vendored crates, from its working directory upwards.
+    // Try both directories: cargo searches for its configuration, which may name a mirror or vendored crates, from its
+    // working directory upwards.
     for directory in [out_dir, Path::new(".")] {
-        // The lock file of an earlier attempt may name crates that are gone.
+        // Start afresh: the lock file of an earlier attempt may name crates that are gone.
         drop(fs::remove_dir_all(&package));
         fs::create_dir_all(&package).expect("cargo's output directory can be written");
         fs::write(package.join("Cargo.toml"), &manifest).expect("there is space for a manifest");

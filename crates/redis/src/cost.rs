@@ -3,7 +3,7 @@
 //! A member applies a log entry as a whole, and applies no other entry in the meantime. A slow pipeline is therefore
 //! split into several entries, and a command that would block all members for so long that followers could start an
 //! election is refused. Scripts and log entries are charged for their commands, so a changed estimate needs a feature
-//! level. The estimates assume a slow machine. `UNITS` says for every command what its time depends on.
+//! level. The estimates assume a slow machine. `UNITS` lists what the time of each command depends on.
 
 use std::sync::LazyLock;
 
@@ -26,7 +26,7 @@ const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 /// The duration of a step of a script.
 pub(crate) const STEP_NANOS: u64 = 10;
 
-/// An element with more bytes counts as several.
+/// An element that is larger than this counts as several elements.
 const ELEMENT_BYTES: u64 = 200;
 
 /// Commands that return or remove at most this many elements are fast, whatever the size of their keys.
@@ -44,7 +44,7 @@ enum Unit {
     Element(u64),
     /// The elements of its keys, of which it usually visits few.
     SomeElements(u64),
-    /// The elements that it returns, for which scripts are charged when they receive them.
+    /// The elements that it returns. A script is charged for them when it receives the reply.
     Returned(u64),
     /// The elements that it stores.
     Stored(u64),
@@ -54,8 +54,8 @@ enum Unit {
     Page(u64),
     /// The elements that it removes and returns, according to COUNT.
     Popped(u64),
-    /// The elements of its key if it returns many distinct random elements, or only the returned elements if repeats
-    /// are allowed.
+    /// The elements of its key if it returns many distinct random elements. If repeats are allowed, only the returned
+    /// elements.
     Chosen(u64),
     /// The entries that it reads from streams.
     Read(u64),
@@ -81,7 +81,7 @@ enum Unit {
     Key(u64),
     /// The value that the command contains, in the format of RESTORE.
     Payload,
-    /// None: scripts have a limit of their own.
+    /// Nothing that can be estimated: scripts have a limit of their own.
     Script,
 }
 
@@ -230,7 +230,8 @@ impl View<'_> {
         Cost { micros: nanos / 1000, is_script: false }
     }
 
-    /// The maximum time that a command may take, in nanoseconds. It determines which thread applies the log entry.
+    /// The maximum time that a command may take, in nanoseconds. The member uses it to choose the thread that applies
+    /// the log entry.
     pub fn nanos_max(&self, args: &[Bytes]) -> u64 {
         let found = args.first().and_then(|name| find(name));
         let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else { return 0 };
@@ -240,7 +241,7 @@ impl View<'_> {
         }
     }
 
-    /// The steps that a command costs a script, besides those for its arguments and its reply.
+    /// The steps that a script is charged for a command, excluding those for the arguments and the reply.
     pub(crate) fn steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
         if self.space.rules < Rules::Level2 {
             return self.steps_at_level_1(spec, args);
@@ -288,7 +289,7 @@ impl View<'_> {
                 (if count <= FEW_ELEMENTS { count } else { count.min(len_max()) }) * each
             }
             Unit::Chosen(each) => match count_at(2) {
-                // The command fails with an error.
+                // The count is out of range, so the command fails at once.
                 Some(count) if count < -commands::REPEATING_COUNT_MAX => 0,
                 Some(count) if count < 0 => count.unsigned_abs().saturating_mul(REPEATED_NANOS),
                 Some(count) if count > commands::DRAWN_MAX as i64 => elements() * each,
@@ -365,7 +366,7 @@ impl View<'_> {
                     [one, other] => lcs::words(one, other),
                     _ => 0,
                 };
-                // Longer strings are refused.
+                // Cap the estimate: LCS refuses longer strings.
                 words.min(lcs::WORDS_MAX) as u64 * each
             }
             Unit::Payload => {

@@ -187,7 +187,7 @@ impl Shape {
         let cell = Cell::of(center, LATITUDE_MAX, steps);
         let (south_west, north_east) = cell.corners();
         let is_needed = |(east, north): (i32, i32)| {
-            // At this size, the neighbours of a cell are the cell itself.
+            // With so few steps, a cell is its own neighbour, so none is left out.
             steps < 2
                 || !(north < 0 && south_west.latitude < low.latitude
                     || north > 0 && north_east.latitude > high.latitude

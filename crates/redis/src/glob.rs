@@ -1,7 +1,7 @@
 //! Glob patterns: `*`, `?`, `[a-c]`, `[^x]`, and `\` to escape a character.
 
-/// Whether `text` matches `pattern`. Matching stops after a number of steps per byte, because a long part between stars
-/// that almost matches repeatedly would take quadratic time.
+/// Whether `text` matches `pattern`. Gives up and returns false after a fixed number of steps per byte, because a long
+/// part between stars that almost matches repeatedly would take quadratic time.
 pub fn fits(pattern: &[u8], text: &[u8]) -> bool {
     let mut at = 0;
     let mut read = 0;
@@ -58,7 +58,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a character class contains the byte, and the length of the class, including its end.
+/// Whether a character class contains the byte, and the length of the class, including its `]`.
 fn class(class: &[u8], byte: u8) -> (bool, usize) {
     let is_negated = class.first() == Some(&b'^');
     let mut at = usize::from(is_negated);

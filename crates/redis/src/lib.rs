@@ -43,6 +43,6 @@ pub use keyspace::{
 pub use rules::Rules;
 pub use script::{SCRIPT_STACK_BYTES, declares_reads_only, has_patched_lua};
 
-/// The prefix of the errors with which all commands of a refused transaction are answered. EXEC returns the error only
+/// The prefix of the error that every command of a refused transaction gets as its reply. EXEC returns the error only
 /// once.
 pub const ABORTED: &str = "EXECABORT Transaction discarded because of: ";

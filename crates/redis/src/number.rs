@@ -66,7 +66,7 @@ pub(crate) fn c_unsigned(text: &[u8]) -> Option<u64> {
     Some(if text.starts_with(b"-") { number.wrapping_neg() } else { number })
 }
 
-/// Removes what C's `isspace` accepts from the start.
+/// Removes leading whitespace, as defined by C's `isspace`.
 pub(crate) fn without_leading_space(text: &[u8]) -> &[u8] {
     let begin = text.iter().position(|byte| !is_space(*byte)).unwrap_or(text.len());
     &text[begin..]
@@ -158,7 +158,7 @@ pub(crate) fn c_number(text: &[u8]) -> Option<(f64, usize)> {
     Some((number * sign, sign_len + len))
 }
 
-/// The length of the exponent at the start of `text`, which begins with `letter`; 0 if there is none.
+/// The length of the exponent at the start of `text`, including its marker `letter`; 0 if there is none.
 fn exponent_len(text: &[u8], letter: u8) -> usize {
     let Some((first, rest)) = text.split_first() else { return 0 };
     let sign_len = usize::from(matches!(rest, [b'+' | b'-', ..]));
@@ -229,15 +229,15 @@ const PLACES: u32 = 17;
 /// If one of the arguments is not a number.
 pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<String>, Error> {
     let wide = |text: &[u8]| {
-        // The same limit as in Redis. Parsing takes quadratic time.
+        // The same limit as in Redis. It is needed because parsing takes quadratic time.
         const DIGITS_MAX: usize = 5 * 1024;
         if text.len() >= DIGITS_MAX {
             return Err(Error::NOT_A_FLOAT);
         }
         float_by(rules, text)?;
         let text = std::str::from_utf8(text).map_err(|_| Error::NOT_A_FLOAT)?;
-        // The parser requires an exponent in hexadecimal numbers. The text is known to be a valid number, so parsing
-        // fails only for infinity, which the parser spells differently.
+        // Add an exponent to hexadecimal numbers, because the parser requires one. The text is known to be a valid
+        // number, so parsing fails only for infinity, which the parser spells differently.
         let lacks_exponent = text.contains(['x', 'X']) && !text.contains(['p', 'P']);
         let parsed = match lacks_exponent {
             true => format!("{text}p0").parse::<X87DoubleExtended>(),
@@ -254,7 +254,7 @@ pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<Strin
     Ok(Some(if text == "0" { text } else { format!("{sign}{text}") }))
 }
 
-/// All digits of a number before the decimal point, and those after it that remain after rounding.
+/// Formats a number in fixed-point notation, rounded to [`PLACES`] decimal places, without trailing zeros.
 fn written_out(number: X87DoubleExtended) -> String {
     // The number is `mantissa` times two to the power of `exponent`.
     let mantissa = number.to_bits() & u128::from(u64::MAX);

@@ -114,10 +114,10 @@ pub struct RecordedCall {
 #[derive(Debug, Default)]
 pub struct Replies {
     all: Vec<Reply>,
-    /// The size of the replies, which determines what commands are refused. All members must refuse the same commands
+    /// The size of the replies, which determines which commands are refused. All members must refuse the same commands
     /// of a log entry, so the text of statuses and errors does not count, as in release 0.2.0.
     bytes: usize,
-    /// The size of the text of statuses and errors, which determines what replies are omitted.
+    /// The size of the text of statuses and errors, which determines which replies are omitted.
     message_bytes: usize,
 }
 
@@ -154,7 +154,7 @@ impl Replies {
     fn push(&mut self, reply: Reply) {
         let bytes = reply.bytes();
         let message_bytes = reply.message_bytes();
-        // A reply that is not sent counts, too: all members must refuse the same commands of a log entry.
+        // Count a reply even if it is not sent, because all members must refuse the same commands of a log entry.
         self.bytes += bytes - message_bytes;
         self.all.push(if bytes > Self::REPLY_BYTES_MAX {
             Reply::too_large()
@@ -196,7 +196,7 @@ impl Reply {
             | Reply::Pairs(all)
             | Reply::Named(all)
             | Reply::Push(all) => all.iter().map(Reply::bytes).sum(),
-            // The size must not depend on what this member records.
+            // Ignore the recorded commands: the size must be the same on all members.
             Reply::Traced(reply, _) => return reply.bytes(),
             _ => self.message_bytes(),
         };
@@ -292,7 +292,7 @@ impl From<Answer> for Reply {
 mod tests {
     use super::*;
 
-    /// Regression: a reply that was too large for the output buffer ended the connection without an error.
+    /// Regression: a reply that was too large for the output buffer closed the connection without an error.
     #[test]
     fn oversized_reply_becomes_an_error() {
         let large = Data::from(vec![0; 8 << 20]);

@@ -9,7 +9,7 @@ use crate::reply::{Error, Reply};
 
 /// The maximum number of arguments of a command, as in Redis. [`Bounds::command_bytes`] limits their size.
 const ARGUMENTS_MAX: i64 = i32::MAX as i64;
-/// The maximum length of an argument, as in Redis. A longer one closes the connection; a shorter one above
+/// The maximum length of an argument, as in Redis. A longer one closes the connection; one that only exceeds
 /// [`Bounds::bytes`] is skipped.
 const ARGUMENT_BYTES_MAX: i64 = 512 * 1024 * 1024;
 /// The memory of an argument besides its bytes.
@@ -100,8 +100,7 @@ impl Reader {
                             return Err(broken("unauthenticated multibulk length"));
                         }
                         self.missing = usize::try_from(count).unwrap_or(0);
-                        // Memory for more arguments is allocated only when they arrive: a client can announce any
-                        // number.
+                        // Cap the initial capacity, because a client can announce any number of arguments.
                         self.arguments = Vec::with_capacity(self.missing.min(64));
                         self.bytes = 0;
                         continue;
@@ -168,7 +167,7 @@ impl Reader {
             return Ok(self.pass_over(length, buffer));
         }
         if buffer.len() < length + 2 {
-            // One allocation for a large argument, instead of one for each piece that arrives.
+            // Reserve space for a large argument at once, instead of for each piece that arrives.
             buffer.reserve((length + 2 - buffer.len()).min(1024 * 1024));
             return Ok(false);
         }
@@ -227,8 +226,8 @@ fn number(text: &[u8], max: i64) -> Option<i64> {
     crate::number::integer(text).ok().filter(|number| *number <= max)
 }
 
-/// The arguments of an inline command, which are separated by what C's `isspace` accepts; `None` if a quote is not
-/// terminated. As in Redis, the line ends at the first NUL.
+/// The arguments of an inline command, which are separated by whitespace as defined by C's `isspace`; `None` if a quote
+/// is not terminated. As in Redis, the line ends at the first NUL.
 fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     let end = line.iter().position(|byte| *byte == 0).unwrap_or(line.len());
     let mut words = Vec::new();
@@ -241,8 +240,8 @@ fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     Some(words)
 }
 
-/// The first argument of `text`, which does not begin with a space, and the text after it. An argument takes at least
-/// one byte.
+/// The first argument of `text`, which does not begin with a space, and the text after it. Always consumes at least one
+/// byte.
 fn first_word(text: &[u8]) -> Option<(Bytes, &[u8])> {
     let mut word = Vec::new();
     let mut quote = None;
@@ -442,7 +441,8 @@ mod tests {
         );
     }
 
-    /// Regression: a NUL began an argument and ended it at once, so the parser added empty arguments forever.
+    /// Regression: a NUL produced an empty argument without being consumed, so the parser added empty arguments
+    /// forever.
     #[test]
     fn inline_arguments_take_at_least_one_byte() {
         for byte in (0..=u8::MAX).filter(|byte| !is_space(*byte)) {

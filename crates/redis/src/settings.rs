@@ -1,4 +1,4 @@
-//! CONFIG: settings that all members share, and parameters that Redis's tools expect.
+//! CONFIG: settings that all members share, and parameters that Redis tools expect.
 //!
 //! Clients set some of Redis's parameters out of habit. Those that apply to Quorate take effect. The others are stored
 //! and returned, because the behaviour that they control is always on or has no counterpart.
@@ -88,8 +88,7 @@ fn alias(name: &str) -> Option<&'static str> {
     names.find(|known| *known == other && *known != name)
 }
 
-/// The range of numbers that Redis accepts for a setting that has an effect on connections. Release 0.2.0 accepted any
-/// number.
+/// The range that Redis accepts for a numeric setting that affects connections. Release 0.2.0 accepted any number.
 fn range(name: &str) -> Option<std::ops::RangeInclusive<i64>> {
     match name {
         "maxclients" => Some(1..=u32::MAX.into()),
@@ -106,7 +105,8 @@ fn out_of_range(name: &str, value: &str) -> Option<String> {
     (!is_inside).then(|| format!("argument must be between {least} and {most} inclusive"))
 }
 
-/// The settings whose names match one of `patterns`, with their values. `changed` contains those that were set.
+/// The settings whose names match one of `patterns`, with their values. `changed` returns the value of a setting that
+/// was set.
 pub fn matching(
     patterns: &[Bytes],
     changed: impl Fn(&str) -> Option<String>,

@@ -14,7 +14,7 @@ use crate::number::integer;
 use crate::reply::{Replies, Reply};
 use crate::rules::Rules;
 
-/// The number of elements that a part removes or returns, which takes a few milliseconds.
+/// The number of elements that one part removes or returns. That many take a few milliseconds.
 const PART_ELEMENTS: usize = 5000;
 
 /// What a command does with its elements.
@@ -22,7 +22,7 @@ const PART_ELEMENTS: usize = 5000;
 enum Effect {
     /// Removes and returns them.
     Pops,
-    /// The same, for the first key that is not empty. The reply begins with that key.
+    /// As `Pops`, for the first key that is not empty. The reply begins with that key.
     PopsFromFirst,
     /// Returns them.
     Reads,
@@ -55,7 +55,7 @@ fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
         "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
             (Effect::PopsFromFirst, count() > PART_ELEMENTS as i64)
         }
-        // A positive count requests distinct elements. A count that is out of range is an error.
+        // Only negative counts in the valid range are split: a positive count requests distinct elements.
         "srandmember" | "hrandfield" | "zrandmember" => {
             let long = -commands::REPEATING_COUNT_MAX..-(PART_ELEMENTS as i64);
             (Effect::Reads, long.contains(&count()))
@@ -84,7 +84,7 @@ impl View<'_> {
     pub fn split(&self, args: Args<'_>) -> Option<Split> {
         let (spec, effect) = long_effect(args)?;
         let parts = match (effect, spec.name) {
-            // At level 1, each SPOP visits the whole set.
+            // Do not split at level 1, where each SPOP visits the whole set.
             (_, "spop") if self.space.rules < Rules::Level2 => return None,
             (_, "xreadgroup") => {
                 let (args, count_at, counts) = commands::counted_read(self, args)?;
@@ -100,8 +100,8 @@ impl View<'_> {
                 match effect {
                     Effect::PopsFromFirst => {
                         let timeout = &args[..if name.starts_with('b') { 2 } else { 1 }];
-                        // Expect exactly the number of keys, the keys, the end to pop from, COUNT and its value. Other
-                        // arguments are an error, and so is a number like 01.
+                        // Split only if the arguments are exactly the number of keys, the keys, the end to pop from,
+                        // COUNT and its value. Anything else, even a number like 01, makes the command fail.
                         let key_count = integer(&args[timeout.len()]).ok();
                         if args.len() != timeout.len() + keys.len() + 4
                             || key_count != Some(keys.len() as i64)
@@ -151,7 +151,7 @@ impl Split {
 
     /// Adds the reply to a part. After an error or null, the remaining parts are not executed.
     pub fn add(&mut self, mut reply: Reply) {
-        // SLOWLOG gets the whole command, not its parts.
+        // Drop the recorded part, because SLOWLOG gets the whole command.
         reply.take_calls();
         self.bytes += reply.bytes();
         let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);

@@ -16,7 +16,7 @@ use crate::keyspace::list::List;
 use crate::number::integer;
 use crate::rdb;
 
-/// What the bounds allow for the key and the header that the storage adds to each record.
+/// The allowance per record for the key and the header that the storage adds.
 pub const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 /// The growth for each argument or element besides its bytes: a length, and its share of a record's overhead.
@@ -39,7 +39,7 @@ enum Growth {
     Arguments(u64),
     /// The offset at which it writes into a string.
     Offset,
-    /// The element that it takes from a list, whose record may keep it.
+    /// The element that it takes from a list, because the source's record may keep a copy.
     Moved,
     /// The keys that it reads.
     Sources,
@@ -114,8 +114,9 @@ pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
 /// The disk space that a member reserves for a command in database `number`. `None` if it depends on the keys and there
 /// is no `view`.
 ///
-/// Commands that Redis accepts at its memory limit need none, so that locks can be renewed on a full disk. For scripts
-/// only the arguments count: their bound is far too high, and the storage pauses if their data does not fit.
+/// Commands that Redis accepts at its memory limit need none, so that locks can be renewed on a full disk. For scripts,
+/// only the arguments count: the bound of a script is far too high to reserve, and the storage pauses if their data
+/// does not fit.
 pub fn reserved_bytes(view: Option<&View<'_>>, number: usize, args: &[Bytes]) -> Option<u64> {
     match classified(args) {
         Some((_, Growth::Script | Growth::Patterns)) => Some(with_arguments(args, 0)),
@@ -130,8 +131,8 @@ impl View<'_> {
     /// An upper bound of the bytes by which a command in database `number` makes the records grow, with the current
     /// keys.
     ///
-    /// Only `maxmemory` limits a script, and SORT with GET and STORE. Their bounds are therefore gigabytes by default,
-    /// or `u64::MAX`: far too much to require of the disk for each call.
+    /// Scripts, and SORT with GET and STORE, are limited only by `maxmemory`. Their bounds are therefore gigabytes by
+    /// default, or `u64::MAX`: far too much to require of the disk for each call.
     pub fn stored_bytes_max(&self, number: usize, args: &[Bytes]) -> u64 {
         let Some((spec, growth)) = classified(args) else { return 0 };
         let view = self.of(number);

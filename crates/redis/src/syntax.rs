@@ -130,7 +130,7 @@ impl Argument {
     }
 }
 
-/// The words and signs of a line.
+/// A parser for the words and punctuation of a line.
 struct Parser {
     words: std::iter::Peekable<std::vec::IntoIter<&'static str>>,
 }
@@ -145,7 +145,7 @@ impl Parser {
         Parser { words: parts.collect::<Vec<_>>().into_iter().peekable() }
     }
 
-    /// Arguments up to a sign that ends them.
+    /// Parses arguments up to a closing bracket, `|` or `...`.
     fn sequence(&mut self) -> Vec<Argument> {
         let mut found = Vec::new();
         while let Some(word) = self.words.next_if(|word| !["]", ">", "|", "..."].contains(word)) {

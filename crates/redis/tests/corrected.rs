@@ -60,8 +60,7 @@ fn positions_at_the_edge_of_the_map_are_found() {
     }
 }
 
-/// Regression: rounding made the distance NaN. Storing it crashed every member, and crashed it again after each
-/// restart.
+/// Regression: rounding made the distance NaN. Storing it crashed every member, and again after each restart.
 #[test]
 fn antipodal_positions_have_a_distance() {
     let add = "geoadd places -102.46745198965073 57.945777559266901 there 1 1 other";

@@ -12,7 +12,7 @@ use quorate_redis::{Keyspace, Rules};
 /// The number of elements of each collection.
 const ELEMENTS: usize = 4000;
 
-/// A command that touches more elements or records than this must have a cost.
+/// A command that touches more elements or records than this must have a nonzero cost.
 const FREE_MAX: usize = 1000;
 
 /// For each command on keys, the most expensive call that is possible with a few arguments. `$sha` is the checksum of a

@@ -1,8 +1,8 @@
 //! Random commands get the same replies from a real Redis and from this keyspace.
 //!
-//! `tests/oracles.sh cargo test -p quorate-redis --test differential` starts a Redis 7.4 and names it in `REDIS_SERVER`.
-//! The tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number
-//! of commands.
+//! `tests/oracles.sh cargo test -p quorate-redis --test differential` starts Redis 7.4 and sets `REDIS_SERVER`. The
+//! tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number of
+//! commands.
 //!
 //! The records of each command are stored as on a member. Now and then, the keyspace is loaded from them again. Without
 //! a server, a keyspace that is often reloaded is compared with one that is not.
@@ -361,7 +361,7 @@ fn settled(name: &str, tree: Tree) -> Tree {
         }
         Tree::Many(kind, mut parts) if ["xinfo", "xpending"].contains(&name) => {
             for at in 1..parts.len() {
-                // The memory layout of entries.
+                // Counts that depend on the memory layout of entries.
                 let is_own =
                     matches!(&parts[at - 1], Tree::Bytes(fact) if fact.starts_with("radix-tree"));
                 // A time or duration.
@@ -455,8 +455,8 @@ fn reloaded_keyspace_behaves_identically() {
     assert!(stays.disk == restarts.disk, "records differ");
 }
 
-/// Whether two different replies to `command` are both right, because Redis does not define the reply, or its versions
-/// differ.
+/// Whether two different replies to `command` are both right, because the reply is unspecified or differs between Redis
+/// versions.
 fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree) -> bool {
     let has = |word: &str| command.iter().any(|it| it == word);
     match (&command[0][..], theirs, ours) {
@@ -466,20 +466,20 @@ fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree
             encoding == Tree::Bytes("hashtable".to_owned())
                 && settled("keys", theirs.clone()) == settled("keys", ours.clone())
         }
-        // Which of two invalid arguments is reported.
+        // It is unspecified which of two invalid arguments is reported.
         (b"bitcount", Tree::Line('-', _), Tree::Line('-', _)) => true,
         // Valkey accepts a start without an end.
         (b"bitcount", Tree::Line('-', _), Tree::Line(':', _)) => command.len() == 3,
         (b"lcs", Tree::Line('-', text), _) => text == "the strings are too long",
         // Redis shares small integers between keys.
         (b"object", Tree::Line(':', count), Tree::Line(':', _)) => *count == i32::MAX.to_string(),
-        // The set has more members than were asked for.
+        // The choice is random if the set has more members than were requested.
         (b"spop", Tree::Many(_, one), Tree::Many(_, other)) => {
             one.len() == 1000 && other.len() == 1000
         }
-        // It depends on the layout of the stream in memory.
+        // Approximate trimming depends on the layout of the stream in memory.
         (b"xtrim", Tree::Line(':', _), Tree::Line(':', _)) => has("~"),
-        // It depends on the speed of the test.
+        // Idle times depend on the speed of the test.
         (b"xpending", Tree::Many(..), Tree::Many(..)) => command
             .windows(2)
             .any(|pair| pair[0] == "IDLE" && pair[1] != "0" && pair[1] != "100000"),
@@ -526,13 +526,13 @@ fn compare_random_commands(mut server: Server, seed: u64, count: u32) {
         let name =
             if is_unsorted { "keys".to_owned() } else { command[0].escape_ascii().to_string() };
         if name == "dbsize" {
-            // Redis counts expired keys until something visits them.
+            // Make Redis remove its expired keys, which it would count otherwise.
             server.say("scan 0 count 100000");
         }
         let theirs = settled(&name, server.call(&command));
         let mut same = command.clone();
         if let ("xadd", Tree::Bytes(id)) = (&name[..], &theirs) {
-            // Uses the id that the other side generated from the time.
+            // Use the id that Redis generated from the time.
             same.iter_mut().filter(|word| *word == "*").for_each(|word| *word = id.clone().into());
         }
         let answer = settled(&name, ours.call(&same, now_ms, version));
@@ -561,7 +561,7 @@ fn compare_random_commands(mut server: Server, seed: u64, count: u32) {
             differing
                 .entry(key)
                 .or_insert_with(|| format!("{shown}\n  redis: {theirs:?}\n  ours:  {answer:?}"));
-            // Both sides start with the same data.
+            // Resynchronize both sides.
             server.say("flushall");
             ours.call(&[Bytes::from("flushall")], now_ms, version);
         }

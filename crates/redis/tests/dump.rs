@@ -1,4 +1,4 @@
-//! RESTORE reads what Redis's DUMP returns, and DUMP returns what both restore.
+//! RESTORE reads the dumps of Redis, and both Redis and RESTORE read our dumps.
 //!
 //! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7 restores our dumps, too. It **replaces keys** there.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
@@ -156,7 +156,7 @@ fn damaged_payloads_are_refused() {
     }
 }
 
-/// Replaces the checksum by the right one.
+/// Recomputes the checksum.
 fn seal(payload: &mut [u8]) {
     let end = payload.len() - 8;
     let add = |sum: u64, byte: &u8| {

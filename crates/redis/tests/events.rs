@@ -90,8 +90,8 @@ impl Server {
         lines.map(|line| line.unwrap()).collect()
     }
 
-    /// The events of a command: those that arrive before a message that is sent after it. SCAN removes expired keys,
-    /// which Redis would otherwise do a little later.
+    /// The events of a command: those that arrive before a marker message that is published after it. A SCAN in between
+    /// removes expired keys, which Redis would otherwise do a little later.
     fn events_of(&mut self, command: &str) -> Vec<String> {
         const END: &str = "__keyevent@end";
         let mut out = Vec::new();
@@ -104,7 +104,7 @@ impl Server {
                 out.extend_from_slice(b"\r\n");
             }
         }
-        // The replies are not needed.
+        // The replies are never read.
         self.commands.write_all(&out).unwrap();
         let mut events = Vec::new();
         loop {

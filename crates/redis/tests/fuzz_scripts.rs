@@ -1,4 +1,4 @@
-//! Random scripts call every library with extreme arguments. None may end the process, and each must give the same
+//! Random scripts call every library with extreme arguments. None may crash the process, and each must give the same
 //! result after the same steps in a new interpreter and in a used one. `tests/sanitizers.sh` runs this with ASan and
 //! UBSan.
 //!
@@ -94,7 +94,8 @@ impl Generator {
         self.several("\n", |it| it.statement(depth))
     }
 
-    /// Some scripts repeat until they reach their limit. The number of their commands shows the step.
+    /// Generates a script. Some repeat until they reach their limit, and their number of commands shows the step at
+    /// which they were aborted.
     fn script(&mut self) -> String {
         format!(
             "local a, b, c, t = 'abc', 2, {{3, 1, 2}}, {{}}

@@ -8,7 +8,7 @@ use quorate_data_model::Slot;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Garbage, Keyspace, Loader, Notice};
 
-/// Too many for the key's own record.
+/// Too many entries to fit into the key's own record.
 const MANY: usize = 500;
 
 #[derive(Default)]

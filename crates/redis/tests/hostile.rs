@@ -1,4 +1,4 @@
-//! Scripts that would run forever or use all memory end with an error at the same step on every member.
+//! Scripts that would run forever or use all memory are aborted at the same step on every member.
 
 use std::process::Command;
 

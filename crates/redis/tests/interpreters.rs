@@ -100,7 +100,7 @@ fn scripts_end_at_the_same_step_first_and_later() {
     let earlier: Vec<String> = (1..1000).map(|number| (number % 7).to_string()).collect();
     let earlier: Vec<&str> = earlier.iter().map(String::as_str).collect();
     for (keep, steps, message) in [
-        // It ends early.
+        // The script is aborted early.
         ("", 300_000, "too many steps"),
         // Garbage is collected many times.
         (

@@ -62,7 +62,7 @@ impl Member {
         let (journal, notices) = self.space.finish();
         self.disk.extend(journal.added.clone());
         let garbage = self.space.take_garbage().into_iter().flat_map(Garbage::records);
-        // Short strings of a flushed database are listed in the order of its buckets.
+        // Sort, because the short strings of a flushed database are listed in the order of its buckets.
         let mut removed: Vec<_> = journal.orphaned.into_iter().chain(garbage).collect();
         removed.sort_unstable();
         removed.extend(journal.removed);
@@ -181,7 +181,7 @@ const SHAPES: &str = "
 const RARE_SHAPES: &str = "flushdb | flushall | swapdb 0 1";
 
 fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
-    // Commands on one type meet in the same key more often.
+    // Often focus on one type, so that commands hit the same key more often.
     let kind = random.choice(['s', 'm', 'h', 'z', 'l', 'x']).unwrap();
     let is_focused = random.bool();
     let mut commands = Vec::new();
@@ -192,7 +192,7 @@ fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
         let shape = random.choice(shapes).unwrap().trim();
         let (once, repeated) =
             shape.split_once('*').filter(|_| shape.contains(" * ")).unwrap_or((shape, ""));
-        // Rows and buckets are split only after many insertions.
+        // Repeat some insertions, because rows and buckets are split only after many.
         let is_repeated =
             (shape.starts_with("linsert") || shape.starts_with("xadd")) && random.u8(..4) == 0;
         let shape = once.to_owned() + &repeated.repeat(random.usize(1..300));
@@ -214,7 +214,7 @@ fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
     commands
 }
 
-/// A script that executes `commands`, and then reaches its memory limit if it `is_undone`.
+/// A script that executes `commands`, and then reaches its memory limit if `is_undone` is set.
 fn script_of(commands: &[Vec<Bytes>], is_undone: bool) -> Vec<Bytes> {
     const CALLS: &str = "local at, all = 1, {redis.call('time')} while ARGV[at] do \
         all[#all + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end";
@@ -291,7 +291,7 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     assert!(one.disk == other.disk && one.space.bytes() == other.space.bytes());
 }
 
-/// The versions that an undone script has used are used again, so WATCH must not take them for later changes.
+/// The versions of an undone script are reused, so WATCH must not mistake them for later changes.
 #[test]
 fn undone_removal_does_not_disturb_watch() {
     let mut member = Member::new(100_000);
@@ -314,7 +314,7 @@ fn transaction_has_the_steps_of_one_script() {
     assert_eq!(replies[2], Reply::Integer(2), "only the endless script is undone");
     assert_eq!(member.transaction(&[incr.clone(), endless.clone(), endless]), too_long);
     assert_eq!(member.transaction(&vec![long.clone(); 5]), too_long);
-    // Each is too short for a check of its own budget.
+    // Each script is too short to reach the periodic check of its own budget.
     assert_eq!(member.transaction(&vec![eval("string.rep('x', 5e5)"); 1000]), too_long);
     member.space.set_rules(Rules::Level2);
     assert_eq!(member.transaction(&vec![long; 5]).unwrap()[4], Reply::Integer(7));

@@ -1,4 +1,4 @@
-//! Scripts that could end or block the process get an error instead. `tests/sanitizers.sh` runs them with ASan and
+//! Scripts that could crash or block the process get an error instead. `tests/sanitizers.sh` runs them with ASan and
 //! UBSan.
 
 use bytes::Bytes;
@@ -62,7 +62,7 @@ fn integers_do_not_overflow() {
 
 #[test]
 fn recursion_does_not_overflow_the_stack() {
-    // The deepest recursion of Rust's functions, on top of the deepest nesting of calls from C.
+    // The deepest recursion of the functions in Rust, on top of the deepest nesting of calls from C.
     let nested = "
         local t = {} for i = 1, 127 do t = {a = t} end
         local function deepest()
@@ -91,7 +91,7 @@ fn recursion_does_not_overflow_the_stack() {
     check(30_000_000, &cases);
 }
 
-/// Regression: Lua calls the handler for an error of its hook without hooks, so these scripts never ended.
+/// Regression: after an error in a hook, Lua runs the error handler with hooks disabled, so these scripts never ended.
 #[test]
 fn error_handlers_cannot_outlast_the_budget() {
     for handler in [
@@ -125,8 +125,8 @@ fn bytecode_is_refused() {
     check(100_000, &cases);
 }
 
-/// Regression: each of these asked for many gigabytes within a single call, where no limit was checked. Each
-/// now ends at 512 MiB.
+/// Regression: each of these asked for many gigabytes within a single call, where no limit was checked. Each is now
+/// aborted at 512 MiB.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn single_calls_cannot_take_all_memory() {

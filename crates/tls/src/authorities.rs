@@ -14,8 +14,8 @@ use crate::algorithms::ALGORITHMS;
 use crate::certificate::{Certificate, Unusable};
 use crate::refusal::refused;
 
-/// The maximum number of signatures to verify for a certificate, as in Go, because a client can send many authorities
-/// with the same name.
+/// The maximum number of signatures to verify for a certificate, as in Go, because a client can send many CA
+/// certificates with the same name.
 const SIGNATURES_MAX: u32 = 100;
 
 /// The purpose of a certificate.
@@ -99,7 +99,7 @@ impl Authorities {
     /// with it.
     ///
     /// # Errors
-    /// With the reason if it cannot.
+    /// If it cannot, with the reason.
     pub fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -211,8 +211,8 @@ struct ChainSearch<'a> {
 }
 
 impl ChainSearch<'_> {
-    /// Whether there is a chain from `certificate` to a trusted one. `above` is the number of authorities in the chain
-    /// so far.
+    /// Whether there is a chain from `certificate` to a trusted one. `above` is the number of intermediate CAs in the
+    /// chain so far.
     fn has_chain(&mut self, certificate: &Certificate, above: usize) -> bool {
         let usable = self.usable.iter().map(|one| &one.certificate);
         let has_signed = |issuer: &Certificate, signatures: &mut u32| {
@@ -220,7 +220,7 @@ impl ChainSearch<'_> {
                 return false;
             }
             *signatures += 1;
-            // Issuers with name constraints are not accepted here, because only webpki can check these.
+            // Reject issuers with name constraints, because only webpki can check those.
             issuer.check_extensions().is_ok()
                 && issuer.allows_below(above)
                 && issuer.has_signed(certificate)
@@ -241,7 +241,7 @@ impl ChainSearch<'_> {
     }
 }
 
-/// Accepts certificates with this extended key usage, with any usage, or without the extension.
+/// Accepts certificates with this extended key usage, with `anyExtendedKeyUsage`, or without the extension.
 struct RequiredUsage(Purpose);
 
 impl ExtendedKeyUsageValidator for RequiredUsage {

@@ -181,7 +181,7 @@ impl Certificate {
     }
 
     /// Checks whether the certificate can sign others for `purpose`. Trusted certificates of version 1 can, although
-    /// they cannot be marked as authorities.
+    /// they cannot be marked as CAs.
     pub(crate) fn check_issuer(&self, purpose: ObjectIdentifier, now: u64) -> Result<(), Unusable> {
         let is_authority = self.is_authority() || self.is_version_1;
         if !is_authority || !self.may_sign_certificates {
@@ -221,7 +221,7 @@ impl Signed {
             let algorithm = AnyRef::decode(parts)?;
             let signature = BitStringRef::decode(parts)?;
             let signature = signature.as_bytes().unwrap_or_default().to_vec();
-            // DER is canonical, so these are the signed bytes.
+            // DER is canonical, so encoding the body again gives the signed bytes.
             let body = body.to_der()?;
             let algorithm = algorithm.value().to_vec();
             Ok::<_, x509_cert::der::Error>(Signed { body, algorithm, signature })

@@ -54,7 +54,7 @@ pub fn certified(
 ) -> Result<CertifiedKey, Error> {
     let key = Keys.load_private_key(key)?;
     let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
-    // rustls also compares them, but cannot decode certificates of X.509 version 1.
+    // Compare the public keys here. rustls does so too, but cannot decode certificates of X.509 version 1.
     let public = certificate::public_key(leaf);
     if key.public_key().is_some_and(|own| public != Some(own)) {
         return Err(InconsistentKeys::KeyMismatch.into());

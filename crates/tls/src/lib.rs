@@ -1,6 +1,6 @@
 //! Certificates and private keys with the same rules as Go's `crypto/tls`, based on rustls and webpki.
 //!
-//! etcd's users have certificates and keys that Go accepts. This crate supports those that webpki or ring do not, for
+//! etcd users have certificates and keys that Go accepts. This crate supports those that webpki or ring do not, for
 //! members and `quoratectl`. Like Go, and unlike webpki, it also requires that a trusted certificate is itself valid
 //! and may sign others.
 //!

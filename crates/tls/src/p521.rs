@@ -52,7 +52,7 @@ impl P521Key {
 }
 
 impl P521PublicKey {
-    /// Decodes a public key, or that of a certificate, in PEM. `None` if it is on another curve.
+    /// Decodes a public key in PEM, or extracts it from a certificate in PEM. `None` if it is on another curve.
     pub fn read(pem: &[u8]) -> Option<P521PublicKey> {
         let key = SubjectPublicKeyInfoDer::from_pem_slice(pem).ok().or_else(|| {
             let certificate = CertificateDer::from_pem_slice(pem).ok()?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls::{CertificateError, Error, OtherError};
 
-/// A reason that rustls has no error for. rustls formats it with `Debug`.
+/// A reason that rustls has no error for. Its `Debug` output is the plain text, because rustls formats it that way.
 #[derive(Clone, PartialEq, Eq)]
 struct Reason(String);
 
@@ -30,7 +30,7 @@ pub fn refused(reason: impl fmt::Display) -> Error {
     CertificateError::Other(OtherError(Arc::new(reason))).into()
 }
 
-/// If a handshake failed with an error of [`refused`], returns that error's text.
+/// Replaces a handshake error that came from [`refused`] with its plain text. Returns other errors unchanged.
 pub fn readable(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     match cause {

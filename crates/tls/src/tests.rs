@@ -26,7 +26,7 @@ fn parameters(name: &str) -> CertificateParams {
     parameters
 }
 
-/// An authority whose parameters are changed by `edit`, and its certificate.
+/// A CA whose parameters are changed by `edit`, and its certificate.
 fn authority(edit: Edit) -> (CertificateDer<'static>, Issuer<'static, KeyPair>) {
     let key = KeyPair::generate().unwrap();
     let mut parameters = parameters("authority");
@@ -170,7 +170,7 @@ fn purpose_and_validity_are_checked() {
         (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], false),
         (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], true),
         (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any], true),
-        // Go accepts the certificate of an authority as a client certificate.
+        // Go accepts a CA certificate as a client certificate.
         (|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), true),
     ];
     for (number, (edit, is_good)) in cases.into_iter().enumerate() {
@@ -209,7 +209,7 @@ fn certificates_of_version_1_are_accepted() {
     let expired = edited(&expired, issuer.key(), as_version_1);
     verify(&trusted, &expired, &[]).unwrap_err();
 
-    // With an intermediate authority. Many with the same name must not take long to verify.
+    // With an intermediate CA. Many CAs with the same name must not take long to verify.
     let key = KeyPair::generate().unwrap();
     let mut parameters = parameters("between");
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

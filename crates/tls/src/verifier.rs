@@ -15,7 +15,7 @@ pub fn signature_schemes() -> Vec<SignatureScheme> {
     ALGORITHMS.supported_schemes()
 }
 
-/// Verifies that `message` was signed with the key of `leaf`. TLS 1.3 has other rules than earlier versions.
+/// Verifies that `message` was signed with the key of `leaf`. TLS 1.3 has different rules from earlier versions.
 ///
 /// # Errors
 /// If the signature is invalid, or its algorithm is not supported.
@@ -28,7 +28,7 @@ pub fn verify_handshake(
     let key = public_key(leaf).ok_or(CertificateError::BadEncoding)?;
     if is_tls13 {
         let verdict = verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS);
-        // TLS 1.3 requires PSS, which ring supports only with longer keys.
+        // Explain the failure for short RSA keys: TLS 1.3 requires PSS, which ring supports only with longer keys.
         return verdict.map_err(|error| match is_short_rsa(&key) {
             true => refused("RSA keys below 2,048 bits work up to TLS 1.2 only; make a longer one"),
             false => error,
@@ -80,7 +80,7 @@ macro_rules! signature_methods {
     };
 }
 
-/// Accepts servers whose certificate is valid for the requested host and was signed by a trusted authority.
+/// Accepts servers whose certificate is valid for the requested host and was signed by a trusted CA.
 #[derive(Debug)]
 pub struct ServerVerifier(pub Authorities);
 

@@ -108,7 +108,7 @@ impl Edit<'_> {
     }
 }
 
-/// The handling of integers that are out of range.
+/// What to do with a value that does not fit into its field.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap,

@@ -74,7 +74,7 @@ fn bitcount(view: &View<'_>, args: Args<'_>) -> Answer {
     let end = args.get(3).map_or(Ok(-1), |end| integer(end))?;
     let Some(text) = view.string(&args[1])? else { return Ok(Reply::Integer(0)) };
     let count = |bytes| {
-        // Piece by piece, so that the compiler can use vector instructions.
+        // Count piece by piece, so that the compiler can vectorize the loop.
         let ones =
             |piece: &[u8]| piece.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>();
         text.pieces(bytes).map(ones).sum::<i64>()
@@ -113,7 +113,7 @@ fn bitpos(view: &View<'_>, args: Args<'_>) -> Answer {
     let unit = if in_bits { 1 } else { 8 };
     let found = byte_span(start, end.unwrap_or(-1), text.len() * 8 / unit);
     let bits = found.start * unit..found.end * unit;
-    // Bytes without such a bit are skipped as a whole.
+    // Skip whole bytes that do not contain the wanted bit.
     let empty = if wanted { 0 } else { u8::MAX };
     let mut at = bits.start;
     while at < bits.end {

@@ -130,7 +130,7 @@ enum Center<'a> {
 struct GeoSearchArgs<'a> {
     rules: Rules,
     center: Option<Center<'a>>,
-    /// The area, and the unit of returned distances in metres.
+    /// The area, and the length in metres of the unit in which distances are returned.
     shape: Option<(Shape, f64)>,
     count: Option<usize>,
     /// Whether any matches suffice, instead of the nearest ones.
@@ -351,7 +351,7 @@ impl<'a> GeoSearchArgs<'a> {
         let sorted = view.get::<Sorted>(key)?;
         let places = |sorted| self.places(sorted, view.space.rules);
         let found = sorted.map_or(Ok(Vec::new()), places)?;
-        // At level 1, the distance may be NaN, which is not a valid score. WITHDIST returns it as 0, too.
+        // At level 1, the distance may be NaN, which is not a valid score. Store 0 instead, as WITHDIST returns.
         let score =
             |it: &Found<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
         let members = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
@@ -441,12 +441,12 @@ pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
     let options_at = if is(&args[0], "GEORADIUS") { 6 } else { 5 };
     let options = args.get(options_at..).unwrap_or_default();
     let mut search = GeoSearchArgs::default();
-    // A command with invalid options stores nothing.
+    // Ignore STORE if the options are invalid, because the command then stores nothing.
     let parsed = search.read(Form::Radius { may_store: true }, None, options);
     args.get(1).into_iter().chain(parsed.ok().and(search.to)).collect()
 }
 
-/// At level 1, a key named `store` is mistaken for the option.
+/// [`keys_of`] at level 1, where a key named `store` is mistaken for the option.
 pub(super) fn keys_at_level_1(args: Args<'_>) -> Vec<&Bytes> {
     let stored =
         args.windows(2).rev().find(|pair| is(&pair[0], "STORE") || is(&pair[0], "STOREDIST"));

@@ -422,7 +422,7 @@ fn is_whole_from(stream: &Stream, last: Id) -> bool {
 fn lag(rules: Rules, stream: &Stream, group: &Group) -> Reply {
     let left = match stream.first().map(Entry::id) {
         None => Some(0),
-        // All remaining entries are new to the group, however many were trimmed before it read them.
+        // The group has read none of the remaining entries, so they are its lag, however many were trimmed before.
         Some(first) => (group.last.max(stream.deleted) < first).then(|| stream.count()),
     };
     if let Some(left) = left.filter(|_| rules >= Rules::Level2) {

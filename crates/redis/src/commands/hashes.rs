@@ -180,11 +180,11 @@ pub(super) fn random_count(
     Ok(RandomCount { count, may_repeat })
 }
 
-/// The maximum number of elements that are drawn individually.
+/// Up to this many distinct elements are drawn one by one instead of by shuffling the collection.
 pub(crate) const DRAWN_MAX: usize = 128;
 
-/// Chooses random elements of a collection of `len` elements. `all` iterates over them, `any` returns the one that a
-/// random number selects.
+/// Chooses random elements of a collection of `len` elements. `all` iterates over the collection, and `any` returns the
+/// element that a random number selects.
 pub(super) fn chosen<T: Clone + PartialEq>(
     view: &View<'_>,
     wanted: RandomCount,

@@ -126,7 +126,7 @@ fn move_to(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if view.entry(key).is_none() || view.of(target).entry(key).is_some() {
         return Ok(false.into());
     }
-    // The target database may still hold an expired entry for this key.
+    // Remove any expired entry that the target database still holds for this key.
     work.of(target).discard(key);
     work.relocate(key, target, key);
     work.notify(class::GENERIC, "move_from", key);
@@ -282,7 +282,8 @@ fn dbsize(view: &View<'_>, _args: Args<'_>) -> Answer {
     Ok(Reply::count(view.database().table.len()))
 }
 
-/// Large values are always freed on another thread, so ASYNC and SYNC are equivalent.
+/// Validates the option of FLUSHDB or FLUSHALL. ASYNC and SYNC are equivalent, because large values are always freed on
+/// another thread.
 fn check_flush(args: Args<'_>) -> Result<(), Error> {
     match &args[1..] {
         [] => Ok(()),
@@ -336,7 +337,7 @@ fn object(view: &View<'_>, args: Args<'_>) -> Answer {
     }
 }
 
-/// Redis's counter for a key that was read this many times. A new key starts at 5, and further reads count less and
+/// Redis's LFU counter for a key that was read this many times. A new key starts at 5, and further reads count less and
 /// less, as with the default `lfu-log-factor`.
 fn frequency(reads: u32) -> i64 {
     (5 + i64::from((reads / 5).isqrt())).min(255)

@@ -7,12 +7,13 @@ use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
 
-/// The maximum result of [`words`]: it takes 128 MB of memory, and blocks the apply loop for tens of milliseconds.
+/// The maximum result of [`words`]. A comparison of this size takes 128 MB of memory, and blocks the apply loop for
+/// tens of milliseconds.
 pub(crate) const WORDS_MAX: usize = 1 << 24;
-/// The maximum number of pairs of bytes at level 1.
+/// At level 1, the maximum product of the two lengths.
 const LEVEL_1_PAIRS_MAX: usize = 1 << 24;
 
-/// The number of words that are computed to compare strings of these lengths.
+/// The number of 64-bit words that LCS computes for strings of these lengths.
 pub(crate) fn words(one: usize, other: usize) -> usize {
     one.saturating_mul(other.div_ceil(64))
 }
@@ -91,9 +92,9 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
 
 /// The common subsequence, and its ranges from the last to the first.
 ///
-/// Row N describes the first N bytes of `one`: its bit C is clear if they have a longer subsequence in common with the
-/// first C + 1 bytes of `other` than with the first C. An addition computes 64 of these bits at once, as described by
-/// Hyyrö in "Bit-parallel LCS-length computation revisited".
+/// Row N describes the first N bytes of `one`: bit C of the row is clear if these bytes have a longer subsequence in
+/// common with the first C + 1 bytes of `other` than with the first C. An addition computes 64 of these bits at once,
+/// as described by Hyyrö in "Bit-parallel LCS-length computation revisited".
 fn compare(one: &[u8], other: &[u8]) -> (Vec<u8>, Vec<Match>) {
     let width = other.len().div_ceil(64);
     // For each byte value in `one`, a bitmap of its positions in `other`.

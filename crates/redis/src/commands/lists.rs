@@ -118,7 +118,7 @@ fn rpop(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 /// Parses the timeout of a blocking command, in seconds; 0 means no timeout.
 ///
 /// # Errors
-/// With Redis's texts.
+/// If the timeout is invalid, with the same text as in Redis.
 pub fn timeout_seconds(text: &[u8]) -> Result<f64, Error> {
     const SECONDS_MAX: f64 = (i64::MAX / 1000) as f64;
     let seconds =
@@ -241,7 +241,7 @@ fn move_element(
             ((), true)
         })?;
     }
-    // In Redis's order.
+    // Publish the events in the same order as Redis.
     work.notify(class::LIST, &format!("{}push", word(into)), to);
     work.notify_removal(class::LIST, &format!("{}pop", word(out)), from);
     Ok(Reply::Bulk(element))
@@ -276,7 +276,7 @@ pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }
-    // If other clients change the list between two parts, `start` moves relative to `end`.
+    // Do not split: if other clients change the list between two parts, `start` moves relative to `end`.
     if start < 0 && end >= 0 {
         return None;
     }
@@ -318,7 +318,7 @@ fn lindex(view: &View<'_>, args: Args<'_>) -> Answer {
 /// The options of LPOS.
 struct Search {
     rank: i64,
-    /// `None` returns only the first position.
+    /// The option COUNT. Without it, only the first position is returned.
     count: Option<usize>,
     looks_max: usize,
 }

@@ -79,7 +79,7 @@ impl Registers {
     }
 
     fn write(&self) -> Vec<u8> {
-        // The rest of the header is the cached cardinality, which is marked as outdated.
+        // The rest of the header is the cached cardinality. Mark it as outdated.
         let head = |kind: &[u8; 5]| [&kind[..], &[0; 10], &[0x80]].concat();
         if let Some(runs) = self.runs() {
             return [head(SPARSE), runs].concat();

@@ -131,7 +131,7 @@ pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
     matches!(name, "xadd" | "xtrim") && trim_at(args).is_none_or(is_approximate)
 }
 
-/// The number of elements that a command returns, stores or removes, if it can be computed in a short time.
+/// The number of elements that a command returns, stores or removes, if it can be computed cheaply.
 pub(crate) fn affected(view: &View<'_>, name: &str, args: Args<'_>) -> usize {
     match name {
         "lrange" | "ltrim" => lists::affected(view, args),

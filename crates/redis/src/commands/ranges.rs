@@ -237,7 +237,7 @@ fn fixed(command: &str) -> Option<(By, bool)> {
     })
 }
 
-/// The number of members that a command of this file returns, stores or removes.
+/// The number of members that a range command returns, stores or removes.
 pub(super) fn affected(view: &View<'_>, command: &str, args: Args<'_>) -> usize {
     let removed = |by| Part::read(view.space.rules, by, &args[2], &args[3]).ok();
     let (key, part) = match command {
@@ -256,8 +256,8 @@ pub(super) fn affected(view: &View<'_>, command: &str, args: Args<'_>) -> usize 
     part.zip(sorted).map_or(0, |(part, sorted)| part.ranks(sorted, false).len())
 }
 
-/// Splits a command that removes a range into commands that remove up to `count_max` members each, if their scores
-/// differ. `None` if that is not possible.
+/// Splits a command that removes a range into commands that remove up to `count_max` members each, or more if members
+/// have equal scores. `None` if the command cannot be split.
 pub(crate) fn removals(
     view: &View<'_>,
     command: &str,
@@ -275,7 +275,7 @@ pub(crate) fn removals(
     let count = found.len();
     let parts = (0..count).step_by(count_max);
     let ends: Vec<[Bytes; 2]> = match part.ends {
-        // If other clients change the set between two parts, `start` moves relative to `end`.
+        // Do not split: if other clients change the set between two parts, `start` moves relative to `end`.
         Ends::Ranks(start, end) if start < 0 && end >= 0 => return None,
         Ends::Ranks(start, end) => {
             // Each part counts ranks from the same end as the original command, because other clients may add members.
@@ -299,7 +299,8 @@ pub(crate) fn removals(
             };
             let ends = parts.skip(1).filter_map(end).chain([args[3].clone()]);
             let mut ends: Vec<_> = ends.map(|end| [args[2].clone(), end]).collect();
-            // Members with equal scores stay together. Without this, many parts would remove nothing.
+            // Members with equal scores stay in one part, so parts may repeat. Drop the repeats, which would remove
+            // nothing.
             ends.dedup();
             ends
         }

@@ -36,7 +36,7 @@ struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    /// Parses the options. TYPE is accepted only if `type_rules` gives the rules to validate it with.
+    /// Parses the options. TYPE is accepted only if `type_rules` is set, and is validated by those rules.
     fn read(args: Args<'a>, type_rules: Option<Rules>) -> Result<Self, Error> {
         let mut options = ScanArgs { count: 10, pattern: None, type_name: None };
         let (pairs, rest) = args.as_chunks::<2>();

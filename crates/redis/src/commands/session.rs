@@ -1,4 +1,4 @@
-//! Commands that the connection executes. The table contains them for COMMAND and for checking the number of arguments.
+//! Commands that the connection executes. They are in the table for COMMAND and for checking the number of arguments.
 
 use super::{Args, Spec, option_value, table};
 use crate::command::Run::{Read, Session, Write};
@@ -81,7 +81,7 @@ fn publish(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::Integer(0))
 }
 
-/// MEMORY USAGE. The other subcommands do not concern keys.
+/// MEMORY USAGE. The connection executes the other subcommands, which access no keys.
 fn memory(view: &View<'_>, args: Args<'_>) -> Answer {
     match &args[1..] {
         [part, key, rest @ ..] if super::is(part, "USAGE") => {

@@ -99,8 +99,8 @@ fn smove(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     work.change(from, |set: &mut Set| ((), set.remove(member).is_some()))?;
     work.notify_removal(class::SET, "srem", from);
-    // At level 1, a target that already contains the member is marked as changed but not saved. Members that restart
-    // later therefore differ from the others.
+    // Do not touch a target that already contains the member. At level 1, such a target is marked as changed but not
+    // saved, so cluster members that restart later differ from the others.
     if is_known && work.space.rules >= Rules::Level2 {
         return Ok(true.into());
     }
@@ -201,7 +201,7 @@ fn joined(view: &View<'_>, join: Join, keys: Args<'_>, max: usize) -> Result<Vec
     let has = |set: &Option<&Set>, member: &Data| set.is_some_and(|set| set.get(member).is_some());
     Ok(match join {
         Join::Union => {
-            // In the order of their first occurrence.
+            // Keep the members in the order of their first occurrence.
             let mut known: HashSet<&Data> = HashSet::new();
             let members = sets.iter().flatten().flat_map(|set| set.iter());
             let new = members.filter(|(member, ())| known.insert(*member));

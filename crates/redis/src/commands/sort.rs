@@ -112,7 +112,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
         let source = view.collection(key)?;
         let mut all = all;
         if matches!(source, Some(Value::Set(_))) && options.store.is_some() {
-            // A stored result is a list, so the members of a set are sorted to make it deterministic.
+            // Sort the members of a set, so that the stored list is deterministic.
             all.sort_unstable();
         }
         // At level 1, DESC is ignored except for sorted sets.

@@ -73,7 +73,7 @@ impl Condition {
         (condition, count)
     }
 
-    /// Parses the options of GEOADD, as [`Condition::read`].
+    /// Parses the options of GEOADD, like [`Condition::read`].
     pub(super) fn for_places(args: Args<'_>) -> Result<(Condition, usize), Error> {
         let (condition, count) = Condition::read(args);
         let is_for_scores = condition.if_greater || condition.if_less || condition.adds;

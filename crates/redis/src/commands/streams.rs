@@ -27,14 +27,14 @@ pub(super) const TABLE: &[Spec] = table! {
     "xtrim", -4, Write(xtrim), [], (1 1 1), "Deletes the first entries of a stream.";
 };
 
-/// The number of entries in a block of Redis. With `~`, only whole blocks are trimmed.
+/// The number of entries in a block (a listpack) of a Redis stream. With `~`, only whole blocks are trimmed.
 const BLOCK_ENTRIES: usize = 100;
 /// A block ends earlier once its entries have about this many bytes.
 const BLOCK_BYTES: usize = 4096;
 
 const INVALID_ID: Error = Error::new("ERR Invalid stream ID specified as stream command argument");
 
-/// Parses a part of an id: at level 1, a number without a sign.
+/// Parses the time or the sequence number of an id. At level 1, it must not have a sign.
 fn number(rules: Rules, text: &[u8]) -> Result<u64, Error> {
     if rules >= Rules::Level2 {
         return c_unsigned(text).ok_or(INVALID_ID);
@@ -68,7 +68,7 @@ struct Trim {
 }
 
 impl Trim {
-    /// Parses the options from MAXLEN or MINID on, and returns their number.
+    /// Parses the options from MAXLEN or MINID on. Also returns the number of arguments that they take.
     fn read(args: Args<'_>, rules: Rules) -> Result<(Trim, usize), Error> {
         let is_len = is(&args[0], "MAXLEN");
         let mut at = 1;
@@ -262,7 +262,7 @@ pub(super) fn trimmed(view: &View<'_>, args: Args<'_>) -> usize {
 /// Splits an exact XTRIM into commands that delete up to `count_max` entries each; `None` if it is not exact.
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (trim, count) = Trim::read(&args[2..], view.space.rules).ok()?;
-    // LIMIT and further arguments are errors.
+    // Do not split a command that will fail because of LIMIT or further arguments.
     if trim.is_approximate || trim.limit.is_some() || 2 + count != args.len() {
         return None;
     }

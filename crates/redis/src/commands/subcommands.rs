@@ -101,7 +101,7 @@ fn parts_of_keys(command: &str) -> &'static [(&'static str, i32)] {
 /// The subcommand that `args` call. `subcommands` contains the names and arities of the subcommands.
 ///
 /// # Errors
-/// With Redis's texts.
+/// If the subcommand is unknown or has the wrong number of arguments, with the same text as in Redis.
 pub fn find_subcommand(
     command: &str,
     subcommands: &[(&'static str, i32)],

@@ -205,7 +205,7 @@ pub(crate) fn counted_read(
     let is_repeated = |(at, key)| read.keys[..at].contains(key);
     (!read.keys.iter().enumerate().any(is_repeated)).then_some(())?;
     let unread = read.keys.iter().map(|key| unread(view, &read, key, b">")).max()?;
-    // The last COUNT applies.
+    // Append COUNT after the other options, because the last one applies.
     let (options, streams) = args.split_at(read.ids_at - read.keys.len() - 1);
     let count = [Bytes::from_static(b"COUNT"), Bytes::new()];
     let counts = [read.count.min(i64::MAX as usize), unread];

@@ -36,7 +36,7 @@ impl Chunk {
         Chunk { data, location: RecordLocation::default(), is_changed: false }
     }
 
-    /// Whether the chunk is zero and has no record.
+    /// Whether the chunk contains only zeros and has no record.
     fn is_untouched(&self) -> bool {
         self.location.slot == 0 && !self.is_changed
     }
@@ -161,7 +161,7 @@ impl Chunked {
         }
     }
 
-    /// To be called before a chunk changes: copies it into the top frame, unless that has it already.
+    /// Saves a chunk in the top frame, unless it is already there. Call this before the chunk changes.
     fn save_chunk(&mut self, number: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| number * CHUNK_BYTES < frame.len) {
             frame.saved.entry(number).or_insert_with(|| self.chunks[number].clone());
@@ -209,7 +209,7 @@ impl Chunked {
     }
 
     /// The inverse of [`Chunked::save`]. `parts` contains the chunks' numbers, locations and records. Returns `None` if
-    /// they are damaged.
+    /// the records are damaged.
     pub(crate) fn load(
         from: &mut &[u8],
         parts: &[(u64, RecordLocation, Vec<u8>)],
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(call(&mut space, "bitpos to 1").0, Reply::Integer(70_000));
     }
 
-    /// Regression: the member could not load the string, and did not start.
+    /// Regression: a script stored a string that was too long to load, so the member could not restart.
     #[test]
     fn scripts_write_no_longer_strings_than_clients() {
         let mut space = Keyspace::default();

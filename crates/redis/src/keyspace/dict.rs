@@ -87,7 +87,7 @@ pub(crate) struct Dict<V> {
 #[derive(Debug, Clone)]
 struct Frame<V> {
     bytes: usize,
-    /// Its fields, if it was small. Otherwise the table has a frame, too.
+    /// Its fields, if the map was small. A large map keeps them in a frame of its table.
     small: Option<Vec<(Data, V)>>,
 }
 
@@ -265,7 +265,8 @@ impl<V: Part> Dict<V> {
         });
         for (number, location) in emptied {
             journal.replaced(location);
-            // If a bucket with this number exists again, its new record already replaces the old one.
+            // Mark the bucket as deleted, unless one with this number exists again: its new record already replaces the
+            // old one.
             if number >= table.buckets() as u64 {
                 journal.ended(|| journal::part_head(owner, number));
             }

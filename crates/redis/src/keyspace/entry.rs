@@ -1,7 +1,7 @@
 //! A key with its value, stored compactly.
 //!
-//! Most keys are short strings. The entry of such a key is its record: one allocation with the expiry, the name and the
-//! text, in the format of the disk.
+//! Most keys are short strings. The entry of such a key is simply its record: one allocation with the expiry, the name
+//! and the text, in the on-disk format.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -60,7 +60,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The length without long parts that were never written.
+    /// The length, excluding chunks that were never written.
     pub(crate) fn written_bytes(self) -> usize {
         match self {
             Text::Chunked(text) => text.written_bytes(),
@@ -110,7 +110,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// As a reply, which shares long strings.
+    /// The string as a reply. A long string is shared instead of copied.
     pub(crate) fn reply(self) -> Reply {
         match self {
             Text::Chunked(text) => Reply::Chunks(text.shared()),
@@ -141,7 +141,7 @@ impl Named for Entry {
 }
 
 impl Entry {
-    /// A key of the database at `place`. It has no version yet.
+    /// A key of the database at `database_index`. It has no version yet.
     pub(super) fn new(place: u8, name: &[u8], deadline_ms: u64, value: Value) -> Entry {
         if let Value::String(text) = &value
             && let Some(entry) = Entry::short(place, name, deadline_ms, text)

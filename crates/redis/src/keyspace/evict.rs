@@ -2,8 +2,8 @@
 //!
 //! Usually the leader evicts keys in advance: it knows how keys are used, selects some of the [`Candidate`]s, and
 //! evicts those that have not changed meanwhile. If writes are faster than that, every command that needs memory evicts
-//! keys itself. It then selects the keys that were written longest ago: members must evict the same keys, and they all
-//! know when keys were written, but not when they were read.
+//! keys itself, and selects the least recently written ones: members must evict the same keys, and they all know when
+//! keys were written, but not when they were read.
 
 use bytes::Bytes;
 
@@ -105,8 +105,8 @@ impl Keyspace {
         self.evicted
     }
 
-    /// About `count` keys of one database that `policy` may evict; none if it evicts no keys. `random` selects the
-    /// database and the keys.
+    /// About `count` keys of one database that `policy` may evict; empty if there are no such keys. `random` selects
+    /// the database and the keys.
     pub fn candidates(&self, policy: Policy, random: u64, count: usize) -> Vec<Candidate> {
         let (database, entries) = self.some_entries(policy, random, count);
         let candidate = |entry: &Entry| Candidate {
@@ -127,7 +127,7 @@ impl Keyspace {
         if all == 0 {
             return (0, Vec::new());
         }
-        // Each key has the same probability.
+        // Choose a database weighted by its size, so that each key has the same probability.
         let mut turn = random % all;
         let number = (0..DATABASES).find(|number| {
             let size = size(self.database(*number)) as u64;
@@ -295,7 +295,7 @@ mod tests {
             let read = [view.call(&words(&freq)), view.call(&words(&idle))];
             assert_eq!(read.each_ref().map(refused), [!is_lfu, is_lfu], "{policy}: {read:?}");
             assert!(!is_lfu || read[0] == Reply::Integer(19), "{read:?}");
-            // In MULTI, all members have to return the same, and earlier releases always did.
+            // In MULTI, all members must return the same reply, including those of earlier releases.
             assert_eq!(refused(&execute(&mut space, &freq)), !is_lfu);
             space.set_rules(Rules::Level1);
             assert!(refused(&execute(&mut space, &freq)) && !refused(&execute(&mut space, &idle)));

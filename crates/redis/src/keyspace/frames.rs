@@ -1,4 +1,4 @@
-//! What a collection keeps while its changes can be undone; see `undo`.
+//! Undo frames: the earlier state that a collection keeps while a savepoint is open; see `undo`.
 
 /// A stack of frames. A frame contains the previous state of the parts that changed while it was on top.
 #[derive(Debug, Clone)]
@@ -37,9 +37,9 @@ impl<F> Frames<F> {
     }
 }
 
-/// A collection whose changes can be undone in time proportional to them.
+/// A collection whose changes can be undone in time proportional to their size.
 pub(crate) trait Undoable {
-    /// Begins a frame. No other frame of this collection has had the same `epoch`, unless it was undone.
+    /// Begins a frame. `epoch` differs from that of every other frame of this collection, except for undone ones.
     fn begin_frame(&mut self, epoch: u64);
     /// Restores the state at the beginning of the top frame, including the division into parts, and removes the frame.
     fn undo_frame(&mut self);
@@ -47,7 +47,8 @@ pub(crate) trait Undoable {
     fn drop_frames(&mut self);
 }
 
-/// The elements that undoing has exchanged, for indexes to follow. An unchanged element may be in both lists.
+/// The elements that an undo has removed and restored, so that indexes can be updated. An unchanged element may be in
+/// both lists.
 pub(crate) struct Exchanged<T> {
     pub(crate) removed: Vec<T>,
     pub(crate) restored: Vec<T>,

@@ -113,7 +113,7 @@ impl Undoable for Group {
         self.pending.begin_frame(epoch);
     }
 
-    /// Restores the stored forms, and updates the indexes by what has changed in them.
+    /// Restores the stored forms, and applies their differences to the indexes.
     fn undo_frame(&mut self) {
         let id_of = |bytes: &Data| Id::read(&mut &bytes[..]).expect("the name is an id");
         (self.last, self.read) = self.frames.pop();
@@ -318,7 +318,7 @@ impl Group {
         let mut group = Group { owners, ..Group::new(seed, last, read) };
         let known = Dict::<ConsumerInfo>::load(seed, &mut take_bytes(from)?, &parts(owners[0]))?;
         known.iter().for_each(|(name, info)| group.add(Data::clone(name), *info));
-        // Only the loaded map knows the locations of its records.
+        // Keep the loaded map, because only it has the locations of its records.
         group.known = known;
         group.pending = Dict::load(seed, from, &parts(owners[1]))?;
         for (id, pending) in group.pending.iter() {
@@ -345,17 +345,17 @@ pub(crate) struct Groups {
 struct Frame {
     epoch: u64,
     gone: usize,
-    /// For each name that was used since, where its earlier group is.
+    /// The earlier state of each group that was accessed since the frame began.
     used: BTreeMap<Data, Earlier>,
 }
 
 #[derive(Debug, Clone)]
 enum Earlier {
-    /// There was none.
+    /// The group did not exist.
     Missing,
-    /// It is still there, and has begun a frame.
+    /// The group still exists, and has begun a frame.
     Present,
-    /// It has begun a frame, and was then removed.
+    /// The group began a frame, and was then removed.
     Removed(Box<Group>),
 }
 
@@ -424,7 +424,7 @@ impl Groups {
 
     /// Removes a group; returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        // This begins the group's frame.
+        // Begin the group's frame, so that the removal can be undone.
         self.get_mut(name);
         let Some(group) = self.all.remove(name) else { return false };
         self.gone.extend(group.record_locations());

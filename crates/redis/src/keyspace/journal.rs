@@ -4,8 +4,8 @@
 //! change adds a new record and removes the previous one, because the storage is append-only. Of several records for
 //! the same thing, the one with the highest slot is valid.
 //!
-//! While all records are read for a snapshot, none may be removed. During this time, a deletion adds a final record
-//! that marks it. The outdated records are removed later, in the order of [`Journal::removed`].
+//! While a snapshot reads the records, none may be removed. During this time, a deletion adds a record that marks the
+//! key or part as deleted. The outdated records are removed later, in the order of [`Journal::removed`].
 
 use quorate_data_model::Slot;
 
@@ -35,7 +35,7 @@ pub(crate) mod kind {
 pub struct Journal {
     /// New records.
     pub added: Vec<(Slot, Vec<u8>)>,
-    /// Outdated records with their lengths. If their removal is delayed, it has to keep this order.
+    /// Outdated records with their lengths. If they are removed later, that must happen in this order.
     pub removed: Vec<(Slot, u32)>,
     /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so their order does not matter.
     pub orphaned: Vec<(Slot, u32)>,
@@ -103,8 +103,7 @@ impl Journal {
         }
     }
 
-    /// Records a deletion. If outdated records may be kept for a while, `end` creates the record that marks the
-    /// deletion.
+    /// Records a deletion. If outdated records are being kept, adds the deletion mark that `end` creates.
     pub(crate) fn ended(&mut self, end: impl FnOnce() -> Vec<u8>) {
         if self.keeps_removed {
             self.ends += 1;

@@ -1,4 +1,4 @@
-//! A list: an array of short rows, each with its own record if there are several.
+//! A list: an array of short rows. If there are several rows, each has its own record.
 //!
 //! The cost of a push or pop is therefore independent of the list's length, also on disk. An element in the middle is
 //! found by adding up the lengths of rows.
@@ -22,13 +22,13 @@ const ROW_ELEMENTS: usize = 128;
 const ROW_BYTES: usize = 4096;
 /// The approximate memory of an element besides its bytes.
 const ELEMENT_BYTES: usize = 32;
-/// The number of the first row, which leaves the same space on both sides.
+/// The number of the first row, which leaves equal room to grow at both ends.
 const FIRST_ROW: u64 = 1 << 62;
 /// The number of the first row of a list that is divided into rows at feature level 2. Such lists leave gaps between
 /// row numbers, so that splitting a row can give the new row a number in between.
 const FIRST_SPACED_ROW: u64 = 3 << 61;
 /// The boundary between the two kinds of lists: row numbers are consecutive below this value, and spaced at or above
-/// it. No list is long enough to reach it from either side.
+/// it. No list is long enough to reach the boundary from either side.
 const SPACED_ROWS: u64 = 5 << 60;
 /// The distance between spaced numbers. A row can be split this many times at the same position.
 const ROW_DISTANCE: u64 = 1 << 10;
@@ -132,7 +132,7 @@ impl Row {
     }
 }
 
-/// The distance from the row `number` to the next one at an end of the list.
+/// The gap between the row `number` at an end of the list and a new row next to it.
 fn distance(number: u64) -> u64 {
     if number >= SPACED_ROWS { ROW_DISTANCE } else { 1 }
 }
@@ -174,7 +174,7 @@ struct Frame {
     bytes: usize,
     changed: usize,
     emptied: usize,
-    /// In order, each with the index that the row had at that time.
+    /// The changes in order, each with the index that its row had at that time.
     rows: Vec<(usize, RowChange)>,
 }
 
@@ -183,7 +183,7 @@ enum RowChange {
     /// The row before its first change.
     Changed(Box<Row>),
     Inserted,
-    /// A row is only removed after it was changed or inserted.
+    /// The row was removed. Its content is not needed, because `Changed` or `Inserted` always precedes this.
     Removed,
 }
 
@@ -216,7 +216,7 @@ impl Undoable for List {
 }
 
 impl List {
-    /// To be called before row `at` changes: copies it into the top frame, unless that can restore it already.
+    /// Saves row `at` in the top frame, unless the frame can already restore it. Call this before the row changes.
     fn save_row(&mut self, at: usize) {
         let row = &mut self.rows[at];
         if let Some(frame) = self.frames.top().filter(|frame| frame.epoch != row.epoch) {
@@ -318,7 +318,8 @@ impl List {
         None
     }
 
-    /// The position of the first element for which `is_before` is false. It must be false for all later elements.
+    /// The position of the first element for which `is_before` is false. `is_before` must also be false for all later
+    /// elements.
     pub(crate) fn partition(&self, is_before: impl Fn(&Data) -> bool) -> Place {
         let is_before = &is_before;
         let row = self.rows.partition_point(|row| row.elements.back().is_some_and(is_before));
@@ -487,7 +488,7 @@ impl List {
         if self.is_large() && !self.is_parted {
             self.is_parted = true;
             self.changed.clear();
-            // The rows get new numbers, because a restarted member does not know how they were created.
+            // Renumber the rows, because a restarted member does not know how they were created.
             let is_spaced = journal.rules >= Rules::Level2;
             let first = if is_spaced { FIRST_SPACED_ROW } else { FIRST_ROW };
             let numbers = (first..).step_by(distance(first) as usize);
@@ -553,8 +554,8 @@ impl List {
         *from = rest;
         let mut list = List::default();
         if is_parted == 0 {
-            // A single row has to remain a single row, however full it is. Otherwise, this member would write different
-            // records from the other members.
+            // Keep a single row as one row, however full it is. Otherwise, this member would write different records
+            // than the others.
             let mut row = Row::new(FIRST_ROW);
             row.load(std::mem::take(from))?;
             list.add_stored(row);
@@ -578,7 +579,7 @@ impl List {
         tombstones.next().is_none().then_some(list)
     }
 
-    /// Appends `row`, which was stored.
+    /// Appends a row that was loaded from the disk.
     fn add_stored(&mut self, row: Row) {
         self.len += row.elements.len();
         self.bytes += row.bytes;

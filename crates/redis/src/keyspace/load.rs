@@ -14,7 +14,7 @@ use super::journal::{kind, take_bytes, take_number};
 use super::table::{Named as _, RecordLocation};
 use super::value::Value;
 
-/// The last record for a part.
+/// The slot and the length of the last record for a key or part.
 struct Found {
     slot: Slot,
     len: u32,
@@ -36,7 +36,7 @@ struct PartFound {
 /// Collects records, and creates a keyspace from them.
 pub struct Loader {
     space: Keyspace,
-    /// By place and name. Strings are numerous, and therefore added to the keyspace immediately.
+    /// By database index and name. Plain strings are numerous, so they go straight into the keyspace instead.
     heads: BTreeMap<(u8, Box<[u8]>), Head>,
     /// By owner and number.
     parts: HashMap<u64, BTreeMap<u64, PartFound>>,
@@ -147,7 +147,8 @@ impl Loader {
         }
         let orphans = self.parts.into_values().flat_map(BTreeMap::into_values);
         self.stale.extend(orphans.map(|part| (part.found.slot, part.found.len)));
-        // Deletion marks are removed last: a record that a mark invalidates must never be found without that mark.
+        // Sort by slot, so that each deletion mark is removed after the records that it invalidates. Otherwise, they
+        // could be loaded again.
         self.stale.sort_unstable();
         Some((self.space, self.stale))
     }

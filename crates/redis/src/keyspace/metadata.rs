@@ -8,12 +8,12 @@ use super::journal::{put_bytes, put_number, take_bytes, take_number};
 pub const DATABASES: usize = 16;
 /// The database with the scripts, which clients cannot select.
 pub(crate) const SCRIPTS: usize = DATABASES;
-/// The number of places for databases.
+/// The number of stored databases: those of clients, and [`SCRIPTS`].
 pub(crate) const PLACES: usize = DATABASES + 1;
 
 /// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
-/// The checksum of the written records is stored in the same way.
+/// The checksum of the written records is stored as a setting for the same reason.
 const SUM: &str = "quorate-sum";
 
 /// The limit for slots and clocks, which is never reached: a million changes per second take 146,000 years.
@@ -30,9 +30,9 @@ pub(crate) struct Metadata {
     pub(crate) ahead_ms: u64,
     /// The difference between the time of day and the keys' clock; negative if the time of day is behind.
     pub(crate) day_offset_ms: i64,
-    /// The place of each database. Swapping two databases only swaps their places.
+    /// The index at which each database is stored, by its number. Swapping two databases only swaps their indexes.
     pub(crate) places: [u8; PLACES],
-    /// For each place, the first valid slot. Records in lower slots were flushed.
+    /// The first valid slot, by database index. Records in lower slots were flushed.
     pub(crate) floors: [u64; PLACES],
     /// The last time that TIME returned to a script, in microseconds. Every script gets a different time.
     pub(crate) script_time_us: u64,
@@ -77,8 +77,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Release 0.2.0 does not know this value, but it stays 0 at feature level 1. It is stored under the empty name,
-        // which no setting has.
+        // Store this value under the empty name, which no setting has. Release 0.2.0 cannot read that, but the value
+        // stays 0 at feature level 1.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);
@@ -145,7 +145,7 @@ mod tests {
         // A tampered file: valid slots are below 2^62.
         let wrong = Metadata { next_slot: 1 << 63, ..Metadata::default() };
         assert_eq!(Metadata::decode(&wrong.encode()), None);
-        // Records that are written later would count as flushed.
+        // A floor above the next slot is refused: records that are written later would count as flushed.
         let mut wrong = Metadata { next_slot: 9, ..Metadata::default() };
         wrong.floors[2] = 10;
         assert_eq!(Metadata::decode(&wrong.encode()), None);

@@ -1,6 +1,7 @@
 //! The event `keymiss`, which a command publishes for each key that it reads and does not find.
 //!
-//! A command in the log publishes it on every member, a read only on the member that executes it.
+//! A command in the log publishes the event on every member. A local read publishes it only on the member that executes
+//! it.
 
 use bytes::Bytes;
 

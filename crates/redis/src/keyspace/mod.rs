@@ -74,12 +74,13 @@ use value::Value;
 
 /// The maximum number of expired keys that [`Keyspace::expire`] removes.
 const EXPIRED_AT_ONCE: usize = 200;
-/// The same limit during a log entry with commands, whose clients are waiting.
+/// The maximum number of expired keys that are removed at the start of a log entry. It is lower, because clients are
+/// waiting.
 const EXPIRED_PER_ENTRY_MAX: usize = 16;
 
 /// The first slot at feature level 2, far above all slots that level 1 can have used. At level 1, SMOVE could leave
-/// members with different slots, on which random choices and versions depend. Level 2 begins at a common slot, so that
-/// members agree again.
+/// members with different slots, and random choices and versions depend on slots. Level 2 begins at a common slot, so
+/// that members agree again.
 const FIRST_SLOT: u64 = 1 << 48;
 
 /// The keys of a database.
@@ -103,7 +104,7 @@ pub enum Garbage {
     /// A collection.
     #[doc(hidden)]
     Value(#[expect(private_interfaces, reason = "only records() looks inside")] Value),
-    /// All keys of a place.
+    /// All keys of a flushed database.
     #[doc(hidden)]
     Database(usize, #[expect(private_interfaces, reason = "as above")] Table<Entry>),
 }
@@ -163,16 +164,17 @@ pub struct Keyspace {
     pub(crate) journal: Journal,
     /// Records in lower slots existed before this log entry.
     begun_slot: u64,
-    /// The keys that this log entry has changed, by place. Short strings are included only if they were deleted.
+    /// The keys that this log entry has changed, with their database indexes. Short strings are included only if they
+    /// were deleted.
     touched: Vec<(u8, Box<[u8]>)>,
     pub(crate) notices: Vec<Notice>,
-    /// How many of `notices` are about missing keys.
+    /// How many of `notices` are `keymiss` events.
     pub(crate) missed: usize,
     garbage: Vec<Garbage>,
     times: Times,
     removals: Removals,
     undo: UndoLog,
-    /// From level 3 on: what this log entry has used.
+    /// From level 3 on: the steps that this log entry has used.
     steps: Steps,
     expired: u64,
     evicted: u64,
@@ -181,7 +183,7 @@ pub struct Keyspace {
     pub(crate) programs: Programs,
     /// The maximum number of script steps, if it is not the default.
     script_steps: Option<u64>,
-    /// Whether the script that has just ended reached a limit after it had changed something, and has to be undone.
+    /// Whether the last script reached a limit after it had changed something, and has to be undone.
     pub(crate) is_torn: bool,
     pub(crate) trace: Trace,
 }
@@ -295,7 +297,7 @@ impl Keyspace {
         ChangeCounts {
             next_slot: self.journal.next_slot,
             touched: self.touched.len(),
-            // Reading a missing key changes nothing.
+            // `keymiss` events do not count, because reading a missing key changes nothing.
             notices: self.notices.len() - self.missed,
         }
     }
@@ -385,8 +387,8 @@ impl Keyspace {
             touched.dedup();
         }
         if !touched.is_empty() {
-            // Records that mark deletions use sub-slots of the last reserved slot, which has to belong to this log
-            // entry.
+            // Reserve a slot, because deletion marks use sub-slots of the last reserved one, which must belong to this
+            // log entry.
             self.journal.reserve();
         }
         for (place, name) in touched {
@@ -413,7 +415,8 @@ impl Keyspace {
         self.metadata.next_slot = self.journal.next_slot;
         self.begun_slot = self.metadata.next_slot;
         if self.rules >= Rules::Level2 {
-            // Records with a sub-slot mark deletions, and exist only on members that keep outdated records for a while.
+            // Leave deletion marks, which have a sub-slot, out of the checksum: they exist only on members that are
+            // keeping outdated records.
             let shared = self.journal.added.iter().filter(|(slot, _)| slot.sub == 0);
             self.metadata.sum = shared.fold(self.metadata.sum, |sum, (slot, record)| {
                 let sum = crc32c::crc32c_append(sum, &slot.main.to_be_bytes());
@@ -452,8 +455,8 @@ impl Keyspace {
         self.metadata.ahead_ms += forward_ms;
     }
 
-    /// Advances the keys' clock by `omitted_ms`, which the leader has left out of the cluster's clock. It advances at most
-    /// to the time of day `unix_ms`, so that repeating the call has no effect.
+    /// Advances the keys' clock by `omitted_ms`, which the leader has left out of the cluster's clock. The clock
+    /// advances at most to the time of day `unix_ms`, so that repeating the call has no effect.
     pub fn count_omitted_time(&mut self, unix_ms: u64, omitted_ms: u64) {
         let missed_ms = unix_ms.saturating_sub(self.day_of(self.now_ms)).min(omitted_ms);
         self.set_ahead(self.metadata.ahead_ms + missed_ms);
@@ -499,8 +502,8 @@ impl Keyspace {
         self.databases.iter().map(|database| database.bytes).sum()
     }
 
-    /// The maximum memory of the keys at the end of a script or SORT that begins now: the limit or the current memory,
-    /// whichever is larger, plus an eighth of the limit.
+    /// The memory that the keys may take at the end of a script or SORT that begins now: the limit or the current
+    /// memory, whichever is larger, plus an eighth of the limit.
     pub(crate) fn bytes_max_within(&self) -> u64 {
         let bytes_max = self.bytes_max();
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)

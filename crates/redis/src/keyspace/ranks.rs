@@ -1,7 +1,7 @@
 //! The members of a sorted set in the order of their scores, indexed by score and by rank.
 //!
-//! They are stored in rows of a few hundred members. A rank is the sum of the lengths of all previous rows, which are
-//! few.
+//! They are stored in rows of a few hundred members. Finding a rank adds up the lengths of the previous rows, of which
+//! there are few.
 
 use std::cmp::Ordering;
 
@@ -67,8 +67,8 @@ impl Ranks {
         }
     }
 
-    /// The number of members before the first one for which `is_before` is false. It must be false for all later
-    /// members.
+    /// The number of members before the first one for which `is_before` is false. `is_before` must also be false for
+    /// all later members.
     pub(crate) fn count_before(&self, is_before: impl Fn(f64, &[u8]) -> bool) -> usize {
         let is_whole =
             |row: &Vec<(f64, Data)>| row.last().is_none_or(|(at, it)| is_before(*at, it));

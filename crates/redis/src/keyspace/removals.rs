@@ -3,7 +3,7 @@
 
 use super::metadata::Metadata;
 
-/// Names share buckets. A collision only makes a client repeat its transaction.
+/// The number of buckets that names are hashed into. A collision only makes a client retry its transaction.
 const BUCKETS: usize = 1 << 14;
 
 /// The versions of removed keys. They cover only what this member has executed since it loaded the keys, so members must
@@ -17,7 +17,8 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// Nothing is known about keys that were removed before the keyspace was loaded with this metadata.
+    /// Starts at this metadata. Nothing is known about earlier removals, so any missing key may have had any earlier
+    /// version.
     pub(super) fn since(metadata: &Metadata) -> Removals {
         Removals { any: metadata.next_slot.saturating_sub(1), newest: Vec::new() }
     }

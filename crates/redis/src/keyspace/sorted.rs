@@ -19,7 +19,7 @@ impl Undoable for Sorted {
         self.scores.begin_frame(epoch);
     }
 
-    /// The ranks may get other rows, as they do at a restart.
+    /// Restores the scores and updates the ranks. The ranks may end up in different rows, as after a restart.
     fn undo_frame(&mut self) {
         let members = self.scores.undo_fields();
         members.removed.iter().for_each(|(member, score)| self.ranks.remove(*score, member));

@@ -1,7 +1,7 @@
 //! The budget of a log entry and of a transaction, from level 3 on.
 //!
-//! Scripts count their steps, and other commands count their estimate (see `cost`), so all members get the same sum.
-//! A command that begins runs with its full limit. Once an entry has used [`ENTRY_STEPS`], its remaining scripts and
+//! Scripts count their steps, and other commands count their estimate (see `cost`), so all members get the same sum. A
+//! command that has started gets its full limit. Once an entry has used [`ENTRY_STEPS`], its remaining scripts and
 //! expensive commands are *deferred*: they are not executed, and the member that proposed them proposes them again. So
 //! an entry takes little longer than its slowest command or transaction.
 //!
@@ -43,8 +43,8 @@ impl Keyspace {
         self.steps.scripts.saturating_add(self.steps.commands)
     }
 
-    /// Whether `commands`, which have to be executed together, are left to a later log entry. Each comes with the number
-    /// of its database.
+    /// Whether `commands`, which have to be executed together, are deferred to a later log entry. Each is paired with
+    /// its database number.
     pub fn defers<'c>(&self, commands: impl IntoIterator<Item = (usize, &'c [Bytes])>) -> bool {
         if self.entry_steps() < ENTRY_STEPS {
             return false;
@@ -54,7 +54,7 @@ impl Keyspace {
             let Ok(spec) = checked(args) else { return false };
             let more = self.view_at_entry(number).entry_steps(spec, args);
             steps = steps.saturating_add(more);
-            // Short commands are still executed after a long script. Their clients would otherwise wait for another one.
+            // Do not defer short commands after a long script, or their clients might have to wait for another one.
             spec.name == "script"
                 || spec.name.starts_with("eval")
                 || more > 0 && steps > ENTRY_STEPS
@@ -69,7 +69,8 @@ impl Keyspace {
         let view = self.view_at_entry(number);
         let steps = view.entry_steps(spec, args);
         if steps > 0 {
-            // A transaction is not refused for the mere size of a key of which it usually visits a small part.
+            // Charge a transaction the likely cost, not the worst case, so that it is not refused merely because a key
+            // is large.
             let likely = self.transaction.as_ref().map_or(0, |_| view.cost(number, args).micros);
             self.count(steps, likely.saturating_mul(1000 / STEP_NANOS));
         }
@@ -105,7 +106,8 @@ impl Keyspace {
         }
     }
 
-    /// The steps of all scripts of a transaction. A script that reaches its own limit leaves enough for short ones.
+    /// The limit for all scripts of a transaction together. It leaves room for short scripts after one has reached its
+    /// own limit.
     fn transaction_steps_max(&self) -> u64 {
         self.script_steps.unwrap_or(Limits::of(self.rules).steps) + ENTRY_STEPS
     }

@@ -85,7 +85,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// A stream: its entries, and metadata that includes deleted ones.
+/// A stream: its entries, and counters and ids that also cover deleted entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Stream {
     entries: List,
@@ -142,7 +142,7 @@ impl Stream {
         self.entries.bytes() + self.groups.bytes() + 48
     }
 
-    /// Adds an entry. Its id must be higher than all others.
+    /// Adds an entry. `id` must be higher than all earlier ids.
     pub(crate) fn add<'a>(&mut self, id: Id, parts: impl Iterator<Item = &'a [u8]>) {
         let mut entry = id.bytes().to_vec();
         parts.for_each(|part| journal::put_bytes(&mut entry, part));

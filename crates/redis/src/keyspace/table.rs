@@ -5,8 +5,8 @@
 //! keeps no state for it.
 //!
 //! The table is an array of buckets that grows by one bucket at a time (linear hashing), so that no insertion has to
-//! rehash all names. A bucket contains the names whose hashes start with the same bits. Its number consists of these
-//! bits in reverse order, so a new bucket takes its names from a single other one.
+//! rehash all names. A bucket contains the names whose hashes start with the same bits. The bucket's number consists of
+//! these bits in reverse order, so a new bucket takes its names from a single other one.
 
 use std::collections::BTreeMap;
 
@@ -170,7 +170,8 @@ impl<T: Named + Clone> Table<T> {
             Ok(at) => return Some(std::mem::replace(&mut items[at].it, it)),
             Err(at) => {
                 if items.len() == items.capacity() {
-                    // There are many small buckets. Doubling their capacity would waste most of the memory.
+                    // Grow by two items only. There are many small buckets, and doubling their capacity would waste
+                    // most of the memory.
                     items.reserve_exact(2);
                 }
                 items.insert(at, Item { hash, it });
@@ -218,13 +219,13 @@ impl<T: Named + Clone> Table<T> {
         }
         let to = self.buckets.len() - (1 << self.level());
         self.mark(to);
-        // All hashes of one bucket are higher than those of the other.
+        // Appending keeps the order, because all hashes of the last bucket are higher than those of the other.
         let items = &mut self.buckets[to].items;
         items.reserve_exact(last.items.len());
         items.extend(last.items);
     }
 
-    /// Copies a bucket into the top frame, unless that has it already.
+    /// Saves a bucket in the top frame, unless it is already there.
     fn save(&mut self, bucket: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| bucket < frame.buckets) {
             frame.saved.entry(bucket).or_insert_with(|| self.buckets[bucket].clone());
@@ -264,7 +265,7 @@ impl<T: Named + Clone> Table<T> {
         self.frames.take();
     }
 
-    /// To be called before a bucket changes.
+    /// Saves a bucket for undo and marks it as changed. Call this before the bucket changes.
     fn mark(&mut self, bucket: usize) {
         self.save(bucket);
         if let Some(changed) = &mut self.changed
@@ -390,7 +391,8 @@ impl<T: Named + Clone> Table<T> {
         first(cursor(random)).or_else(|| first(0))
     }
 
-    /// A random element, which also depends on the number of buckets; `None` if the table is empty.
+    /// A random element; `None` if the table is empty. Unlike [`Table::near`], the result depends on the number of
+    /// buckets.
     pub(crate) fn any(&self, random: u64) -> Option<&Item<T>> {
         if self.len == 0 {
             return None;

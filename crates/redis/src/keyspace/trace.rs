@@ -32,7 +32,7 @@ pub struct ScriptCalls {
 pub struct ScriptStats {
     /// By command, with its subcommand.
     pub commands: BTreeMap<&'static str, ScriptCalls>,
-    /// Errors by their first word, without those that became the reply to the script.
+    /// Errors by their first word, excluding those that became the script's reply.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Trace {
     last_error: Option<Error>,
     /// Whether all commands of scripts are kept.
     is_on: AtomicBool,
-    /// Returns the time since some fixed moment. The member provides it; it is unset if nothing is recorded.
+    /// Returns the time since some fixed moment. The member provides this function; it is unset if nothing is recorded.
     stopwatch: OnceLock<fn() -> Duration>,
     /// A command that takes at least this many microseconds is kept.
     slow_us: AtomicU64,
@@ -93,8 +93,8 @@ impl Trace {
         took >= Duration::from_micros(self.slow_us.load(Relaxed))
     }
 
-    /// Counts a command of a script with its result, and keeps it if it was executed and has to be recorded. `began` is
-    /// when it was called.
+    /// Counts a command of a script. Also keeps it if it was executed and MONITOR or SLOWLOG needs it. `began` is the
+    /// time of the call.
     pub(crate) fn add(
         &mut self,
         database: usize,
@@ -116,9 +116,9 @@ impl Trace {
         }
     }
 
-    /// Ends a script. Returns its commands that were kept.
+    /// Ends a script, and returns the commands that were kept.
     pub(crate) fn end(&mut self, answer: &Answer) -> Vec<RecordedCall> {
-        // An error that became the reply is counted by the member that sends the reply.
+        // Do not count an error that became the script's reply: the member that sends the reply counts it.
         if let Some(error) = self.last_error.take()
             && error_of(answer).is_some_and(|reply| reply.0.starts_with(&*error.0))
             && let Some(count) = self.stats.errors.get_mut(error_code(&error))
@@ -161,7 +161,8 @@ impl View<'_> {
         self.space.trace.now()
     }
 
-    /// Adds a command that began at `began` to its reply, if it was slow. The next command begins now.
+    /// If the command that started at `began` was slow, attaches it to its reply. Resets `began` to now, for the next
+    /// command.
     pub fn timed(
         &self,
         database: usize,

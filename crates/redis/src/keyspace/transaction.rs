@@ -13,7 +13,7 @@ use crate::reply::Error;
 pub(crate) struct Transaction {
     /// The result of [`Keyspace::changes`] before its first command.
     changes: ChangeCounts,
-    /// From level 3 on: what its commands have used.
+    /// From level 3 on: the steps that its commands have used.
     pub(super) steps: Steps,
     /// The limit that it has reached.
     refusal: Option<Error>,
@@ -41,7 +41,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Whether the transaction has reached a limit. Its remaining commands must not be executed then.
+    /// Whether the transaction has reached a limit. If so, its remaining commands must not be executed.
     pub fn is_transaction_refused(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.refusal.is_some())
     }

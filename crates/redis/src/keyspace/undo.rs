@@ -1,4 +1,4 @@
-//! Savepoints, by which a script or a transaction that reaches a limit is undone.
+//! Savepoints, which undo a script or a transaction that reaches a limit.
 //!
 //! While a savepoint is open, changes of keys are logged here. A collection is not copied: it keeps the previous state
 //! of each part that changes, in a frame (see `frames`). Time and memory therefore depend on what was changed, and not
@@ -18,18 +18,18 @@ use super::table::Named as _;
 use super::value::Value;
 use super::{Database, Garbage, Keyspace};
 
-/// A change of the keys at a place.
+/// A change of the keys of one database.
 #[derive(Debug)]
 enum Change {
-    /// A key was inserted. `is_moved` if its value is an older collection, which may have frames.
+    /// A key was inserted. `is_moved` is set if its value is an older collection, which may have frames.
     Inserted { name: Box<[u8]>, is_moved: bool },
     /// This string was removed or overwritten.
     Replaced(Entry),
     /// A collection began a frame.
     Framed { name: Box<[u8]>, version: u64, counted_bytes: usize },
-    /// A collection left its key. `Inserted` or `Dropped` follows.
+    /// A collection was detached from its key. `Inserted` or `Dropped` follows.
     Taken { name: Box<[u8]>, version: u64, deadline_ms: u64 },
-    /// The collection that was taken was deleted.
+    /// The collection of the preceding `Taken` was deleted.
     Dropped(Entry),
     /// All keys were deleted.
     Flushed(Box<Database>),
@@ -76,7 +76,7 @@ impl UndoLog {
             && entry.value().and_then(Value::owner).unwrap_or(entry.version) < self.first_slot
     }
 
-    /// To be called before `entry` is inserted.
+    /// Logs an insertion. Call this before `entry` is inserted.
     pub(super) fn inserts(&mut self, place: usize, entry: &Entry) {
         if self.is_open() {
             let is_moved = self.protects(entry);
@@ -84,7 +84,7 @@ impl UndoLog {
         }
     }
 
-    /// To be called when `entry` leaves its key.
+    /// Logs that `entry` is detached from its key.
     pub(super) fn takes(&mut self, place: usize, entry: &Entry) {
         if !self.protects(entry) {
             return;
@@ -100,7 +100,7 @@ impl UndoLog {
         self.changes.push((place, change));
     }
 
-    /// To be called before the collection of `entry` is changed in place.
+    /// Begins a frame if the collection of `entry` needs one. Call this before the collection is changed in place.
     pub(super) fn changes(&mut self, place: usize, entry: &mut Entry) {
         let needs_frame = |value: &Value| value.owner().is_some() && value.epoch() != self.epoch;
         if !self.protects(entry) || !entry.value().is_some_and(needs_frame) {
@@ -125,7 +125,7 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::dispose`], for all keys of a place.
+    /// As [`Keyspace::dispose`], for all keys of a database.
     pub(super) fn dispose_all(&mut self, place: usize, database: Database) {
         if self.undo.is_open() {
             self.undo.changes.push((place, Change::Flushed(Box::new(database))));
@@ -203,7 +203,8 @@ impl Keyspace {
         self.random = saved.random;
     }
 
-    /// Undoes one change. `taken` is the result for the change after it: the entry that this has left without a key.
+    /// Undoes one change, and returns the entry that this leaves without a key, if any. `taken` is what the previous
+    /// call returned.
     fn undo_change(&mut self, place: usize, change: Change, taken: Option<Entry>) -> Option<Entry> {
         match change {
             Change::Inserted { name, .. } => return self.unlink(place, &name),

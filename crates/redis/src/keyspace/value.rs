@@ -129,7 +129,7 @@ impl Value {
         for_each_type!(self, _ => None, kept => Some(kept.owner))
     }
 
-    /// The epoch of its top frame, at least if that is the current epoch.
+    /// The epoch of its top frame. It is only reliable for comparisons with the current epoch.
     pub(crate) fn epoch(&self) -> u64 {
         for_each_type!(self, _ => 0, kept => kept.epoch)
     }
@@ -205,9 +205,8 @@ impl Value {
         for_each_type!(self, data => data.len() + 16, kept => kept.counted_bytes)
     }
 
-    /// Marks all parts as saved. Between two log entries, they usually are. At feature level 1, however, SMOVE left
-    /// unsaved parts on members that have not restarted since, and those members would write different records from the
-    /// rest.
+    /// Marks all parts as saved, as they normally are between two log entries. At feature level 1, however, SMOVE could
+    /// leave unsaved parts. Members that have not restarted since would then write different records than the others.
     pub(crate) fn forget_marks(&mut self) {
         match self {
             Value::Hash(kept) => kept.it.forget_marks(),

@@ -32,8 +32,8 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Whether the read has to be repeated once the cluster's clock has advanced. Otherwise, a key could be gone here
-    /// and still exist on another member afterwards.
+    /// Whether the read has to be repeated once the cluster's clock has advanced. Otherwise, a client could see a key
+    /// as expired here, and then find it on another member.
     pub fn is_late(&self) -> bool {
         self.is_late.get()
     }
@@ -92,7 +92,8 @@ impl<'a> View<'a> {
         self.reads.set(reads);
     }
 
-    /// Whether `maxmemory-policy` evicts the least frequently used keys. At level 1, OBJECT does not depend on it.
+    /// Whether `maxmemory-policy` evicts the least frequently used keys. Always false for replicated commands at level
+    /// 1, where OBJECT ignores the policy.
     pub(crate) fn is_lfu(&self) -> bool {
         let is_known = !self.is_replicated || self.space.rules >= Rules::Level2;
         is_known && self.space.policy().is_some_and(|policy| policy.order == Order::Frequent)

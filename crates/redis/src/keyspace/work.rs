@@ -1,7 +1,7 @@
 //! Changing the keyspace: the interface for writing commands.
 //!
 //! **Invariant:** the first change of a key in a log entry marks the key's record as outdated, before the old state is
-//! lost (see [`Work::release`]). The new record is written when the log entry is finished at the latest. Every change of a
+//! lost (see [`Work::release`]). The new record is written no later than the end of the log entry. Every change of a
 //! key is also reported to the undo log.
 
 use std::borrow::Cow;
@@ -40,8 +40,8 @@ pub struct Work<'a> {
     pub(crate) number: usize,
 }
 
-/// The time to return at `now_us`, given that `last_us` was returned last. It is later than `last_us`, unless the clock
-/// has been corrected.
+/// A unique timestamp for `now_us`, given the previous one, `last_us`. The result is later than `last_us`, unless the
+/// clock has been corrected.
 pub fn unique_time_us(now_us: u64, last_us: u64) -> u64 {
     /// A larger difference means that the clock was wrong and has been corrected.
     const AHEAD_MAX_US: u64 = 10_000_000;
@@ -166,7 +166,7 @@ impl Work<'_> {
         } else {
             Entry::with_text(place as u8, name, deadline_ms, text)
         };
-        // The usual case, without removing and inserting the key.
+        // Fast path: replace a short string in place, without removing and inserting the key.
         if let Some(before) = before
             && before_ms == deadline_ms
             && !is_dead
@@ -295,8 +295,8 @@ impl Work<'_> {
         target.add(entry.moved(place, to, deadline_ms));
     }
 
-    /// Wakes the clients that wait for entries of a consumer group of `entry`, which is no longer at `name`. They
-    /// receive an error.
+    /// Wakes the clients that are blocked on a consumer group of `entry`, because the stream is no longer at `name`.
+    /// They receive an error.
     fn wake_consumers(&mut self, name: &[u8], entry: &Entry) {
         if let Some(Value::Stream(stream)) = entry.value()
             && stream.it.groups.len() > 0
@@ -320,7 +320,7 @@ impl Work<'_> {
         true
     }
 
-    /// Deletes a key without the event `del`, because another one replaces it. Returns whether it existed.
+    /// Deletes a key that is about to be replaced, without publishing the event `del`. Returns whether it existed.
     pub(crate) fn discard(&mut self, name: &[u8]) -> bool {
         self.remove_if_expired(name);
         self.remove(name)
@@ -414,7 +414,7 @@ impl Work<'_> {
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
         self.space.metadata.places.swap(one, other);
-        // The swap changes the keys in both databases without giving them a new version.
+        // Make WATCH notice the swap, which changes the keys of both databases without giving them new versions.
         if self.space.rules >= Rules::Level2 {
             let version = self.space.journal.reserve();
             self.space.removals.note_all(version);

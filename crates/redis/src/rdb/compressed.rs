@@ -10,7 +10,7 @@ pub(super) fn unpacked(mut from: &[u8], len: usize) -> Option<Vec<u8>> {
         if control < 32 {
             out.extend_from_slice(super::take(&mut from, control + 1)?);
         } else {
-            // A copy of earlier bytes, which may overlap with the copied ones.
+            // A back-reference: copies earlier bytes. The source may overlap the destination.
             let mut count = (control >> 5) + 2;
             if count == 9 {
                 count += usize::from(take_byte(&mut from)?);

@@ -13,8 +13,8 @@ use crate::keyspace::stream::{Id, Stream};
 use crate::keyspace::value::{Hash, Set, Typed, Value};
 use crate::reply::Data;
 
-/// The maximum memory of a decoded stream. Its entries may share the names of their fields, so that a megabyte could
-/// expand to more than any member has.
+/// The maximum memory of a decoded stream. Its entries may share the names of their fields, so a megabyte could expand
+/// to more memory than any member has.
 const STREAM_BYTES_MAX: usize = 1 << 30;
 
 /// A decoded value.
@@ -23,7 +23,7 @@ pub(crate) enum Loaded<'a> {
     Collection(Value),
 }
 
-/// The value for `space` that `from` encodes; `None` if it is damaged, empty, or of an unknown type. A collection is
+/// Decodes the value in `from` for `space`; `None` if it is damaged, empty, or of an unknown type. A collection is
 /// stored under the number `owner`.
 pub(crate) fn value<'a>(from: &'a [u8], owner: u64, space: &Keyspace) -> Option<Loaded<'a>> {
     let (kind, rest) = from.split_first()?;
@@ -70,16 +70,16 @@ pub(crate) fn value<'a>(from: &'a [u8], owner: u64, space: &Keyspace) -> Option<
 pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     let Some((kind, rest)) = from.split_first() else { return 0 };
     let mut reader = Reader { rest, unpacked: 0, space };
-    // A damaged value is skipped up to the damage. RESTORE refuses it.
+    // Ignore errors: a damaged value counts up to the damage, and RESTORE refuses it.
     reader.skip_packed(*kind);
     from.len().saturating_add(reader.unpacked)
 }
 
 /// An upper bound of the size of the records for the value that `from` encodes.
 pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
-    /// The best ratio of the compression.
+    /// The highest compression ratio of LZF.
     const COMPRESSION_MAX: usize = 88;
-    /// A number of two bytes is stored as text, with its length and a part of a record's header.
+    /// The worst case: a number of two bytes is stored as text, with its length and its share of a record's header.
     const EXPANSION_MAX: usize = 8;
     let strings = from.len().saturating_mul(COMPRESSION_MAX).min(STRING_BYTES_MAX);
     let unpacked = unpacked_bytes(from, space).min(from.len() + STRING_BYTES_MAX);
@@ -94,14 +94,14 @@ pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
     }
 }
 
-/// A collection that `fill` fills.
+/// Creates a collection and fills it with `fill`.
 fn made<T: Typed>(owner: u64, seed: u64, fill: impl FnOnce(&mut T) -> Option<()>) -> Option<Value> {
     let mut value = T::fresh(owner, seed);
     fill(T::of_mut(&mut value)?)?;
     Some(value)
 }
 
-/// A length, or the kind of a string that is encoded in another way.
+/// A length, or the type of a specially encoded string.
 enum Length {
     Plain(u64),
     Encoded(u8),
@@ -324,7 +324,7 @@ impl<'a> Reader<'a, '_> {
             let name = self.text()?;
             let seen_ms = self.time()?;
             group.touch_consumer(&name, seen_ms.unwrap_or(0)).then_some(())?;
-            // Redis before 7.2 stores a single time for both.
+            // Redis before 7.2 stores a single time for the last request and the last delivery.
             let active_ms = if kind >= kind::STREAM_3 { self.time()? } else { seen_ms };
             if let Some(active_ms) = active_ms {
                 group.active(&name, active_ms);

@@ -30,9 +30,10 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// The same limits as in release 0.2.0, so that scripts end at the same step.
+    /// The same limits as in release 0.2.0, so that scripts are aborted at the same step.
     const LEVEL_1: Limits = Limits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
-    /// A few seconds. For comparison: a script that removes 50,000 finished jobs from a queue takes 100 million steps.
+    /// A few seconds of execution. For comparison: a script that removes 50,000 finished jobs from a queue takes 100
+    /// million steps.
     const LEVEL_2: Limits = Limits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
 
     pub(crate) fn of(rules: Rules) -> Limits {
@@ -58,7 +59,8 @@ pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
 const BUILT_BYTES_MAX: usize = 512 << 20;
 /// If memory grows by more than this between two checks, the likely cause is a single string.
 const LONG_BYTES: usize = 256 * 1024;
-/// Smaller growth is often caused by a table. It makes each instruction cost one extra step per this many bytes.
+/// Smaller growth is often caused by a table. Each instruction is then charged one extra step per this many bytes of
+/// growth.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -79,7 +81,7 @@ pub(super) struct Budget {
     reached: Cell<Option<Reached>>,
     /// The size of the reply so far, in bytes.
     answered: Cell<usize>,
-    /// The size of the keys that are copied to visit tables in order. Nested tables are visited at the same time.
+    /// The size of the keys that were copied to iterate over tables in order. The keys of nested tables add up.
     keys: Cell<usize>,
     /// The memory of the values that functions in Rust have created since Lua's memory was last checked.
     created: Cell<usize>,
@@ -142,7 +144,7 @@ impl Budget {
         !self.is_exact || self.take(bytes as u64 / 4)
     }
 
-    /// From level 3 on: charges for `bytes` that a function reads without producing as much.
+    /// From level 3 on: charges for `bytes` that a function reads without producing output of a similar size.
     pub(super) fn scans(&self, bytes: usize) -> mlua::Result<()> {
         let is_left = self.rules < Rules::Level3 || self.reads(bytes);
         if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
@@ -157,7 +159,7 @@ impl Budget {
         !self.is_spent()
     }
 
-    /// Ends the script if a function is about to build more than [`BUILT_BYTES_MAX`].
+    /// Aborts the script if a function is about to build more than [`BUILT_BYTES_MAX`].
     pub(super) fn builds(&self, bytes: usize) -> mlua::Result<()> {
         if bytes <= BUILT_BYTES_MAX {
             return Ok(());
@@ -208,12 +210,12 @@ impl Budget {
         if has_room { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
     }
 
-    /// Records that Lua's memory, which includes everything created, is below the limit.
+    /// Records that Lua's memory, which includes all created values, was checked and is below the limit.
     pub(super) fn has_checked_memory(&self) {
         self.created.set(0);
     }
 
-    /// Ends the script because of a limit other than its steps.
+    /// Aborts the script because of a limit other than its steps.
     pub(super) fn end(&self, reached: Reached) {
         self.reached.set(self.reached.get().or(Some(reached)));
     }
@@ -227,7 +229,7 @@ impl Budget {
         self.reached.get().or(self.is_spent().then_some(Reached::Steps))
     }
 
-    /// The used steps and `more`, but at most one above the limit: work is charged before it is done.
+    /// The used steps plus `more`, capped at one above the limit, because work is charged before it is done.
     pub(super) fn used_with(&self, more: u64) -> u64 {
         self.used.get().saturating_add(more).min(self.limits().steps + 1)
     }

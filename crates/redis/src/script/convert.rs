@@ -81,10 +81,10 @@ pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_resp3: bool) 
 /// Converts the result of a script to a reply.
 pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize, context: &Context) -> Result<Reply> {
     let budget = &*context.budget;
-    // A table may contain the same table many times.
+    // Charge for every value, because a table may contain the same table many times.
     charge(budget, 10, size_of::<Reply>())?;
     Ok(match value {
-        // After `redis.setresp(3)`.
+        // Booleans stay booleans after `redis.setresp(3)`.
         Value::Boolean(flag) if budget.is_exact && context.is_resp3.get() => Reply::Boolean(*flag),
         Value::Boolean(true) => Reply::Integer(1),
         Value::Integer(number) => Reply::Integer(*number),
@@ -120,7 +120,7 @@ fn whole(number: f64) -> i64 {
     if fits { number as i64 } else { i64::MIN }
 }
 
-/// A message of a script. Before feature level 2, it was escaped.
+/// The text of a script's message. At feature level 1, it is escaped.
 pub(super) fn text_of(message: &[u8], budget: &Budget) -> Vec<u8> {
     if budget.is_exact { message.to_vec() } else { message.escape_ascii().collect() }
 }
@@ -131,7 +131,7 @@ fn line(message: &[u8], budget: &Budget) -> Result<Vec<u8>> {
         charge_text(budget, message)?;
         return Ok(on_one_line(message).into_owned());
     }
-    // Level 1 has no limit for messages. But a reply that is too large is not sent, so the rest of its text is omitted.
+    // Level 1 has no limit for messages. Omit the text once the reply is too large to be sent anyway.
     if budget.answered() > Replies::REPLY_BYTES_MAX {
         return Ok(Vec::new());
     }

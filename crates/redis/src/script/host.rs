@@ -151,7 +151,7 @@ impl<'a, 'w> Host<'a, 'w> {
         // On the stack, the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
-        // Lua shares strings, but the arguments of a command are copies.
+        // Check the memory first: Lua shares strings, but the arguments of a command are copies.
         let text_bytes = text_bytes(&args);
         if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
@@ -214,13 +214,13 @@ impl<'a, 'w> Host<'a, 'w> {
         })
     }
 
-    /// An error with Redis 7.2's text. At level 1, it has release 0.2.0's text, `before`, because scripts can store the
-    /// text.
+    /// An error with the text of Redis 7.2. Level 1 uses `before`, the text of release 0.2.0, because scripts can store
+    /// the text.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
 
-    /// Converts the arguments of a call for the keyspace. Its strings have `text_bytes` in total.
+    /// Converts the Lua arguments of a call to those of a command. `text_bytes` is the total length of their strings.
     fn given(&self, args: &MultiValue, text_bytes: usize) -> Result<Vec<Bytes>, Error> {
         if args.is_empty() {
             let text = "ERR Please specify at least one argument for this redis lib call";
@@ -294,7 +294,7 @@ impl<'a, 'w> Host<'a, 'w> {
             return Ok(Reply::Array(parts.collect()));
         }
         if is("wait") && work.space.rules >= Rules::Level2 {
-            // Scripts do not block, and the log does not contain the acknowledgements of members.
+            // WAIT returns 0: scripts do not block, and the log does not contain the acknowledgements of members.
             return Ok(Reply::Integer(0));
         }
         if matches!(spec.run, Run::Session) || spec.is(flag::NOSCRIPT) && !spec.is(flag::BLOCKING) {
@@ -343,8 +343,8 @@ impl<'a, 'w> Host<'a, 'w> {
         if !self.context.budget.is_exact {
             return work.space.is_out_of_memory || work.space.is_overfull();
         }
-        // As in Redis, memory is checked before the first change. Otherwise, a script that moves an element could fail
-        // after removing it, and lose it.
+        // As in Redis, the usual memory limit applies only before the first change. Otherwise, a script that moves an
+        // element could fail after removing it, and lose it.
         if has_changes {
             work.space.bytes() as u64 > self.bytes_max
         } else {
@@ -394,7 +394,8 @@ fn text_bytes(args: &MultiValue) -> usize {
     args.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
 }
 
-/// Checks a step of the setup at level 1, where it fails on all members alike if the arguments have taken the memory.
+/// Panics if a setup step at level 1 has failed, unless it ran out of memory. That happens on all members alike if the
+/// arguments are too large.
 fn limited_setup(result: mlua::Result<()>) -> mlua::Result<()> {
     if !result.as_ref().is_err_and(machine::is_memory_error) {
         result.expect(SETUP_WORKS);

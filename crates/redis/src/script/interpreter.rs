@@ -1,14 +1,14 @@
 //! Interpreters that execute a script many times, from level 2 on.
 //!
 //! Creating an interpreter and loading a long script take much longer than most scripts. So each thread keeps the
-//! interpreters of recent scripts. A script must nevertheless end at the same step on a member that has just started
-//! as on one that has executed it a thousand times. Three rules ensure that:
+//! interpreters of recent scripts. A script must nevertheless be aborted at the same step on a member that has just
+//! started as on one that has executed it a thousand times. Three rules ensure that:
 //!
 //! - The objects that exist before the first execution are *old*. An interpreter is not used again once a script has
 //!   changed one of them: a global variable, a library, a metatable, an environment.
 //! - Steps and memory are counted by what the script does, and not by the state of the interpreter. For example, a
-//!   string costs as much as a new one if it is left over from an earlier execution.
-//! - The other state, that of the functions in Rust, is in [`Context`], which is reset.
+//!   string that is left over from an earlier execution is charged like a new one.
+//! - The state of the functions in Rust is in [`Context`], which is reset.
 //!
 //! `crates/redis/lua` implements the first two.
 
@@ -32,16 +32,16 @@ const COUNTED: [(&str, &[&str]); 4] = [
     ("table", &["concat", "insert", "maxn", "remove", "sort"]),
 ];
 
-/// Garbage is collected when there is this much, so that it stays in the CPU cache. The threshold is higher in a large
-/// interpreter, where a collection takes longer.
+/// Garbage is collected when there is this much, so that the interpreter stays in the CPU cache. The threshold is
+/// higher in a large interpreter, where a collection takes longer.
 const GARBAGE_BYTES_MIN: usize = 128 << 10;
 /// An interpreter is dropped if it has grown by more than this even without garbage.
 const GROWTH_BYTES_MAX: usize = 512 << 10;
-/// The memory of a thread's unused interpreters.
+/// The maximum memory of a thread's idle interpreters.
 const UNUSED_BYTES_MAX: usize = 32 << 20;
 
 thread_local! {
-    /// The least recently used one comes first.
+    /// The idle interpreters, least recently used first.
     static UNUSED: RefCell<Vec<Interpreter>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Interpreter {
     /// The functions for the prelude.
     pub(super) host_table: Table,
     pub(super) script: Function,
-    /// Calls a function, and returns the error value itself, which may be a table.
+    /// `pcall`, which returns the error value itself, even if that is a table.
     pub(super) protected: Function,
     /// `collectgarbage` of the modified Lua.
     control: Function,
@@ -99,7 +99,7 @@ impl Interpreter {
         let context = Rc::new(Context::new(budget));
         let host_table = lua.create_table()?;
         machine::add_libraries(&lua, &host_table, &context, program.libraries)?;
-        // These fields are created now, so that the tables have the same layout in every execution.
+        // Create these fields now, so that the tables have the same layout in every execution.
         host_table.raw_set("call", false)?;
         globals.raw_set("KEYS", false)?;
         globals.raw_set("ARGV", false)?;
@@ -114,7 +114,7 @@ impl Interpreter {
         }
         count_work(&lua, &context.budget, control.clone())?;
         control.call::<()>("makeold")?;
-        // Frees what only this call has used, so that later collections free no old objects.
+        // Free the garbage of the setup now, so that later collections free no old objects.
         lua.gc_collect()?;
         lua.gc_stop();
         let initial_bytes = lua.used_memory();
@@ -202,8 +202,8 @@ fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result
     let budget = Rc::clone(budget);
     let every = HookTriggers::new().every_nth_instruction(interval);
     lua.set_global_hook(every, move |_, _| {
-        // This also collects garbage if a lot may have accumulated. The result is negative if the script uses too much
-        // memory.
+        // `collectgarbage("work")` also collects garbage if a lot may have accumulated. The result is negative if the
+        // script uses too much memory.
         let work: i64 = control.call("work")?;
         budget.has_checked_memory();
         match u64::try_from(work) {

@@ -82,7 +82,7 @@ fn error_text(text: &[u8]) -> Vec<u8> {
 /// `bit`: operations on 32-bit integers.
 pub(super) fn bits(lua: &Lua) -> mlua::Result<Table> {
     fn of(number: f64) -> i32 {
-        // Modulo 2^32, and rounded as in Lua's BitOp, which adds a large number for this.
+        // Round, and reduce modulo 2^32, with the same result as Lua's BitOp.
         number.rem_euclid(4_294_967_296.0).round_ties_even() as u64 as u32 as i32
     }
     let bits = lua.create_table()?;

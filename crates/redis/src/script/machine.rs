@@ -266,7 +266,7 @@ fn messages(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Table> {
 
 /// `struct`.
 fn structs(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Table> {
-    /// A character of a format costs as much as this number of characters of text.
+    /// A character of a format is charged as much as this many characters of text.
     const FORMAT_FACTOR: usize = 64;
     let library = lua.create_table()?;
     let counted = Rc::clone(&budget);

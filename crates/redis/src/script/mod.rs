@@ -66,12 +66,12 @@ pub const SCRIPT_STACK_BYTES: usize = 8 << 20;
 
 /// The error of a script that exceeds its steps.
 const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
-/// Why our own code that prepares an interpreter may not fail. As a reply, such an error would make this member skip
-/// the writes of a script that the others execute, so it ends the process instead.
+/// The panic message if our own code fails to prepare an interpreter. Returning an error instead would make this member
+/// skip the writes of a script that the others execute.
 const SETUP_WORKS: &str = "the setup of an interpreter does not depend on the script";
 /// The maximum length of a script in bytes. Compiling may take quadratic time.
 const SOURCE_BYTES_MAX: usize = 128 * 1024;
-/// What a log entry is charged for starting a script, besides an eighth of a step for each byte of its source.
+/// The steps that a log entry is charged for starting a script, plus an eighth of a step for each byte of its source.
 const START_STEPS: u64 = 5000;
 /// The maximum number of stored scripts. Scripts are evicted when this limit or [`STORE_BYTES_MAX`] is exceeded.
 const SCRIPTS_MAX: usize = 10_000;
@@ -129,7 +129,7 @@ pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let (keys, arguments) = split(args)?;
     let checksum = checksum(&args[1]);
     count_compiling(work, &checksum, &args[1]);
-    // Text that does not compile is not stored: it would only take memory.
+    // Do not store text that does not compile: it would only take memory.
     let is_script =
         work.space.rules < Rules::Level2 || work.space.programs.get(&checksum, &args[1]).is_ok();
     if is_script {
@@ -148,8 +148,8 @@ pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     run(work, &Script { source: &source, checksum, keys, arguments, only_reads })
 }
 
-/// Charges the log entry for the worst case of compiling a script that is not stored yet. Whether a member has to
-/// compile a stored one depends on its cache.
+/// Charges the log entry for the worst case of compiling a script that is not stored yet. A stored script is not
+/// charged, because whether it has to be compiled depends on each member's cache.
 fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
     if work.view().script(checksum.as_bytes()).is_none() {
         let len = source.len().min(SOURCE_BYTES_MAX) as u64;
@@ -349,8 +349,8 @@ pub fn declares_reads_only(source: &[u8]) -> bool {
     header::split(source).is_ok_and(|(flags, _)| flags.is_some_and(|flags| flags.only_reads))
 }
 
-/// Refuses a script whose flags say that it cannot be executed now. Scripts without flags are executed up to the first
-/// command that is refused.
+/// Refuses a script whose flags say that it cannot be executed now. A script without flags runs until one of its
+/// commands is refused.
 fn check_flags(work: &mut Work<'_>, script: &Script<'_>, program: &Program) -> Result<(), Error> {
     let Some(flags) = program.flags.filter(|flags| !flags.only_reads) else { return Ok(()) };
     if work.space.is_out_of_memory && !flags.allows_oom {
@@ -379,7 +379,7 @@ mod tests {
     use super::*;
     use crate::Keyspace;
 
-    /// Regression: scripts could take 1.3 GB, and EVAL displaced those that clients had loaded.
+    /// Regression: scripts could take 1.3 GB, and EVAL evicted the scripts of SCRIPT LOAD.
     #[test]
     fn full_store_forgets_evaluated_scripts_first() {
         let mut space = Keyspace::default();

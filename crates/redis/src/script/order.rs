@@ -14,7 +14,7 @@ const KEY_STEPS: u64 = 30;
 /// Key in Lua's registry for the modified `collectgarbage`, which returns an object's number.
 pub(super) const CONTROL: &str = "control";
 
-/// A copy of a table key.
+/// A copy of a table key that can be sorted.
 #[derive(Debug, PartialEq, PartialOrd)]
 enum Place {
     Number(f64),
@@ -49,7 +49,7 @@ impl Objects<'_> {
         Ok(Place::Object(number))
     }
 
-    /// As [`Objects::place`], and charges for it.
+    /// As [`Objects::sort_key`], and charges for the key.
     fn charged(&mut self, key: &Value, budget: &Budget) -> Result<Place> {
         charge(key, budget)?;
         self.place(key)
@@ -180,7 +180,8 @@ impl Sorted<'_> {
     /// Calls `visit` with each key and its value.
     pub(super) fn visit(self, mut visit: impl FnMut(&Value, &Value) -> Result<()>) -> Result<()> {
         match self.keys {
-            // All pairs are kept until the end, as in release 0.2.0, so that Lua's limit is reached at the same point.
+            // Keep all pairs until the end, as release 0.2.0 does, so that Lua runs out of references at the same
+            // point.
             Keys::Pairs(all) => all.iter().try_for_each(|(key, value)| visit(key, value)),
             Keys::Places(all, objects, _copied) => all.into_iter().try_for_each(|place| {
                 let key = objects.value(place)?;

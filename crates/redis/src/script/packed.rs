@@ -32,7 +32,7 @@ impl Format<'_> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (number, rest) = self.rest.split_at(digits);
         self.rest = rest;
-        // A number with more digits than any valid length is too large.
+        // A number that overflows counts as too large.
         (digits > 0).then(|| {
             std::str::from_utf8(number).ok().and_then(|it| it.parse().ok()).unwrap_or(usize::MAX)
         })

@@ -47,8 +47,8 @@ enum Len {
 #[derive(Debug)]
 pub(super) struct Steps {
     pub(super) left: u64,
-    /// Set from level 2 on, where a step takes about as long as a Lua instruction. At level 1, all steps count the
-    /// same, and the length of a set does not count.
+    /// Whether the rules of level 2 apply, where a step takes about as long as a Lua instruction. At level 1, all steps
+    /// count the same, and the length of a set does not count.
     pub(super) is_exact: bool,
 }
 
@@ -114,7 +114,7 @@ impl Matcher<'_> {
         self.steps.take(if self.steps.is_exact { 3 } else { 1 })
     }
 
-    /// From level 2 on: charges for the set at `item`, if it is one. Each of its characters may be compared.
+    /// From level 2 on: if `item` is a set, charges for its length, because each of its characters may be compared.
     fn visit_set(&mut self, item: usize, end: usize) -> Result<(), Failure> {
         let is_set = self.steps.is_exact && self.pattern[item] == b'[';
         self.steps.take(if is_set { (end - item) as u64 / 2 } else { 0 })

@@ -8,7 +8,8 @@ use mlua::{Function, Lua, LuaOptions, StdLib};
 use super::header::{self, Flags};
 use super::{SETUP_WORKS, compiled};
 
-/// The libraries that a script gets. Creating their functions takes as long as a small script.
+/// The libraries that a script gets. Unused ones are left out, because creating their functions takes as long as
+/// running a small script.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Libraries {
     pub(super) json: bool,
@@ -20,7 +21,8 @@ pub(super) struct Libraries {
 }
 
 impl Libraries {
-    /// A script can only use a library that its source names. A script that generates code may use any.
+    /// The libraries that `source` mentions. A script that can generate code or reach globals indirectly gets all of
+    /// them.
     pub(super) fn of(source: &[u8]) -> Libraries {
         let mentions = |word: &str| source.windows(word.len()).any(|part| part == word.as_bytes());
         let may_name_all = ["load", "_G", "fenv"].iter().any(|word| mentions(word));

@@ -41,7 +41,7 @@ fn values(
     subject: &[u8],
     (start, end, captures): &(usize, usize, Vec<Capture>),
 ) -> Result<Vec<Value>> {
-    // Nested captures each copy the same part of the subject.
+    // Check the total size: nested captures each copy the same part of the subject.
     budget.builds(captures.iter().map(|capture| capture.len()).sum())?;
     if captures.is_empty() {
         return Ok(vec![value(lua, subject, Capture::Part(*start, *end))?]);
@@ -226,7 +226,8 @@ fn put_text(
             _ => out.push(byte),
         }
     }
-    // The caller charges for the output, which is shorter than the text if captures are empty.
+    // Charge for the rest of the replacement text. The caller charges for the output, which is shorter if captures are
+    // empty.
     budget.scans(text.len().saturating_sub(out.len() - before))
 }
 

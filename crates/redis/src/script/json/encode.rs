@@ -93,7 +93,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The length of a table as an array; `None` if it has keys that are not positions.
+    /// The length of a table as an array; `None` if it has keys other than positive integers.
     fn array_len(&self, table: &Table) -> Result<Option<i64>> {
         let mut max = 0_i64;
         let mut count = 0_i64;

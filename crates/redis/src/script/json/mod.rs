@@ -17,11 +17,11 @@ use super::machine::{placed, read};
 
 /// The maximum depth of nested tables, for encoding and decoding. Threads have a small stack.
 const DEPTH_MAX: i64 = 128;
-/// The number of steps that `cjson.new` uses. It keeps scripts from creating many libraries, because Lua does not count
+/// The steps that `cjson.new` is charged. This keeps scripts from creating many libraries, because Lua does not count
 /// the memory of functions in Rust.
 const LIBRARY_STEPS: u64 = 10_000;
 
-/// The handling of numbers that JSON cannot represent.
+/// How to encode numbers that JSON cannot represent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Invalid {
     Refused,
@@ -217,7 +217,7 @@ impl Arguments<'_> {
         if !range.contains(&number) {
             let (first, last) = range.into_inner();
             let text = format!("expected integer between {first} and {last}");
-            // As in Redis, the error does not depend on the position of the argument.
+            // As in Redis, the error always names the first argument.
             return Err(self.refusal(0, &text));
         }
         *to = number;
