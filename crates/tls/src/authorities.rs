@@ -280,15 +280,19 @@ impl From<Refusal> for Error {
 }
 
 fn from_webpki(error: webpki::Error) -> Error {
-    use webpki::Error as Of;
+    use webpki::Error as WebPki;
     let error = match error {
-        Of::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after },
-        Of::CertNotValidYet { time, not_before } => {
+        WebPki::CertExpired { time, not_after } => {
+            CertificateError::ExpiredContext { time, not_after }
+        }
+        WebPki::CertNotValidYet { time, not_before } => {
             CertificateError::NotValidYetContext { time, not_before }
         }
-        Of::UnknownIssuer => CertificateError::UnknownIssuer,
-        Of::InvalidSignatureForPublicKey => CertificateError::BadSignature,
-        Of::BadDer | Of::BadDerTime | Of::TrailingData(_) => CertificateError::BadEncoding,
+        WebPki::UnknownIssuer => CertificateError::UnknownIssuer,
+        WebPki::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        WebPki::BadDer | WebPki::BadDerTime | WebPki::TrailingData(_) => {
+            CertificateError::BadEncoding
+        }
         other => return refused(other),
     };
     error.into()

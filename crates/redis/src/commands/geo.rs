@@ -145,7 +145,7 @@ struct GeoSearchArgs<'a> {
 }
 
 /// A matching position.
-struct Found<'a> {
+struct Match<'a> {
     member: &'a Data,
     score: f64,
     point: Point,
@@ -293,7 +293,7 @@ impl<'a> GeoSearchArgs<'a> {
     }
 
     /// The matching positions. They are sorted only if this is requested or their number is limited.
-    fn places<'s>(&self, sorted: &'s Sorted, rules: Rules) -> Result<Vec<Found<'s>>, Error> {
+    fn places<'s>(&self, sorted: &'s Sorted, rules: Rules) -> Result<Vec<Match<'s>>, Error> {
         let (Some(center), Some((shape, unit))) = (self.center, self.shape) else {
             return Ok(Vec::new());
         };
@@ -310,7 +310,7 @@ impl<'a> GeoSearchArgs<'a> {
             let within = here.filter_map(|(score, member)| {
                 let point = Point::from_number(score as u64);
                 let distance = shape.distance_within(center, point, rules)? / unit;
-                Some(Found { member, score, point, distance })
+                Some(Match { member, score, point, distance })
             });
             found.extend(within.take(enough - found.len()));
         }
@@ -325,7 +325,7 @@ impl<'a> GeoSearchArgs<'a> {
         Ok(found)
     }
 
-    fn reply(&self, found: &Found<'_>) -> Reply {
+    fn reply(&self, found: &Match<'_>) -> Reply {
         let member = Reply::Bulk(Data::clone(found.member));
         let optional = [
             self.with_distance.then(|| distance_reply(found.distance)),
@@ -353,7 +353,7 @@ impl<'a> GeoSearchArgs<'a> {
         let found = sorted.map_or(Ok(Vec::new()), places)?;
         // At level 1, the distance may be NaN, which is not a valid score. Store 0 instead, as WITHDIST returns.
         let score =
-            |it: &Found<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
+            |it: &Match<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
         let members = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
         store(work, to, members, event)
     }

@@ -54,14 +54,14 @@ pub(super) fn id(rules: Rules, text: &[u8], missing: u64) -> Result<Id, Error> {
 }
 
 /// Which entries are kept.
-enum Collection {
+enum Kept {
     Newest(usize),
     From(Id),
 }
 
 /// The trimming options of XTRIM and XADD.
 struct Trim {
-    kept: Collection,
+    kept: Kept,
     /// Whether more entries than requested may be kept (`~`).
     is_approximate: bool,
     limit: Option<usize>,
@@ -83,9 +83,9 @@ impl Trim {
         at += 1;
         let kept = if is_len {
             let refusal = Error::new("ERR The MAXLEN argument must be >= 0.");
-            Collection::Newest(usize::try_from(integer(threshold)?).map_err(|_| refusal)?)
+            Kept::Newest(usize::try_from(integer(threshold)?).map_err(|_| refusal)?)
         } else {
-            Collection::From(id(rules, threshold, 0)?)
+            Kept::From(id(rules, threshold, 0)?)
         };
         let mut limit = None;
         // As in Redis, the last value of a repeated option applies.
@@ -108,8 +108,8 @@ impl Trim {
     /// The number of entries to delete at the start.
     fn count(&self, stream: &Stream, rules: Rules) -> usize {
         let count = match self.kept {
-            Collection::Newest(len) => stream.count().saturating_sub(len),
-            Collection::From(id) => stream.count_before(id),
+            Kept::Newest(len) => stream.count().saturating_sub(len),
+            Kept::From(id) => stream.count_before(id),
         };
         if !self.is_approximate {
             return count;
@@ -268,8 +268,8 @@ pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option
     }
     let stream = view.get::<Stream>(&args[1]).ok().flatten()?;
     let threshold = |deleted: usize| match trim.kept {
-        Collection::Newest(_) => Some((stream.count() - deleted).to_string()),
-        Collection::From(_) => Some(stream.entries(deleted, 1).next()?.id().to_string()),
+        Kept::Newest(_) => Some((stream.count() - deleted).to_string()),
+        Kept::From(_) => Some(stream.entries(deleted, 1).next()?.id().to_string()),
     };
     let before = (count_max..trim.count(stream, view.space.rules)).step_by(count_max);
     let part = |deleted| Some([&args[..3], &[threshold(deleted)?.into()]].concat());

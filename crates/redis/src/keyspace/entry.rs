@@ -142,9 +142,9 @@ impl Named for Entry {
 
 impl Entry {
     /// A key of the database at `database_index`. It has no version yet.
-    pub(super) fn new(place: u8, name: &[u8], deadline_ms: u64, value: Value) -> Entry {
+    pub(super) fn new(database_index: u8, name: &[u8], deadline_ms: u64, value: Value) -> Entry {
         if let Value::String(text) = &value
-            && let Some(entry) = Entry::short(place, name, deadline_ms, text)
+            && let Some(entry) = Entry::short(database_index, name, deadline_ms, text)
         {
             return entry;
         }
@@ -153,18 +153,24 @@ impl Entry {
     }
 
     /// As [`Entry::new`], for a string.
-    pub(super) fn with_text(place: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Entry {
-        Entry::short(place, name, deadline_ms, text)
-            .unwrap_or_else(|| Entry::new(place, name, deadline_ms, Value::String(text.into())))
+    pub(super) fn with_text(
+        database_index: u8,
+        name: &[u8],
+        deadline_ms: u64,
+        text: &[u8],
+    ) -> Entry {
+        Entry::short(database_index, name, deadline_ms, text).unwrap_or_else(|| {
+            Entry::new(database_index, name, deadline_ms, Value::String(text.into()))
+        })
     }
 
-    fn short(place: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Option<Entry> {
+    fn short(database_index: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Option<Entry> {
         let head_len = record_head_len(deadline_ms, name);
         if head_len + text.len() > SHORT_RECORD_BYTES {
             return None;
         }
         let mut record = Vec::with_capacity(head_len + text.len());
-        put_record_head(&mut record, kind::STRING, place, deadline_ms, name);
+        put_record_head(&mut record, kind::STRING, database_index, deadline_ms, name);
         record.extend_from_slice(text);
         Some(Entry { version: 0, body: Body::Short(record.into()) })
     }
@@ -180,10 +186,12 @@ impl Entry {
     }
 
     /// The same value with another name or expiry.
-    pub(super) fn moved(self, place: u8, name: &[u8], deadline_ms: u64) -> Entry {
+    pub(super) fn moved(self, database_index: u8, name: &[u8], deadline_ms: u64) -> Entry {
         match self.body {
-            Body::Short(record) => Entry::with_text(place, name, deadline_ms, own_parts(&record).2),
-            Body::Other(other) => Entry::new(place, name, deadline_ms, other.value),
+            Body::Short(record) => {
+                Entry::with_text(database_index, name, deadline_ms, own_parts(&record).2)
+            }
+            Body::Other(other) => Entry::new(database_index, name, deadline_ms, other.value),
         }
     }
 
@@ -284,11 +292,11 @@ impl Entry {
 pub(super) fn put_record_head(
     out: &mut Vec<u8>,
     kind: u8,
-    place: u8,
+    database_index: u8,
     deadline_ms: u64,
     name: &[u8],
 ) {
-    out.extend_from_slice(&[kind, place]);
+    out.extend_from_slice(&[kind, database_index]);
     put_number(out, deadline_ms);
     put_bytes(out, name);
 }

@@ -146,7 +146,7 @@ pub(crate) enum End {
 
 /// The position of an element.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     row: usize,
     at: usize,
 }
@@ -271,7 +271,7 @@ impl List {
     pub(crate) fn pop(&mut self, end: End) -> Option<Data> {
         let row = if end == End::Left { 0 } else { self.rows.len().checked_sub(1)? };
         let last = self.rows.get(row)?.elements.len().checked_sub(1)?;
-        self.remove(Place { row, at: if end == End::Left { 0 } else { last } })
+        self.remove(Position { row, at: if end == End::Left { 0 } else { last } })
     }
 
     /// As [`List::changes`], for all changes except removals.
@@ -320,38 +320,38 @@ impl List {
 
     /// The position of the first element for which `is_before` is false. `is_before` must also be false for all later
     /// elements.
-    pub(crate) fn partition(&self, is_before: impl Fn(&Data) -> bool) -> Place {
+    pub(crate) fn partition(&self, is_before: impl Fn(&Data) -> bool) -> Position {
         let is_before = &is_before;
         let row = self.rows.partition_point(|row| row.elements.back().is_some_and(is_before));
         let at = self.rows.get(row).map_or(0, |row| row.elements.partition_point(is_before));
-        Place { row, at }
+        Position { row, at }
     }
 
     /// The number of elements before a position.
-    pub(crate) fn index_of(&self, place: Place) -> usize {
-        self.rows.range(..place.row).map(|row| row.elements.len()).sum::<usize>() + place.at
+    pub(crate) fn index_of(&self, position: Position) -> usize {
+        self.rows.range(..position.row).map(|row| row.elements.len()).sum::<usize>() + position.at
     }
 
     /// The elements from a position on.
-    pub(crate) fn from(&self, place: Place) -> impl Iterator<Item = &Data> {
-        self.rows.range(place.row..).flat_map(|row| &row.elements).skip(place.at)
+    pub(crate) fn from(&self, position: Position) -> impl Iterator<Item = &Data> {
+        self.rows.range(position.row..).flat_map(|row| &row.elements).skip(position.at)
     }
 
     /// The elements before a position, in reverse order.
-    pub(crate) fn back_from(&self, place: Place) -> impl Iterator<Item = &Data> {
-        let row = self.rows.get(place.row).into_iter();
-        let row = row.flat_map(move |row| row.elements.range(..place.at).rev());
-        row.chain(self.rows.range(..place.row).rev().flat_map(|row| row.elements.iter().rev()))
+    pub(crate) fn back_from(&self, position: Position) -> impl Iterator<Item = &Data> {
+        let row = self.rows.get(position.row).into_iter();
+        let row = row.flat_map(move |row| row.elements.range(..position.at).rev());
+        row.chain(self.rows.range(..position.row).rev().flat_map(|row| row.elements.iter().rev()))
     }
 
     /// Removes the element at a position.
-    pub(crate) fn remove(&mut self, place: Place) -> Option<Data> {
-        self.rows.get(place.row)?;
-        self.save_row(place.row);
-        let element = self.rows[place.row].elements.remove(place.at)?;
-        self.changes(place.row, -(element.len() as isize), -1);
-        self.rows[place.row].add_tombstone(place.at, element.len());
-        self.drop_if_empty(place.row);
+    pub(crate) fn remove(&mut self, position: Position) -> Option<Data> {
+        self.rows.get(position.row)?;
+        self.save_row(position.row);
+        let element = self.rows[position.row].elements.remove(position.at)?;
+        self.changes(position.row, -(element.len() as isize), -1);
+        self.rows[position.row].add_tombstone(position.at, element.len());
+        self.drop_if_empty(position.row);
         Some(element)
     }
 
@@ -466,7 +466,7 @@ impl List {
             let matches = elements.filter(|(_, other)| is_equal(other)).map(|(index, _)| index);
             let matches: Vec<usize> = matches.collect();
             for index in matches[gone].iter().rev() {
-                self.remove(Place { row: at, at: *index });
+                self.remove(Position { row: at, at: *index });
             }
         }
         count_max - left

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::Keyspace;
 use super::entry::Entry;
-use super::metadata::{Metadata, PLACES};
+use super::metadata::{Metadata, STORED_DATABASES};
 use quorate_data_model::Slot;
 
 use super::journal::{kind, take_bytes, take_number};
@@ -15,21 +15,21 @@ use super::table::{Named as _, RecordLocation};
 use super::value::Value;
 
 /// The slot and the length of the last record for a key or part.
-struct Found {
+struct RecordSlot {
     slot: Slot,
     len: u32,
 }
 
 /// The last record of a key whose value may have parts.
 struct Head {
-    found: Found,
+    stored: RecordSlot,
     kind: u8,
     deadline_ms: u64,
     body: Vec<u8>,
 }
 
-struct PartFound {
-    found: Found,
+struct PartRecord {
+    stored: RecordSlot,
     body: Vec<u8>,
 }
 
@@ -39,7 +39,7 @@ pub struct Loader {
     /// By database index and name. Plain strings are numerous, so they go straight into the keyspace instead.
     heads: BTreeMap<(u8, Box<[u8]>), Head>,
     /// By owner and number.
-    parts: HashMap<u64, BTreeMap<u64, PartFound>>,
+    parts: HashMap<u64, BTreeMap<u64, PartRecord>>,
     stale: Vec<(Slot, u32)>,
 }
 
@@ -52,7 +52,7 @@ impl Loader {
 
     /// Adds the next record; `None` if it is damaged.
     pub fn take(&mut self, slot: Slot, record: &[u8]) -> Option<()> {
-        let found = Found { slot, len: u32::try_from(record.len()).ok()? };
+        let stored = RecordSlot { slot, len: u32::try_from(record.len()).ok()? };
         if slot.main >= self.space.metadata.next_slot {
             return None;
         }
@@ -60,25 +60,25 @@ impl Loader {
         if kind == kind::PART {
             let owner = take_number(&mut rest)?;
             let number = take_number(&mut rest)?;
-            let part = PartFound { found, body: rest.to_vec() };
+            let part = PartRecord { stored, body: rest.to_vec() };
             let before = self.parts.entry(owner).or_default().insert(number, part);
-            self.stale.extend(before.map(|part| (part.found.slot, part.found.len)));
+            self.stale.extend(before.map(|part| (part.stored.slot, part.stored.len)));
             return Some(());
         }
-        let (&place, mut rest) = rest.split_first()?;
+        let (&database_index, mut rest) = rest.split_first()?;
         let deadline_ms = take_number(&mut rest)?;
         let name = take_bytes(&mut rest)?;
-        if usize::from(place) >= PLACES || name.len() > u32::MAX as usize {
+        if usize::from(database_index) >= STORED_DATABASES || name.len() > u32::MAX as usize {
             return None;
         }
-        if slot.main < self.space.metadata.floors[usize::from(place)] {
-            self.stale.push((slot, found.len));
+        if slot.main < self.space.metadata.floors[usize::from(database_index)] {
+            self.stale.push((slot, stored.len));
             return Some(());
         }
-        self.forget(place, name);
+        self.forget(database_index, name);
         match kind {
-            kind::NO_KEY => self.stale.push((slot, found.len)),
-            kind::STRING => self.add(place, Entry::read(slot.main, record)?),
+            kind::NO_KEY => self.stale.push((slot, stored.len)),
+            kind::STRING => self.add(database_index, Entry::read(slot.main, record)?),
             kind::CHUNKED_STRING
             | kind::LIST
             | kind::HASH
@@ -86,8 +86,8 @@ impl Loader {
             | kind::SORTED
             | kind::STREAM
             | kind::GROUPED_STREAM => {
-                let head = Head { found, kind, deadline_ms, body: rest.to_vec() };
-                self.heads.insert((place, name.into()), head);
+                let head = Head { stored, kind, deadline_ms, body: rest.to_vec() };
+                self.heads.insert((database_index, name.into()), head);
             }
             _ => return None,
         }
@@ -95,24 +95,24 @@ impl Loader {
     }
 
     /// Marks an older record of this key as obsolete.
-    fn forget(&mut self, place: u8, name: &[u8]) {
+    fn forget(&mut self, database_index: u8, name: &[u8]) {
         let hash = self.space.hash(name);
-        let database = &mut self.space.databases[usize::from(place)];
+        let database = &mut self.space.databases[usize::from(database_index)];
         if let Some(entry) = database.table.remove(hash, name) {
             database.deadlines.remove(&(entry.deadline_ms(), hash));
             database.bytes -= entry.bytes();
             self.stale.push((Slot { main: entry.version, sub: 0 }, entry.record_len()));
         }
         if !self.heads.is_empty()
-            && let Some(head) = self.heads.remove(&(place, name.into()))
+            && let Some(head) = self.heads.remove(&(database_index, name.into()))
         {
-            self.stale.push((head.found.slot, head.found.len));
+            self.stale.push((head.stored.slot, head.stored.len));
         }
     }
 
-    fn add(&mut self, place: u8, entry: Entry) {
+    fn add(&mut self, database_index: u8, entry: Entry) {
         let hash = self.space.hash(entry.name());
-        let database = &mut self.space.databases[usize::from(place)];
+        let database = &mut self.space.databases[usize::from(database_index)];
         database.bytes += entry.bytes();
         if entry.deadline_ms() != 0 {
             database.deadlines.insert((entry.deadline_ms(), hash));
@@ -122,31 +122,31 @@ impl Loader {
 
     /// The keyspace and the obsolete records; `None` if a collection lacks parts.
     pub fn finish(mut self) -> Option<(Keyspace, Vec<(Slot, u32)>)> {
-        for ((place, name), head) in std::mem::take(&mut self.heads) {
+        for ((database_index, name), head) in std::mem::take(&mut self.heads) {
             let owned = |owner| {
                 let mut parts = Vec::new();
                 let owned = self.parts.remove(&owner).unwrap_or_default();
-                for (number, PartFound { found, body }) in owned {
-                    if found.slot.sub == 0 {
+                for (number, PartRecord { stored, body }) in owned {
+                    if stored.slot.sub == 0 {
                         parts.push((
                             number,
-                            RecordLocation { slot: found.slot.main, len: found.len },
+                            RecordLocation { slot: stored.slot.main, len: stored.len },
                             body,
                         ));
                     } else {
-                        self.stale.push((found.slot, found.len));
+                        self.stale.push((stored.slot, stored.len));
                     }
                 }
                 parts
             };
             let seed = self.space.metadata.seed;
-            let value = Value::load(head.kind, head.found.len, seed, &head.body, owned)?;
-            let mut entry = Entry::new(place, &name, head.deadline_ms, value);
-            entry.version = head.found.slot.main;
-            self.add(place, entry);
+            let value = Value::load(head.kind, head.stored.len, seed, &head.body, owned)?;
+            let mut entry = Entry::new(database_index, &name, head.deadline_ms, value);
+            entry.version = head.stored.slot.main;
+            self.add(database_index, entry);
         }
         let orphans = self.parts.into_values().flat_map(BTreeMap::into_values);
-        self.stale.extend(orphans.map(|part| (part.found.slot, part.found.len)));
+        self.stale.extend(orphans.map(|part| (part.stored.slot, part.stored.len)));
         // Sort by slot, so that each deletion mark is removed after the records that it invalidates. Otherwise, they
         // could be loaded again.
         self.stale.sort_unstable();

@@ -9,7 +9,7 @@ pub const DATABASES: usize = 16;
 /// The database with the scripts, which clients cannot select.
 pub(crate) const SCRIPTS: usize = DATABASES;
 /// The number of stored databases: those of clients, and [`SCRIPTS`].
-pub(crate) const PLACES: usize = DATABASES + 1;
+pub(crate) const STORED_DATABASES: usize = DATABASES + 1;
 
 /// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
@@ -31,9 +31,9 @@ pub(crate) struct Metadata {
     /// The difference between the time of day and the keys' clock; negative if the time of day is behind.
     pub(crate) day_offset_ms: i64,
     /// The index at which each database is stored, by its number. Swapping two databases only swaps their indexes.
-    pub(crate) places: [u8; PLACES],
+    pub(crate) database_indexes: [u8; STORED_DATABASES],
     /// The first valid slot, by database index. Records in lower slots were flushed.
-    pub(crate) floors: [u64; PLACES],
+    pub(crate) floors: [u64; STORED_DATABASES],
     /// The last time that TIME returned to a script, in microseconds. Every script gets a different time.
     pub(crate) script_time_us: u64,
     /// The settings that were changed with CONFIG SET.
@@ -49,8 +49,8 @@ impl Default for Metadata {
             seed: 0,
             ahead_ms: 0,
             day_offset_ms: 0,
-            places: std::array::from_fn(|at| at as u8),
-            floors: [0; PLACES],
+            database_indexes: std::array::from_fn(|at| at as u8),
+            floors: [0; STORED_DATABASES],
             script_time_us: 0,
             settings: BTreeMap::new(),
             sum: 0,
@@ -63,7 +63,7 @@ impl Metadata {
         let mut out = Vec::new();
         let numbers = [self.next_slot, self.seed, self.ahead_ms];
         numbers.into_iter().for_each(|number| put_number(&mut out, number));
-        out.extend_from_slice(&self.places);
+        out.extend_from_slice(&self.database_indexes);
         self.floors.iter().for_each(|floor| put_number(&mut out, *floor));
         for (name, value) in &self.settings {
             put_bytes(&mut out, name.as_bytes());
@@ -96,9 +96,9 @@ impl Metadata {
             ahead_ms: take_number(from).filter(is_sound)?,
             ..Metadata::default()
         };
-        let (places, rest) = from.split_first_chunk::<PLACES>()?;
+        let (database_indexes, rest) = from.split_first_chunk::<STORED_DATABASES>()?;
         *from = rest;
-        metadata.places = *places;
+        metadata.database_indexes = *database_indexes;
         let next_slot = metadata.next_slot;
         for floor in &mut metadata.floors {
             *floor = take_number(from).filter(|floor| *floor <= next_slot)?;
@@ -117,9 +117,9 @@ impl Metadata {
         if let Some(offset_ms) = metadata.settings.remove(DAY_OFFSET) {
             metadata.day_offset_ms = offset_ms.parse().ok()?;
         }
-        let mut sorted = metadata.places;
+        let mut sorted = metadata.database_indexes;
         sorted.sort_unstable();
-        let is_sound = from.is_empty() && sorted == Metadata::default().places;
+        let is_sound = from.is_empty() && sorted == Metadata::default().database_indexes;
         is_sound.then_some(metadata)
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     fn metadata_round_trips() {
         let mut metadata =
             Metadata { next_slot: 1 << 50, seed: u64::MAX, ahead_ms: 7, ..Metadata::default() };
-        metadata.places.swap(0, 3);
+        metadata.database_indexes.swap(0, 3);
         metadata.floors[2] = 99;
         metadata.script_time_us = 1 << 50;
         metadata.settings.insert("maxmemory".into(), "5".into());

@@ -62,7 +62,7 @@ use crate::reply::Data;
 use crate::script::Programs;
 use entry::{Entry, put_record_head};
 use journal::kind;
-use metadata::{Metadata, PLACES};
+use metadata::{Metadata, STORED_DATABASES};
 use removals::Removals;
 use steps::Steps;
 use table::{Named as _, Table};
@@ -197,7 +197,7 @@ impl Default for Keyspace {
 impl Keyspace {
     fn new(metadata: Metadata) -> Keyspace {
         let mut space = Keyspace {
-            databases: (0..PLACES).map(|_| Database::default()).collect(),
+            databases: (0..STORED_DATABASES).map(|_| Database::default()).collect(),
             rules: Rules::default(),
             events: 0,
             policy: None,
@@ -259,12 +259,12 @@ impl Keyspace {
         table::hash(self.metadata.seed, name)
     }
 
-    fn place(&self, number: usize) -> usize {
-        usize::from(self.metadata.places[number])
+    fn database_index(&self, number: usize) -> usize {
+        usize::from(self.metadata.database_indexes[number])
     }
 
     pub(crate) fn database(&self, number: usize) -> &Database {
-        &self.databases[self.place(number)]
+        &self.databases[self.database_index(number)]
     }
 
     /// Whether nothing was ever stored here.
@@ -308,7 +308,7 @@ impl Keyspace {
     }
 
     fn expire_some(&mut self, mut left: usize) {
-        for number in 0..PLACES {
+        for number in 0..STORED_DATABASES {
             while left > 0
                 && let Some(&(deadline_ms, hash)) = self.database(number).deadlines.first()
                 && deadline_ms < self.now_ms
@@ -391,23 +391,23 @@ impl Keyspace {
             // log entry.
             self.journal.reserve();
         }
-        for (place, name) in touched {
+        for (database_index, name) in touched {
             let hash = self.hash(&name);
             let journal = &mut self.journal;
-            match self.databases[usize::from(place)].table.get_mut(hash, &name) {
+            match self.databases[usize::from(database_index)].table.get_mut(hash, &name) {
                 Some(entry) => {
                     let version = entry.version;
                     let deadline_ms = entry.deadline_ms();
                     // The record of a short string has already been added.
                     let Some(value) = entry.value_mut() else { continue };
                     let mut record = Vec::new();
-                    put_record_head(&mut record, value.kind(), place, deadline_ms, &name);
+                    put_record_head(&mut record, value.kind(), database_index, deadline_ms, &name);
                     value.save(journal, &mut record);
                     journal.add_at(version, record);
                 }
                 None => journal.ended(|| {
                     let mut record = Vec::new();
-                    put_record_head(&mut record, kind::NO_KEY, place, 0, &name);
+                    put_record_head(&mut record, kind::NO_KEY, database_index, 0, &name);
                     record
                 }),
             }

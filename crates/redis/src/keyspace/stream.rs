@@ -9,7 +9,7 @@ use super::Data;
 use super::frames::{Frames, Undoable};
 use super::group::Groups;
 use super::journal::{self, Journal};
-use super::list::{End, List, Place};
+use super::list::{End, List, Position};
 use super::table::RecordLocation;
 
 /// The id of an entry: the Unix time in milliseconds at which it was added, and a sequence number within that
@@ -152,24 +152,25 @@ impl Stream {
     }
 
     /// The position of the first entry whose id is at least `id`.
-    fn place(&self, id: Id) -> Place {
+    fn position(&self, id: Id) -> Position {
         self.entries.partition(|entry| Entry(entry).id() < id)
     }
 
     /// The number of entries with lower ids.
     pub(crate) fn count_before(&self, id: Id) -> usize {
-        self.entries.index_of(self.place(id))
+        self.entries.index_of(self.position(id))
     }
 
     /// The entries from the id `from` on.
     pub(crate) fn from(&self, from: Id) -> impl Iterator<Item = Entry<'_>> {
-        self.entries.from(self.place(from)).map(Entry)
+        self.entries.from(self.position(from)).map(Entry)
     }
 
     /// The entries with ids below `end` in reverse order; all entries if it is `None`.
     pub(crate) fn back_from(&self, end: Option<Id>) -> impl Iterator<Item = Entry<'_>> {
-        let place = self.entries.partition(|entry| end.is_none_or(|end| Entry(entry).id() < end));
-        self.entries.back_from(place).map(Entry)
+        let position =
+            self.entries.partition(|entry| end.is_none_or(|end| Entry(entry).id() < end));
+        self.entries.back_from(position).map(Entry)
     }
 
     /// Up to `count` entries from index `from` on.
@@ -186,11 +187,11 @@ impl Stream {
 
     /// Deletes the entry with this id; returns whether it existed.
     pub(crate) fn delete(&mut self, id: Id) -> bool {
-        let place = self.place(id);
-        let found = self.entries.from(place).next().map(Entry);
+        let position = self.position(id);
+        let found = self.entries.from(position).next().map(Entry);
         let is_there = found.is_some_and(|entry| entry.id() == id);
         if is_there {
-            self.entries.remove(place);
+            self.entries.remove(position);
             self.deleted = self.deleted.max(id);
         }
         is_there

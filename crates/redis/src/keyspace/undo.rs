@@ -13,7 +13,7 @@
 
 use super::entry::Entry;
 use super::frames::Undoable as _;
-use super::metadata::{Metadata, PLACES};
+use super::metadata::{Metadata, STORED_DATABASES};
 use super::table::Named as _;
 use super::value::Value;
 use super::{Database, Garbage, Keyspace};
@@ -40,7 +40,7 @@ enum Change {
 struct Savepoint {
     changes: usize,
     metadata: Metadata,
-    bytes: [usize; PLACES],
+    bytes: [usize; STORED_DATABASES],
     next_slot: u64,
     added: usize,
     removed: usize,
@@ -77,15 +77,16 @@ impl UndoLog {
     }
 
     /// Logs an insertion. Call this before `entry` is inserted.
-    pub(super) fn inserts(&mut self, place: usize, entry: &Entry) {
+    pub(super) fn inserts(&mut self, database_index: usize, entry: &Entry) {
         if self.is_open() {
             let is_moved = self.protects(entry);
-            self.changes.push((place, Change::Inserted { name: entry.name().into(), is_moved }));
+            self.changes
+                .push((database_index, Change::Inserted { name: entry.name().into(), is_moved }));
         }
     }
 
     /// Logs that `entry` is detached from its key.
-    pub(super) fn takes(&mut self, place: usize, entry: &Entry) {
+    pub(super) fn takes(&mut self, database_index: usize, entry: &Entry) {
         if !self.protects(entry) {
             return;
         }
@@ -97,11 +98,11 @@ impl UndoLog {
                 deadline_ms: entry.deadline_ms(),
             },
         };
-        self.changes.push((place, change));
+        self.changes.push((database_index, change));
     }
 
     /// Begins a frame if the collection of `entry` needs one. Call this before the collection is changed in place.
-    pub(super) fn changes(&mut self, place: usize, entry: &mut Entry) {
+    pub(super) fn changes(&mut self, database_index: usize, entry: &mut Entry) {
         let needs_frame = |value: &Value| value.owner().is_some() && value.epoch() != self.epoch;
         if !self.protects(entry) || !entry.value().is_some_and(needs_frame) {
             return;
@@ -111,26 +112,26 @@ impl UndoLog {
         let value = entry.value_mut().expect("it is a collection");
         value.begin_frame(self.epoch);
         let counted_bytes = value.counted_bytes();
-        self.changes.push((place, Change::Framed { name, version, counted_bytes }));
+        self.changes.push((database_index, Change::Framed { name, version, counted_bytes }));
     }
 }
 
 impl Keyspace {
     /// Frees a deleted key, or keeps it until the savepoints are closed.
-    pub(super) fn dispose(&mut self, place: usize, entry: Entry) {
+    pub(super) fn dispose(&mut self, database_index: usize, entry: Entry) {
         if self.undo.protects(&entry) && entry.value().and_then(Value::owner).is_some() {
-            self.undo.changes.push((place, Change::Dropped(entry)));
+            self.undo.changes.push((database_index, Change::Dropped(entry)));
         } else if let Some(value) = entry.into_value().filter(Value::is_freed_later) {
             self.garbage.push(Garbage::Value(value));
         }
     }
 
     /// As [`Keyspace::dispose`], for all keys of a database.
-    pub(super) fn dispose_all(&mut self, place: usize, database: Database) {
+    pub(super) fn dispose_all(&mut self, database_index: usize, database: Database) {
         if self.undo.is_open() {
-            self.undo.changes.push((place, Change::Flushed(Box::new(database))));
+            self.undo.changes.push((database_index, Change::Flushed(Box::new(database))));
         } else {
-            self.garbage.push(Garbage::Database(place, database.table));
+            self.garbage.push(Garbage::Database(database_index, database.table));
         }
     }
 
@@ -141,7 +142,7 @@ impl Keyspace {
         self.undo.savepoints.push(Savepoint {
             changes: self.undo.changes.len(),
             metadata: self.metadata.clone(),
-            bytes: std::array::from_fn(|place| self.databases[place].bytes),
+            bytes: std::array::from_fn(|database_index| self.databases[database_index].bytes),
             next_slot: self.journal.next_slot,
             added: self.journal.added.len(),
             removed: self.journal.removed.len(),
@@ -162,17 +163,17 @@ impl Keyspace {
         if self.undo.is_open() {
             return;
         }
-        for (place, change) in std::mem::take(&mut self.undo.changes) {
+        for (database_index, change) in std::mem::take(&mut self.undo.changes) {
             match change {
                 Change::Framed { name, .. } | Change::Inserted { name, is_moved: true } => {
                     let hash = self.hash(&name);
-                    let entry = self.databases[place].table.get_mut(hash, &name);
+                    let entry = self.databases[database_index].table.get_mut(hash, &name);
                     if let Some(value) = entry.and_then(Entry::value_mut) {
                         value.drop_frames();
                     }
                 }
-                Change::Dropped(entry) => self.dispose(place, entry),
-                Change::Flushed(database) => self.dispose_all(place, *database),
+                Change::Dropped(entry) => self.dispose(database_index, entry),
+                Change::Flushed(database) => self.dispose_all(database_index, *database),
                 Change::Inserted { .. } | Change::Replaced(_) | Change::Taken { .. } => {}
             }
         }
@@ -186,8 +187,9 @@ impl Keyspace {
         self.journal.removed.truncate(saved.removed);
         self.journal.orphaned.truncate(saved.orphaned);
         let mut taken = None;
-        for (place, change) in self.undo.changes.split_off(saved.changes).into_iter().rev() {
-            taken = self.undo_change(place, change, taken);
+        for (database_index, change) in self.undo.changes.split_off(saved.changes).into_iter().rev()
+        {
+            taken = self.undo_change(database_index, change, taken);
         }
         self.undo.changes.shrink_to_fit();
         self.databases.iter_mut().zip(saved.bytes).for_each(|(it, bytes)| it.bytes = bytes);
@@ -205,50 +207,55 @@ impl Keyspace {
 
     /// Undoes one change, and returns the entry that this leaves without a key, if any. `taken` is what the previous
     /// call returned.
-    fn undo_change(&mut self, place: usize, change: Change, taken: Option<Entry>) -> Option<Entry> {
+    fn undo_change(
+        &mut self,
+        database_index: usize,
+        change: Change,
+        taken: Option<Entry>,
+    ) -> Option<Entry> {
         match change {
-            Change::Inserted { name, .. } => return self.unlink(place, &name),
+            Change::Inserted { name, .. } => return self.unlink(database_index, &name),
             Change::Dropped(entry) => return Some(entry),
             Change::Replaced(entry) => {
-                self.unlink(place, entry.name());
+                self.unlink(database_index, entry.name());
                 if let Some(record) = entry.short_record() {
                     self.journal.restore_short(entry.version, record);
                 }
-                self.link(place, entry);
+                self.link(database_index, entry);
             }
             Change::Taken { name, version, deadline_ms } => {
                 let entry = taken.expect("a collection that was taken is inserted or dropped");
-                let mut entry = entry.moved(place as u8, &name, deadline_ms);
+                let mut entry = entry.moved(database_index as u8, &name, deadline_ms);
                 entry.version = version;
-                self.link(place, entry);
+                self.link(database_index, entry);
             }
             Change::Framed { name, version, counted_bytes } => {
                 let hash = self.hash(&name);
-                let entry = self.databases[place].table.get_mut(hash, &name);
+                let entry = self.databases[database_index].table.get_mut(hash, &name);
                 let entry = entry.expect("later changes of the key are undone");
                 entry.version = version;
                 let value = entry.value_mut().expect("it is a collection");
                 value.undo_frame();
                 value.set_counted_bytes(counted_bytes);
             }
-            Change::Flushed(database) => self.databases[place] = *database,
+            Change::Flushed(database) => self.databases[database_index] = *database,
         }
         None
     }
 
     /// Removes a key from its table and from the expiry times, without any other effect.
-    fn unlink(&mut self, place: usize, name: &[u8]) -> Option<Entry> {
+    fn unlink(&mut self, database_index: usize, name: &[u8]) -> Option<Entry> {
         let hash = self.hash(name);
-        let database = &mut self.databases[place];
+        let database = &mut self.databases[database_index];
         let entry = database.table.remove(hash, name)?;
         database.deadlines.remove(&(entry.deadline_ms(), hash));
         Some(entry)
     }
 
     /// The inverse of [`Keyspace::unlink`].
-    fn link(&mut self, place: usize, entry: Entry) {
+    fn link(&mut self, database_index: usize, entry: Entry) {
         let hash = self.hash(entry.name());
-        let database = &mut self.databases[place];
+        let database = &mut self.databases[database_index];
         if entry.deadline_ms() != 0 {
             database.deadlines.insert((entry.deadline_ms(), hash));
         }

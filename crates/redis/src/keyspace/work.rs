@@ -89,13 +89,13 @@ impl Work<'_> {
         number
     }
 
-    fn place(&self) -> usize {
-        self.space.place(self.number)
+    fn database_index(&self) -> usize {
+        self.space.database_index(self.number)
     }
 
     fn database(&mut self) -> &mut Database {
-        let place = self.place();
-        &mut self.space.databases[place]
+        let database_index = self.database_index();
+        &mut self.space.databases[database_index]
     }
 
     /// Removes `name` if it has expired.
@@ -130,13 +130,13 @@ impl Work<'_> {
         } else if slot < begun {
             self.space.journal.replaced(RecordLocation { slot, len });
         }
-        self.space.touched.push((self.place() as u8, entry.name().into()));
+        self.space.touched.push((self.database_index() as u8, entry.name().into()));
     }
 
     /// Sets `name` to `value`. A previous value and its expiry are replaced.
     pub(crate) fn put(&mut self, name: &[u8], value: Value, deadline_ms: u64) {
         self.remove_if_expired(name);
-        let entry = Entry::new(self.place() as u8, name, deadline_ms, value);
+        let entry = Entry::new(self.database_index() as u8, name, deadline_ms, value);
         self.replace(entry);
     }
 
@@ -152,19 +152,19 @@ impl Work<'_> {
     /// Sets a string. If `deadline_ms` is `None`, the expiry is kept.
     pub(crate) fn put_string(&mut self, name: &[u8], text: &[u8], deadline_ms: Option<u64>) {
         let hash = self.space.hash(name);
-        let place = self.place();
+        let database_index = self.database_index();
         let now_ms = self.space.now_ms;
         let Keyspace { databases, journal, begun_slot, rules, undo, .. } = &mut *self.space;
-        let database = &mut databases[place];
+        let database = &mut databases[database_index];
         let before = database.table.get_mut(hash, name);
         let before_ms = before.as_ref().map_or(0, |entry| entry.deadline_ms());
         let is_dead = before_ms != 0 && before_ms < now_ms;
         let deadline_ms = deadline_ms.unwrap_or(if is_dead { 0 } else { before_ms });
         let mut entry = if *rules >= Rules::Level2 && is_long(text, self.number) {
             let value = Value::chunked(journal.reserve(), Chunked::new(text));
-            Entry::new(place as u8, name, deadline_ms, value)
+            Entry::new(database_index as u8, name, deadline_ms, value)
         } else {
-            Entry::with_text(place as u8, name, deadline_ms, text)
+            Entry::with_text(database_index as u8, name, deadline_ms, text)
         };
         // Fast path: replace a short string in place, without removing and inserting the key.
         if let Some(before) = before
@@ -173,7 +173,7 @@ impl Work<'_> {
             && before.short_record().is_some()
             && let Some(record) = entry.short_record()
         {
-            undo.takes(place, before);
+            undo.takes(database_index, before);
             let version = journal.reserve();
             journal.replaced_short((before.version, before.record_len()), *begun_slot);
             journal.add_at(version, record.to_vec());
@@ -237,7 +237,7 @@ impl Work<'_> {
 
     fn insert(&mut self, mut entry: Entry) {
         let hash = self.space.hash(entry.name());
-        let place = self.place();
+        let database_index = self.database_index();
         if self.space.rules >= Rules::Level2
             && let Some(value) = entry.value_mut()
             && let Value::String(text) = value
@@ -251,10 +251,10 @@ impl Work<'_> {
         if let Some(record) = entry.short_record() {
             self.space.journal.add_at(entry.version, record.to_vec());
         } else {
-            self.space.touched.push((place as u8, entry.name().into()));
+            self.space.touched.push((database_index as u8, entry.name().into()));
         }
-        self.space.undo.inserts(place, &entry);
-        let database = &mut self.space.databases[place];
+        self.space.undo.inserts(database_index, &entry);
+        let database = &mut self.space.databases[database_index];
         database.bytes += entry.bytes();
         if entry.deadline_ms() != 0 {
             database.deadlines.insert((entry.deadline_ms(), hash));
@@ -266,10 +266,10 @@ impl Work<'_> {
     /// Removes `name` and returns its value, whose parts keep their records.
     fn take(&mut self, name: &[u8]) -> Option<Entry> {
         let hash = self.space.hash(name);
-        let place = self.place();
+        let database_index = self.database_index();
         let is_level2 = self.space.rules >= Rules::Level2;
         let begun_slot = self.space.begun_slot;
-        let database = &mut self.space.databases[place];
+        let database = &mut self.space.databases[database_index];
         let mut entry = database.table.remove(hash, name)?;
         if is_level2 && entry.version < begun_slot {
             entry.value_mut().map(Value::forget_marks);
@@ -279,7 +279,7 @@ impl Work<'_> {
             database.deadlines.remove(&(entry.deadline_ms(), hash));
         }
         self.space.removals.note(self.number, hash, entry.version);
-        self.space.undo.takes(place, &entry);
+        self.space.undo.takes(database_index, &entry);
         self.release(&entry);
         Some(entry)
     }
@@ -290,9 +290,9 @@ impl Work<'_> {
         self.wake_consumers(from, &entry);
         let mut target = self.of(database);
         target.notify(class::NEW, "new", to);
-        let place = target.place() as u8;
+        let database_index = target.database_index() as u8;
         let deadline_ms = entry.deadline_ms();
-        target.add(entry.moved(place, to, deadline_ms));
+        target.add(entry.moved(database_index, to, deadline_ms));
     }
 
     /// Wakes the clients that are blocked on a consumer group of `entry`, because the stream is no longer at `name`.
@@ -316,7 +316,7 @@ impl Work<'_> {
             let record_locations = value.record_locations();
             record_locations.into_iter().for_each(|location| self.space.journal.orphaned(location));
         }
-        self.space.dispose(self.place(), entry);
+        self.space.dispose(self.database_index(), entry);
         true
     }
 
@@ -346,8 +346,8 @@ impl Work<'_> {
     ) -> Result<R, Error> {
         self.remove_if_expired(name);
         let hash = self.space.hash(name);
-        let place = self.place();
-        let Some(entry) = self.space.databases[place].table.get_mut(hash, name) else {
+        let database_index = self.database_index();
+        let Some(entry) = self.space.databases[database_index].table.get_mut(hash, name) else {
             let mut value = T::fresh(self.space.journal.next_slot, self.space.metadata.seed);
             let (result, is_changed) =
                 change(T::of_mut(&mut value).expect("it was made of this type"));
@@ -363,7 +363,7 @@ impl Work<'_> {
             value.forget_marks();
         }
         let stored_len = value.stored_len();
-        self.space.undo.changes(place, entry);
+        self.space.undo.changes(database_index, entry);
         let value = entry.value_mut().expect("it had a value");
         let (result, is_changed) = change(T::of_mut(value).ok_or(Error::WRONG_TYPE)?);
         if !is_changed {
@@ -375,12 +375,12 @@ impl Work<'_> {
         }
         let (before, now) = value.count_again();
         entry.version = self.space.journal.reserve();
-        let database = &mut self.space.databases[place];
+        let database = &mut self.space.databases[database_index];
         database.bytes = database.bytes + now - before;
         if version < self.space.begun_slot {
             let len = stored_len.unwrap_or_default();
             self.space.journal.replaced(RecordLocation { slot: version, len });
-            self.space.touched.push((place as u8, name.into()));
+            self.space.touched.push((database_index as u8, name.into()));
         }
         Ok(result)
     }
@@ -388,16 +388,16 @@ impl Work<'_> {
     /// Sets the expiry of an existing key; 0 for none.
     pub(crate) fn set_deadline(&mut self, name: &[u8], deadline_ms: u64) {
         if let Some(entry) = self.take(name) {
-            self.insert(entry.moved(self.place() as u8, name, deadline_ms));
+            self.insert(entry.moved(self.database_index() as u8, name, deadline_ms));
         }
     }
 
     /// Deletes all keys of this database.
     pub(crate) fn flush(&mut self) {
-        let place = self.place();
-        let database = std::mem::take(&mut self.space.databases[place]);
+        let database_index = self.database_index();
+        let database = std::mem::take(&mut self.space.databases[database_index]);
         let floor = self.space.journal.reserve();
-        self.space.metadata.floors[place] = floor;
+        self.space.metadata.floors[database_index] = floor;
         if database.table.len() > NOTED_AT_ONCE {
             self.space.removals.note_all(floor);
         } else {
@@ -406,14 +406,14 @@ impl Work<'_> {
                 self.space.removals.note(self.number, hash, item.it.version);
             }
         }
-        self.space.dispose_all(place, database);
+        self.space.dispose_all(database_index, database);
         // Wakes the blocked consumers of deleted groups.
         self.space.notices.push(Notice::Swapped);
     }
 
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
-        self.space.metadata.places.swap(one, other);
+        self.space.metadata.database_indexes.swap(one, other);
         // Make WATCH notice the swap, which changes the keys of both databases without giving them new versions.
         if self.space.rules >= Rules::Level2 {
             let version = self.space.journal.reserve();

@@ -16,7 +16,7 @@ pub(super) const CONTROL: &str = "control";
 
 /// A copy of a table key that can be sorted.
 #[derive(Debug, PartialEq, PartialOrd)]
-enum Place {
+enum SortKey {
     Number(f64),
     Text(Vec<u8>),
     Boolean(bool),
@@ -31,12 +31,12 @@ struct Objects<'l> {
 }
 
 impl Objects<'_> {
-    fn place(&mut self, key: &Value) -> Result<Place> {
+    fn sort_key(&mut self, key: &Value) -> Result<SortKey> {
         if matches!(
             key,
             Value::Integer(_) | Value::Number(_) | Value::String(_) | Value::Boolean(_)
         ) {
-            return Place::of(key);
+            return SortKey::of(key);
         }
         let control: Function = self.lua.named_registry_value(CONTROL)?;
         let number: u32 = control.call(("id", key))?;
@@ -46,21 +46,21 @@ impl Objects<'_> {
         };
         all.raw_set(number, key)?;
         self.all = Some(all);
-        Ok(Place::Object(number))
+        Ok(SortKey::Object(number))
     }
 
     /// As [`Objects::sort_key`], and charges for the key.
-    fn charged(&mut self, key: &Value, budget: &Budget) -> Result<Place> {
+    fn charged(&mut self, key: &Value, budget: &Budget) -> Result<SortKey> {
         charge(key, budget)?;
-        self.place(key)
+        self.sort_key(key)
     }
 
-    fn value(&self, place: Place) -> Result<Value> {
-        Ok(match place {
-            Place::Number(number) => Value::Number(number),
-            Place::Text(text) => Value::String(self.lua.create_string(text)?),
-            Place::Boolean(flag) => Value::Boolean(flag),
-            Place::Object(number) => {
+    fn value(&self, sort_key: SortKey) -> Result<Value> {
+        Ok(match sort_key {
+            SortKey::Number(number) => Value::Number(number),
+            SortKey::Text(text) => Value::String(self.lua.create_string(text)?),
+            SortKey::Boolean(flag) => Value::Boolean(flag),
+            SortKey::Object(number) => {
                 self.all.as_ref().map_or(Ok(Value::Nil), |all| all.raw_get(number))?
             }
         })
@@ -75,13 +75,13 @@ fn charge(key: &Value, budget: &Budget) -> Result<()> {
     if is_left { Ok(()) } else { Err(Error::runtime(super::BUDGET_EXHAUSTED)) }
 }
 
-impl Place {
-    fn of(key: &Value) -> Result<Place> {
+impl SortKey {
+    fn of(key: &Value) -> Result<SortKey> {
         Ok(match key {
-            Value::Integer(number) => Place::Number(*number as f64),
-            Value::Number(number) => Place::Number(*number),
-            Value::String(text) => Place::Text(text.as_bytes().to_vec()),
-            Value::Boolean(flag) => Place::Boolean(*flag),
+            Value::Integer(number) => SortKey::Number(*number as f64),
+            Value::Number(number) => SortKey::Number(*number),
+            Value::String(text) => SortKey::Text(text.as_bytes().to_vec()),
+            Value::Boolean(flag) => SortKey::Boolean(*flag),
             other => {
                 let text = format!("keys of type {} have no order", other.type_name());
                 return Err(Error::runtime(text));
@@ -89,7 +89,7 @@ impl Place {
         })
     }
 
-    fn order(&self, other: &Place) -> Ordering {
+    fn order(&self, other: &SortKey) -> Ordering {
         self.partial_cmp(other).expect("no key is NaN")
     }
 }
@@ -122,7 +122,7 @@ enum Keys<'a> {
     /// The keys with their values, at level 1. Lua has about 8000 slots for references from Rust, and each string or
     /// object here takes one.
     Pairs(Vec<(Value, Value)>),
-    Places(Vec<Place>, Objects<'a>, Copied<'a>),
+    Copies(Vec<SortKey>, Objects<'a>, Copied<'a>),
 }
 
 /// The keys of a table in order.
@@ -136,16 +136,16 @@ pub(super) fn sorted<'a>(lua: &'a Lua, table: &'a Table, budget: &'a Budget) -> 
     if !budget.is_exact {
         return Ok(Sorted { table, keys: Keys::Pairs(pairs(table, budget)?) });
     }
-    let mut places = Vec::new();
+    let mut sort_keys = Vec::new();
     let mut objects = Objects { lua, all: None };
     let mut copied = Copied { budget, bytes: 0 };
     for pair in table.pairs::<Value, Value>() {
         let key = pair?.0;
         copied.add(&key)?;
-        places.push(objects.charged(&key, budget)?);
+        sort_keys.push(objects.charged(&key, budget)?);
     }
-    places.sort_by(Place::order);
-    Ok(Sorted { table, keys: Keys::Places(places, objects, copied) })
+    sort_keys.sort_by(SortKey::order);
+    Ok(Sorted { table, keys: Keys::Copies(sort_keys, objects, copied) })
 }
 
 fn pairs(table: &Table, budget: &Budget) -> Result<Vec<(Value, Value)>> {
@@ -153,7 +153,7 @@ fn pairs(table: &Table, budget: &Budget) -> Result<Vec<(Value, Value)>> {
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
         charge(&key, budget)?;
-        all.push((Place::of(&key)?, key, value));
+        all.push((SortKey::of(&key)?, key, value));
     }
     all.sort_by(|one, other| one.0.order(&other.0));
     Ok(all.into_iter().map(|(_, key, value)| (key, value)).collect())
@@ -163,7 +163,7 @@ impl Sorted<'_> {
     pub(super) fn len(&self) -> usize {
         match &self.keys {
             Keys::Pairs(all) => all.len(),
-            Keys::Places(all, ..) => all.len(),
+            Keys::Copies(all, ..) => all.len(),
         }
     }
 
@@ -171,8 +171,8 @@ impl Sorted<'_> {
     pub(super) fn is_array(&self) -> bool {
         match &self.keys {
             Keys::Pairs(all) => all.iter().zip(1..).all(|((key, _), at)| key.as_i64() == Some(at)),
-            Keys::Places(all, ..) => {
-                all.iter().zip(1..).all(|(key, at)| *key == Place::Number(f64::from(at)))
+            Keys::Copies(all, ..) => {
+                all.iter().zip(1..).all(|(key, at)| *key == SortKey::Number(f64::from(at)))
             }
         }
     }
@@ -183,8 +183,8 @@ impl Sorted<'_> {
             // Keep all pairs until the end, as release 0.2.0 does, so that Lua runs out of references at the same
             // point.
             Keys::Pairs(all) => all.iter().try_for_each(|(key, value)| visit(key, value)),
-            Keys::Places(all, objects, _copied) => all.into_iter().try_for_each(|place| {
-                let key = objects.value(place)?;
+            Keys::Copies(all, objects, _copied) => all.into_iter().try_for_each(|sort_key| {
+                let key = objects.value(sort_key)?;
                 let value: Value = self.table.raw_get(&key)?;
                 visit(&key, &value)
             }),
@@ -195,10 +195,10 @@ impl Sorted<'_> {
     pub(super) fn into_table(self, lua: &Lua) -> Result<Table> {
         match self.keys {
             Keys::Pairs(all) => lua.create_sequence_from(all.into_iter().map(|(key, _)| key)),
-            Keys::Places(all, objects, _copied) => {
+            Keys::Copies(all, objects, _copied) => {
                 let table = lua.create_table_with_capacity(all.len(), 0)?;
-                for (at, place) in all.into_iter().enumerate() {
-                    table.raw_set(at + 1, objects.value(place)?)?;
+                for (at, sort_key) in all.into_iter().enumerate() {
+                    table.raw_set(at + 1, objects.value(sort_key)?)?;
                 }
                 Ok(table)
             }
@@ -214,22 +214,22 @@ pub(super) fn next(
     budget: &Budget,
 ) -> Result<(Value, Value)> {
     if !budget.is_exact {
-        let from = if key.is_nil() { None } else { Some(Place::of(key)?) };
+        let from = if key.is_nil() { None } else { Some(SortKey::of(key)?) };
         for (key, value) in pairs(table, budget)? {
-            if from.is_none() || Some(Place::of(&key)?) > from {
+            if from.is_none() || Some(SortKey::of(&key)?) > from {
                 return Ok((key, value));
             }
         }
         return Ok((Value::Nil, Value::Nil));
     }
     let mut objects = Objects { lua, all: None };
-    let from = if key.is_nil() { None } else { Some(objects.place(key)?) };
-    let mut next: Option<Place> = None;
+    let from = if key.is_nil() { None } else { Some(objects.sort_key(key)?) };
+    let mut next: Option<SortKey> = None;
     for pair in table.pairs::<Value, Value>() {
-        let place = objects.charged(&pair?.0, budget)?;
-        let is_after = from.as_ref().is_none_or(|from| place > *from);
-        if is_after && next.as_ref().is_none_or(|next| place < *next) {
-            next = Some(place);
+        let sort_key = objects.charged(&pair?.0, budget)?;
+        let is_after = from.as_ref().is_none_or(|from| sort_key > *from);
+        if is_after && next.as_ref().is_none_or(|next| sort_key < *next) {
+            next = Some(sort_key);
         }
     }
     let Some(next) = next else { return Ok((Value::Nil, Value::Nil)) };

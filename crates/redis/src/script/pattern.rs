@@ -23,7 +23,7 @@ pub(super) enum Capture {
     /// A range, from start to end.
     Part(usize, usize),
     /// A position.
-    Place(usize),
+    Position(usize),
 }
 
 impl Capture {
@@ -31,7 +31,7 @@ impl Capture {
     pub(super) fn len(self) -> usize {
         match self {
             Capture::Part(start, end) => end - start,
-            Capture::Place(_) => 0,
+            Capture::Position(_) => 0,
         }
     }
 }
@@ -39,7 +39,7 @@ impl Capture {
 #[derive(Clone, Copy)]
 enum Len {
     Open,
-    Place,
+    Position,
     Known(usize),
 }
 
@@ -101,7 +101,7 @@ pub(super) fn fit(
     let Some(end) = matcher.matches(start, 0)? else { return Ok(None) };
     let capture = |&(start, len): &(usize, Len)| match len {
         Len::Known(len) => Ok(Capture::Part(start, start + len)),
-        Len::Place => Ok(Capture::Place(start)),
+        Len::Position => Ok(Capture::Position(start)),
         Len::Open => Err(Failure::Malformed("unfinished capture")),
     };
     let captures: Result<Vec<Capture>, Failure> = matcher.captures.iter().map(capture).collect();
@@ -136,7 +136,7 @@ impl Matcher<'_> {
             self.step()?;
             match &self.pattern[item..] {
                 [] => return Ok(Some(at)),
-                [b'(', b')', ..] => return self.capture(at, item + 2, Len::Place),
+                [b'(', b')', ..] => return self.capture(at, item + 2, Len::Position),
                 [b'(', ..] => return self.capture(at, item + 1, Len::Open),
                 [b')', ..] => return self.end_capture(at, item + 1),
                 [b'$'] => return Ok((at == self.subject.len()).then_some(at)),
@@ -365,7 +365,7 @@ mod tests {
             find(subject.as_bytes(), pattern.as_bytes(), 0, &mut steps(100_000)).unwrap()?;
         let shown = |capture: &Capture| match capture {
             Capture::Part(start, end) => subject[*start..*end].to_owned(),
-            Capture::Place(at) => format!("@{at}"),
+            Capture::Position(at) => format!("@{at}"),
         };
         let captures: Vec<String> = found.2.iter().map(shown).collect();
         Some(format!("{} {}", &subject[found.0..found.1], captures.join(",")))

@@ -30,7 +30,7 @@ fn counted<T>(
 fn value(lua: &Lua, subject: &[u8], capture: Capture) -> Result<Value> {
     Ok(match capture {
         Capture::Part(start, end) => Value::String(lua.create_string(&subject[start..end])?),
-        Capture::Place(at) => Value::Integer(at as i64 + 1),
+        Capture::Position(at) => Value::Integer(at as i64 + 1),
     })
 }
 
@@ -216,7 +216,7 @@ fn put_text(
                 budget.builds(out.len() + capture.len())?;
                 match capture {
                     Capture::Part(start, end) => out.extend_from_slice(&subject[start..end]),
-                    Capture::Place(at) => out.extend_from_slice((at + 1).to_string().as_bytes()),
+                    Capture::Position(at) => out.extend_from_slice((at + 1).to_string().as_bytes()),
                 }
             }
             (b'%', Some(&escaped)) => {

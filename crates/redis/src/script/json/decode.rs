@@ -28,7 +28,7 @@ pub(super) fn decode(
     let first = decoder.next();
     let value = decoder.value(first)?;
     match decoder.next() {
-        Found { token: Token::End, .. } => Ok(value),
+        LocatedToken { token: Token::End, .. } => Ok(value),
         other => Err(other.unexpected("the end")),
     }
 }
@@ -49,12 +49,12 @@ enum Token {
 }
 
 /// A token with its offset; for an invalid token, the offset of the error.
-struct Found {
+struct LocatedToken {
     token: Token,
     at: usize,
 }
 
-impl Found {
+impl LocatedToken {
     fn unexpected(&self, expected: &str) -> Error {
         let name = match self.token {
             Token::ObjectBegin => "T_OBJ_BEGIN",
@@ -90,7 +90,7 @@ impl Decoder<'_> {
         self.text.get(at).copied().unwrap_or(0)
     }
 
-    fn next(&mut self) -> Found {
+    fn next(&mut self) -> LocatedToken {
         while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -105,14 +105,14 @@ impl Decoder<'_> {
             0 => (Token::End, 0),
             b'"' => {
                 return match self.string() {
-                    Ok(text) => Found { token: Token::Text(text), at },
-                    Err(error) => Found { token: Token::Invalid(error), at: self.at },
+                    Ok(text) => LocatedToken { token: Token::Text(text), at },
+                    Err(error) => LocatedToken { token: Token::Invalid(error), at: self.at },
                 };
             }
             _ => self.word(),
         };
         self.at += len;
-        Found { token, at }
+        LocatedToken { token, at }
     }
 
     /// A number or a literal, with its length.
@@ -193,7 +193,7 @@ impl Decoder<'_> {
         Some((char::from_u32(character).filter(|_| is_high)?, 12))
     }
 
-    fn value(&mut self, found: Found) -> Result<Value> {
+    fn value(&mut self, found: LocatedToken) -> Result<Value> {
         let plain = match found.token {
             Token::Text(text) => {
                 self.budget.creates(0, text.len())?;
