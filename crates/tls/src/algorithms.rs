@@ -4,27 +4,15 @@
 //! more. ring verifies keys below 2,048 bits only for PKCS #1 with SHA-256 or SHA-512. Such keys can therefore sign
 //! certificates and handshakes up to TLS 1.2, but not TLS 1.3 handshakes, which require PSS.
 
+use p521::ecdsa::signature::hazmat::PrehashVerifier;
+use p521::ecdsa::{Signature, VerifyingKey};
 use ring::{digest, signature};
 use rustls::SignatureScheme;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
 };
 use webpki::ring as known;
-
-use crate::keys::Keys;
-use crate::p521::Ecdsa;
-
-/// The cryptography provider for all TLS connections.
-pub fn provider() -> CryptoProvider {
-    #[expect(deprecated, reason = "it lacks post-quantum keys, and builds in a third of the time")]
-    let provider = rustls::crypto::ring::default_provider();
-    CryptoProvider {
-        signature_verification_algorithms: ALGORITHMS,
-        key_provider: &Keys,
-        ..provider
-    }
-}
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
@@ -105,5 +93,34 @@ impl SignatureVerificationAlgorithm for Rsa {
     ) -> Result<(), InvalidSignature> {
         let key = signature::UnparsedPublicKey::new(self.parameters, public_key);
         key.verify(message, signature).map_err(|_| InvalidSignature)
+    }
+}
+
+/// ECDSA on P-521 with a hash function.
+#[derive(Debug)]
+struct Ecdsa {
+    id: AlgorithmIdentifier,
+    digest: &'static digest::Algorithm,
+}
+
+impl SignatureVerificationAlgorithm for Ecdsa {
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        alg_id::ECDSA_P521
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.id
+    }
+
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let key = VerifyingKey::from_sec1_bytes(public_key).map_err(|_| InvalidSignature)?;
+        let signature = Signature::from_der(signature).map_err(|_| InvalidSignature)?;
+        let hash = digest::digest(self.digest, message);
+        key.verify_prehash(hash.as_ref(), &signature).map_err(|_| InvalidSignature)
     }
 }

@@ -10,7 +10,8 @@
 //! | `authorities` | verifies certificates against the trusted ones |
 //! | `certificate` | decodes certificates and revocation lists |
 //! | `keys` | private keys in all formats of OpenSSL |
-//! | `p521` | the curve P-521 |
+//! | `p521` | keys on the curve P-521 |
+//! | `provider` | combines the algorithms and the keys for rustls |
 //! | `subject` | the subject of a certificate as text |
 //! | `refusal` | the reasons for refusing a certificate |
 //! | `verifier` | implements rustls's interfaces |
@@ -20,15 +21,16 @@ mod authorities;
 mod certificate;
 mod keys;
 mod p521;
+mod provider;
 mod refusal;
 mod subject;
 mod verifier;
 
-pub use algorithms::provider;
 pub use authorities::{Authorities, Purpose};
 pub use certificate::{CertificateInfo, revoked};
 pub use keys::{KeyError, certified, elliptic_pkcs8, private_key};
 pub use p521::{P521Key, P521PublicKey};
+pub use provider::provider;
 pub use refusal::{readable, refused};
 pub use subject::subject;
 pub use verifier::{AcceptAnyServer, ServerVerifier, signature_schemes, verify_handshake};

@@ -8,10 +8,7 @@ use p521::ecdsa::{Signature, SigningKey, VerifyingKey};
 use p521::pkcs8::DecodePublicKey;
 use ring::digest;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, PrivateKeyDer,
-    SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, alg_id,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
 use rustls::sign::public_key_to_spki;
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
@@ -64,45 +61,8 @@ impl P521PublicKey {
     /// Verifies the signature of a JSON Web Token.
     pub fn verify_for_jwt(&self, message: &[u8], signature: &[u8]) -> bool {
         let signature = Signature::from_slice(signature);
-        signature.is_ok_and(|signature| self.verify(&digest::SHA512, message, &signature))
-    }
-
-    fn verify(
-        &self,
-        by: &'static digest::Algorithm,
-        message: &[u8],
-        signature: &Signature,
-    ) -> bool {
-        self.0.verify_prehash(digest::digest(by, message).as_ref(), signature).is_ok()
-    }
-}
-
-/// ECDSA on P-521 with a hash function.
-#[derive(Debug)]
-pub(crate) struct Ecdsa {
-    pub(crate) id: AlgorithmIdentifier,
-    pub(crate) digest: &'static digest::Algorithm,
-}
-
-impl SignatureVerificationAlgorithm for Ecdsa {
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        alg_id::ECDSA_P521
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.id
-    }
-
-    fn verify_signature(
-        &self,
-        public_key: &[u8],
-        message: &[u8],
-        signature: &[u8],
-    ) -> Result<(), InvalidSignature> {
-        let key = VerifyingKey::from_sec1_bytes(public_key).map_err(|_| InvalidSignature)?;
-        let signature = Signature::from_der(signature).map_err(|_| InvalidSignature)?;
-        let is_valid = P521PublicKey(key).verify(self.digest, message, &signature);
-        if is_valid { Ok(()) } else { Err(InvalidSignature) }
+        let hash = digest::digest(&digest::SHA512, message);
+        signature.is_ok_and(|signature| self.0.verify_prehash(hash.as_ref(), &signature).is_ok())
     }
 }
 
