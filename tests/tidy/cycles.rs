@@ -19,7 +19,7 @@ const KNOWN: &[&[&str]] = &[
 ];
 
 /// Packages whose files may import each other in cycles. All others may not.
-const EXEMPT: &[&str] = &["crates/ctl/src/", "crates/redis/src/", "crates/tls/src/"];
+const EXEMPT: &[&str] = &["crates/ctl/src/"];
 
 pub(crate) fn is_exempt(package: &str) -> bool {
     EXEMPT.contains(&package)

@@ -41,10 +41,9 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     // Numbers in the JSON of requests. Those in the log are decimals.
     ("crates/dynamodb/src/tape.rs", &["f64"]),
     // Looked up by key, and never iterated in a way that reaches a result.
-    ("crates/redis/src/command.rs", &["HashMap"]),
+    ("crates/redis/src/spec.rs", &["HashMap"]),
     ("crates/redis/src/commands/combine.rs", &["HashMap", "HashSet"]),
     ("crates/redis/src/commands/sets.rs", &["HashSet"]),
-    ("crates/redis/src/cost.rs", &["HashMap"]),
     ("crates/redis/src/keyspace/load.rs", &["HashMap"]),
     ("crates/redis/src/script/program.rs", &["HashMap"]),
     // Watches belong to the connections of one member.

@@ -4,7 +4,9 @@
 //! with a timestamp, executes the commands, and finishes the step. The results are replies, events, and records for the
 //! disk. This crate uses no clocks, random numbers, tasks or sockets, so every member computes the same results.
 //!
-//! - [`command`]: the table of commands. `commands`: their implementations. [`syntax`]: the syntax of their arguments.
+//! - `call`: calls a command by its name. `execute`: executes one that has been looked up.
+//! - [`command`]: the table of commands. `spec`: the types of its rows. `commands`: their implementations.
+//!   [`syntax`]: the syntax of their arguments.
 //! - [`cost`]: estimates how long commands take. [`stored`]: how much they can store.
 //! - `rules`: differences between feature levels.
 //! - `keyspace`: keys, types, expiry and records.
@@ -14,9 +16,11 @@
 //! - `geohash`: positions as numbers. [`reply`]: replies. [`resp`]: the protocol. [`number`], [`glob`]: Redis's formats
 //!   of numbers and patterns.
 
+mod call;
 pub mod command;
 mod commands;
 pub mod cost;
+mod execute;
 mod geohash;
 pub mod glob;
 mod keyspace;
@@ -27,6 +31,7 @@ pub mod resp;
 mod rules;
 mod script;
 pub mod settings;
+mod spec;
 pub mod split;
 pub mod stored;
 pub mod syntax;
@@ -35,10 +40,11 @@ pub use commands::{
     block_seconds, check_subcommand, consumer_group, find_subcommand, full_name, full_names,
     known_ids, subcommands_of, timeout_seconds,
 };
+pub use cost::defer::is_deferrable;
 pub use keyspace::metadata::DATABASES;
 pub use keyspace::{
     Candidate, Garbage, Guard, Journal, Keyspace, Loader, Notice, Order, Policy, ScriptCalls,
-    ScriptStats, View, Work, is_deferrable, unique_time_us,
+    ScriptStats, View, Work, unique_time_us,
 };
 pub use rules::Rules;
 pub use script::{SCRIPT_STACK_BYTES, declares_reads_only, has_patched_lua};

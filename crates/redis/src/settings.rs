@@ -3,14 +3,13 @@
 //! Clients set some of Redis's parameters out of habit. Those that apply to Quorate take effect. The others are stored
 //! and returned, because the behaviour that they control is always on or has no counterpart.
 
+use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;
 
-use crate::Rules;
-use crate::command::Args;
-use crate::glob;
-use crate::keyspace::{Keyspace, Work};
-use crate::keyspace::{events, evict};
+use crate::keyspace::{Keyspace, Work, events, policy};
 use crate::reply::{Answer, Error, Reply};
+use crate::spec::Args;
+use crate::{Rules, glob};
 
 /// The possible values of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +24,6 @@ enum Kind {
     /// Read-only.
     Fixed,
 }
-
-use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 
 /// Each setting with its kind and its default.
 const ALL: [(&str, Kind, &str); 39] = [
@@ -155,7 +152,7 @@ fn checked(kind: Kind, value: &str) -> Result<String, &'static str> {
             Some(classes) => Ok(events::letters(classes)),
             None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
         },
-        Policy if evict::policies().any(|policy| policy == value) => Ok(value.to_owned()),
+        Policy if policy::policies().any(|policy| policy == value) => Ok(value.to_owned()),
         Policy => Err(
             "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, \
              volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
@@ -260,7 +257,7 @@ mod tests {
         assert!(checked(Memory, "much").is_err());
         assert_eq!(checked(Policy, "allkeys-lru"), Ok("allkeys-lru".to_owned()));
         let refusal = checked(Policy, "some").unwrap_err();
-        assert!(refusal.ends_with(&evict::policies().collect::<Vec<_>>().join(", ")), "{refusal}");
+        assert!(refusal.ends_with(&policy::policies().collect::<Vec<_>>().join(", ")), "{refusal}");
         let patterns = [Bytes::from_static(b"SAVE"), Bytes::from_static(b"maxm*-p*")];
         let found = matching(&patterns, |name| (name == "save").then(|| "900 1".to_owned()));
         assert_eq!(

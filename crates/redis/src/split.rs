@@ -7,12 +7,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::command::{Args, Spec, find};
-use crate::commands::{self, is};
+use crate::command::find;
+use crate::commands;
+use crate::commands::args::count_of;
 use crate::keyspace::View;
 use crate::number::integer;
 use crate::reply::{Replies, Reply};
 use crate::rules::Rules;
+use crate::spec::{Args, Spec};
 
 /// The number of elements that one part removes or returns. That many take a few milliseconds.
 const PART_ELEMENTS: usize = 5000;
@@ -68,15 +70,6 @@ fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
         _ => return None,
     };
     is_long.then_some((spec, effect))
-}
-
-/// The requested number of elements.
-pub(crate) fn count_of(name: &str, args: Args<'_>) -> Option<i64> {
-    let count = match args {
-        [.., word, count] if name.ends_with("mpop") => is(word, "COUNT").then_some(count),
-        _ => args.get(2),
-    };
-    integer(count?).ok()
 }
 
 impl View<'_> {

@@ -6,15 +6,15 @@
 
 use bytes::Bytes;
 
-use crate::Rules;
-use crate::command::{Args, Group, Run, Spec, find, flag, sources_and_targets};
-use crate::commands::{self, is};
+use crate::command::find;
+use crate::commands::args::is;
 use crate::keyspace::View;
 use crate::keyspace::chunked::{STRING_BYTES_MAX, WHOLE_BYTES_MAX};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::list::List;
 use crate::number::integer;
-use crate::rdb;
+use crate::spec::{Args, Group, Run, Spec, flag, sources_and_targets};
+use crate::{Rules, commands, rdb};
 
 /// The allowance per record for the key and the header that the storage adds.
 pub const RECORD_OVERHEAD_BYTES: u64 = 32;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::args::is;
 use super::bits::bit_offset;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
@@ -13,8 +12,10 @@ use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "bitfield", -2, Write(bitfield), [DENYOOM], (1 1 1), "Reads, sets and increments integers of any width in a string.";
     "bitfield_ro", -2, Read(bitfield_ro), [FAST], (1 1 1), "Reads integers of any width in a string.";
 };

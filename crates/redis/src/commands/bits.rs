@@ -1,8 +1,7 @@
 //! Strings as bit arrays. Bit 0 is the most significant bit of the first byte.
 
+use super::args::is;
 use super::strings::{byte_span, part_span};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
@@ -10,8 +9,10 @@ use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "setbit", 4, Write(setbit), [DENYOOM], (1 1 1), "Sets a bit of a string.";
     "getbit", 3, Read(getbit), [FAST], (1 1 1), "Returns a bit of a string.";
     "bitcount", -2, Read(bitcount), [], (1 1 1), "Counts the set bits in a string.";

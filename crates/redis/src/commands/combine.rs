@@ -2,17 +2,18 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::args::is;
 use super::sets::{is_shorter, limit};
 use super::sorted::with_scores;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::value::{Set, Value};
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer};
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "zunion", -3, Read(zunion), [MOVABLEKEYS], (0 0 0), "Returns the union of sorted sets.";
     "zinter", -3, Read(zinter), [MOVABLEKEYS], (0 0 0), "Returns the intersection of sorted sets.";
     "zdiff", -3, Read(zdiff), [MOVABLEKEYS], (0 0 0), "Returns the difference of sorted sets.";

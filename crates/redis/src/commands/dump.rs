@@ -1,14 +1,15 @@
 //! DUMP and RESTORE: serialized keys, with which tools copy data between servers.
 
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
+use super::args::is;
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::rdb::{self, Loaded};
 use crate::reply::{Answer, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "dump", 2, Read(dump), [], (1 1 1), "Returns a key in the form that RESTORE takes.";
     "restore", -4, Write(restore), [DENYOOM], (1 1 1), "Creates a key from what DUMP returned.";
 };

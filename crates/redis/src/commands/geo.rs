@@ -2,18 +2,19 @@
 
 use bytes::Bytes;
 
+use super::args::is;
 use super::ranges::store;
 use super::sorted::{Condition, set_scores};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::geohash::{Point, Shape};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::{View, Work};
 use crate::number::{float, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "geoadd", -5, Write(geoadd), [DENYOOM], (1 1 1), "Adds members with their positions, or updates them.";
     "geodist", -4, Read(geodist), [], (1 1 1), "Returns the distance between two members.";
     "geohash", -2, Read(geohash), [], (1 1 1), "Returns the geohashes of members.";

@@ -2,20 +2,21 @@
 
 use bytes::Bytes;
 
-use super::streams::{entry_reply, first, id, last};
-use super::xgroup::xgroup;
+use super::args::is;
+use super::entries::{entry_reply, first, id, last};
+use super::xgroup::{change, notify_consumer_created, xgroup};
 use super::xread::ReadArgs;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
-use crate::keyspace::events::class;
 use crate::keyspace::group::{Consumer, Group};
-use crate::keyspace::stream::{Entry, Id, Stream};
+use crate::keyspace::stream::{Entry, Stream};
+use crate::keyspace::stream_id::Id;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "xack", -4, Write(xack), [FAST], (1 1 1), "Acknowledges entries that were delivered to a consumer.";
     "xautoclaim", -6, Write(xautoclaim), [FAST], (1 1 1), "Transfers idle pending entries to another consumer.";
     "xclaim", -6, Write(xclaim), [FAST], (1 1 1), "Transfers pending entries to another consumer.";
@@ -33,40 +34,10 @@ fn no_group(key: &[u8], group: &[u8]) -> Error {
     Error(format!("NOGROUP No such key '{key}' or consumer group '{group}'").into())
 }
 
-/// As [`no_group`], for a stream that exists.
-pub(super) fn no_group_of(key: &[u8], group: &[u8]) -> Error {
-    let key = key.escape_ascii();
-    let group = group.escape_ascii();
-    Error(format!("NOGROUP No such consumer group '{group}' for key name '{key}'").into())
-}
-
 /// The group `name` of the stream at `key`.
 fn group<'a>(view: &View<'a>, key: &[u8], name: &[u8]) -> Result<&'a Group, Error> {
     let stream = view.get::<Stream>(key)?;
     stream.and_then(|stream| stream.groups.get(name)).ok_or_else(|| no_group(key, name))
-}
-
-/// Changes an existing group.
-pub(super) fn change<R>(
-    work: &mut Work<'_>,
-    key: &[u8],
-    name: &[u8],
-    change: impl FnOnce(&mut Stream, &mut Group) -> R,
-) -> Result<R, Error> {
-    work.change(key, |stream: &mut Stream| {
-        let mut groups = std::mem::take(&mut stream.groups);
-        let group = groups.get_mut(name).expect("it was looked up");
-        let result = change(stream, group);
-        stream.groups = groups;
-        (result, true)
-    })
-}
-
-/// Publishes the event for a consumer that was created implicitly.
-pub(super) fn notify_consumer_created(work: &mut Work<'_>, key: &[u8], is_new: bool) {
-    if is_new {
-        work.notify(class::STREAM, "xgroup-createconsumer", key);
-    }
 }
 
 fn ids(rules: Rules, texts: &[Bytes]) -> Result<Vec<Id>, Error> {

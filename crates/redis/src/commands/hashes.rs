@@ -1,15 +1,16 @@
 //! Hashes: keys that hold fields with values.
 
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
+use super::args::is;
 use crate::keyspace::events::class;
 use crate::keyspace::value::Hash;
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer, sum};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "hset", -4, Write(hset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash, and returns the number of new ones.";
     "hmset", -4, Write(hmset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash.";
     "hsetnx", 4, Write(hsetnx), [DENYOOM FAST], (1 1 1), "Sets a field of a hash if it does not exist.";

@@ -2,9 +2,9 @@
 
 use std::cmp::Ordering;
 
+use super::args::is;
 use super::strings::{invalid_expire, whole_number};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
+use super::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::events::class;
 use crate::keyspace::table::Named as _;
@@ -13,8 +13,10 @@ use crate::keyspace::view::database;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "del", -2, Write(del), [], (1 -1 1), "Deletes keys.";
     "unlink", -2, Write(del), [FAST], (1 -1 1), "Deletes keys, and frees large values later.";
     "exists", -2, Read(exists), [FAST], (1 -1 1), "Returns how many of the keys exist.";
@@ -314,7 +316,7 @@ fn swapdb(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn object(view: &View<'_>, args: Args<'_>) -> Answer {
-    let part = super::find_subcommand("object", super::subcommands_of("object"), args)?;
+    let part = find_subcommand("object", subcommands_of("object"), args)?;
     if part == "help" {
         let lines = ["ENCODING <key>", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>"];
         return Ok(Reply::Array(lines.iter().map(|line| Reply::Status((*line).into())).collect()));

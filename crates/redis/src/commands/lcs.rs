@@ -1,11 +1,12 @@
 //! LCS: the longest common subsequence of two strings.
 
-use super::{Args, is};
+use super::args::is;
 use crate::keyspace::View;
 use crate::keyspace::entry::Text;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Args;
 
 /// The maximum result of [`words`]. A comparison of this size takes 128 MB of memory, and blocks the apply loop for
 /// tens of milliseconds.

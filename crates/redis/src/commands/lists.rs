@@ -5,17 +5,18 @@
 
 use bytes::Bytes;
 
+use super::args::is;
 use super::strings::span;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::list::{End, List};
 use crate::keyspace::{View, Work};
 use crate::number::{float, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "lpush", -3, Write(lpush), [DENYOOM FAST], (1 1 1), "Adds elements at the start of a list.";
     "rpush", -3, Write(rpush), [DENYOOM FAST], (1 1 1), "Adds elements at the end of a list.";
     "lpushx", -3, Write(lpushx), [DENYOOM FAST], (1 1 1), "Adds elements at the start of a list if it exists.";

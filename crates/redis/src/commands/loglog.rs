@@ -4,13 +4,13 @@
 //! the rest of such a hash, plus one; 0 if no element has selected it. The strings have Redis's format: a header of
 //! 16 bytes, then either six bits per register (dense), or run lengths of equal registers while few are used (sparse).
 
-use super::{Args, Spec, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
 use crate::reply::{Answer, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "pfadd", -2, Write(pfadd), [DENYOOM FAST], (1 1 1), "Adds elements to a HyperLogLog.";
     "pfcount", -2, Read(pfcount), [], (1 -1 1), "Returns the approximate number of distinct elements in HyperLogLogs.";
     "pfmerge", -2, Write(pfmerge), [DENYOOM], (1 -1 1), "Merges HyperLogLogs.";

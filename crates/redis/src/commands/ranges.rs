@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 
+use super::args::is;
 use super::sorted::with_scores;
 use super::strings::span;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::value::Typed;
@@ -13,8 +12,10 @@ use crate::keyspace::{View, Work};
 use crate::number::{bound, integer, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "zrange", -4, Read(zrange), [], (1 1 1), "Returns members by rank, by score or by name.";
     "zrangestore", -5, Write(zrangestore), [DENYOOM], (1 2 1), "Stores members by rank, by score or by name.";
     "zrevrange", -4, Read(zrevrange), [], (1 1 1), "Returns members by rank, in descending order of scores.";

@@ -2,8 +2,7 @@
 //!
 //! A cursor is a hash, see `keyspace/table.rs`. It never expires, and is valid on every member.
 
-use super::{Args, Spec, is, table};
-use crate::command::Run::Read;
+use super::args::is;
 use crate::glob;
 use crate::keyspace::View;
 use crate::keyspace::dict::{Dict, Part};
@@ -13,8 +12,10 @@ use crate::keyspace::value::{Hash, Set};
 use crate::number::{integer, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::Read;
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "keys", 2, Read(keys), [], (0 0 0), "Returns all keys that match a pattern. SCAN does so in steps.";
     "scan", -2, Read(scan), [], (0 0 0), "Iterates over the keys.";
     "hscan", -3, Read(hscan), [], (1 1 1), "Iterates over the fields of a hash.";

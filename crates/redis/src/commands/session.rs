@@ -1,13 +1,14 @@
 //! Commands that the connection executes. They are in the table for COMMAND and for checking the number of arguments.
 
-use super::{Args, Spec, option_value, table};
-use crate::command::Run::{Read, Session, Write};
+use super::args::{is, option_value};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::{View, Work};
 use crate::reply::{Answer, Error, Reply};
-use crate::{script, settings};
+use crate::settings;
+use crate::spec::Run::{Read, Session, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const CONNECTION: &[Spec] = table! {
+pub(crate) const CONNECTION: &[Spec] = table! {
     "hello", -1, Session, [NOSCRIPT LOADING STALE FAST NO_AUTH], (0 0 0), "Selects the protocol version, and can authenticate.";
     "auth", -2, Session, [NOSCRIPT LOADING STALE FAST NO_AUTH], (0 0 0), "Authenticates the connection.";
     "ping", -1, Session, [FAST], (0 0 0), "Checks that the server responds.";
@@ -18,7 +19,7 @@ pub(super) const CONNECTION: &[Spec] = table! {
     "client", -2, Session, [NOSCRIPT LOADING STALE], (0 0 0), "Shows and changes client connections.";
 };
 
-pub(super) const PUBSUB: &[Spec] = table! {
+pub(crate) const PUBSUB: &[Spec] = table! {
     "subscribe", -2, Session, [PUBSUB NOSCRIPT LOADING STALE], (0 0 0), "Subscribes to channels.";
     "unsubscribe", -1, Session, [PUBSUB NOSCRIPT LOADING STALE], (0 0 0), "Unsubscribes from channels.";
     "psubscribe", -2, Session, [PUBSUB NOSCRIPT LOADING STALE], (0 0 0), "Subscribes to all channels that match a pattern.";
@@ -30,15 +31,7 @@ pub(super) const PUBSUB: &[Spec] = table! {
     "pubsub", -2, Session, [PUBSUB LOADING STALE], (0 0 0), "Shows channels and their subscribers.";
 };
 
-pub(super) const SCRIPTING: &[Spec] = table! {
-    "eval", -3, Write(script::eval), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a script.";
-    "evalsha", -3, Write(script::evalsha), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a loaded script by its checksum.";
-    "eval_ro", -3, Write(script::eval), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a read-only script.";
-    "evalsha_ro", -3, Write(script::evalsha), [NOSCRIPT STALE MOVABLEKEYS], (0 0 0), "Executes a loaded read-only script by its checksum.";
-    "script", -2, Write(script::script), [NOSCRIPT], (0 0 0), "Manages loaded scripts.";
-};
-
-pub(super) const SERVER: &[Spec] = table! {
+pub(crate) const SERVER: &[Spec] = table! {
     "info", -1, Session, [LOADING STALE], (0 0 0), "Returns information about the server.";
     "command", -1, Session, [LOADING STALE], (0 0 0), "Describes the commands.";
     "config", -2, Write(settings::set), [ADMIN NOSCRIPT LOADING STALE], (0 0 0), "Reads and changes settings.";
@@ -66,7 +59,7 @@ pub(super) const SERVER: &[Spec] = table! {
     "function", -2, Session, [NOSCRIPT], (0 0 0), "Lists the functions, of which there are none.";
 };
 
-pub(super) const TRANSACTIONS: &[Spec] = table! {
+pub(crate) const TRANSACTIONS: &[Spec] = table! {
     "multi", 1, Session, [NOSCRIPT LOADING STALE FAST], (0 0 0), "Starts a transaction.";
     "exec", 1, Session, [NOSCRIPT LOADING STALE], (0 0 0), "Executes the queued commands atomically.";
     "discard", 1, Session, [NOSCRIPT LOADING STALE FAST], (0 0 0), "Discards the queued commands.";
@@ -77,14 +70,14 @@ pub(super) const TRANSACTIONS: &[Spec] = table! {
 /// PUBLISH in a transaction or script. Every member delivers the message when it applies the entry, so the number of
 /// receivers is unknown at that time.
 fn publish(work: &mut Work<'_>, args: Args<'_>) -> Answer {
-    work.publish(&args[1], &args[2], super::is(&args[0], "SPUBLISH"));
+    work.publish(&args[1], &args[2], is(&args[0], "SPUBLISH"));
     Ok(Reply::Integer(0))
 }
 
 /// MEMORY USAGE. The connection executes the other subcommands, which access no keys.
 fn memory(view: &View<'_>, args: Args<'_>) -> Answer {
     match &args[1..] {
-        [part, key, rest @ ..] if super::is(part, "USAGE") => {
+        [part, key, rest @ ..] if is(part, "USAGE") => {
             option_value(rest, "SAMPLES", view.space.rules, |_| Ok(()))?;
             let bytes = view.entry(key).map(Entry::bytes);
             Ok(bytes.map_or(Reply::Null, Reply::count))

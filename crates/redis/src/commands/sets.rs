@@ -4,10 +4,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use super::args::option_value;
 use super::hashes::{RandomCount, chosen, random_count};
 use super::lists::counted_keys;
-use super::{Args, Spec, option_value, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::value::{Set, Typed};
 use crate::keyspace::view::next_random;
@@ -15,8 +14,10 @@ use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "sadd", -3, Write(sadd), [DENYOOM FAST], (1 1 1), "Adds members to a set.";
     "srem", -3, Write(srem), [FAST], (1 1 1), "Removes members of a set.";
     "smembers", 2, Read(smembers), [], (1 1 1), "Returns all members of a set.";

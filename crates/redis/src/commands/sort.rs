@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 
+use super::args::is;
 use super::strings::span;
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
 use crate::keyspace::list::{End, List};
@@ -13,8 +12,10 @@ use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "sort", -2, Write(sort), [DENYOOM MOVABLEKEYS], (1 1 1), "Sorts the elements of a key, and can store them.";
     "sort_ro", -2, Read(sort_ro), [], (1 1 1), "Sorts the elements of a key.";
 };

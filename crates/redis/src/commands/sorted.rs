@@ -1,16 +1,17 @@
 //! Sorted sets: commands for individual members and their scores.
 
+use super::args::is;
 use super::hashes::{chosen, random_count};
 use super::lists::{counted_keys, parse_count_option, pop_count, timeout_seconds};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "zadd", -4, Write(zadd), [DENYOOM FAST], (1 1 1), "Adds members to a sorted set, or updates their scores.";
     "zincrby", 4, Write(zincrby), [DENYOOM FAST], (1 1 1), "Increments the score of a member.";
     "zrem", -3, Write(zrem), [FAST], (1 1 1), "Removes members of a sorted set.";

@@ -2,20 +2,23 @@
 
 use bytes::Bytes;
 
+use super::args::{is, option_value, unknown_subcommand};
+use super::entries::{entry_reply, first, id, last, number};
+use super::groups;
+use super::subcommands::{find_subcommand, subcommands_of};
+use super::xgroup::no_group_of;
 use super::xread::xread;
-use super::{
-    Args, Spec, find_subcommand, groups, is, option_value, subcommands_of, table, trim_at,
-    unknown_subcommand,
-};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::{Notice, class};
-use crate::keyspace::stream::{Entry, Id, Stream};
+use crate::keyspace::stream::{Entry, Stream};
+use crate::keyspace::stream_id::Id;
 use crate::keyspace::{View, Work};
-use crate::number::{c_unsigned, integer};
+use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "xadd", -5, Write(xadd), [DENYOOM FAST], (1 1 1), "Adds an entry to a stream.";
     "xdel", -3, Write(xdel), [FAST], (1 1 1), "Deletes entries of a stream.";
     "xinfo", -2, Read(xinfo), [], (2 2 1), "Describes a stream and its consumer groups.";
@@ -31,27 +34,6 @@ pub(super) const TABLE: &[Spec] = table! {
 const BLOCK_ENTRIES: usize = 100;
 /// A block ends earlier once its entries have about this many bytes.
 const BLOCK_BYTES: usize = 4096;
-
-const INVALID_ID: Error = Error::new("ERR Invalid stream ID specified as stream command argument");
-
-/// Parses the time or the sequence number of an id. At level 1, it must not have a sign.
-fn number(rules: Rules, text: &[u8]) -> Result<u64, Error> {
-    if rules >= Rules::Level2 {
-        return c_unsigned(text).ok_or(INVALID_ID);
-    }
-    let text = std::str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
-    text.and_then(|text| text.parse().ok()).ok_or(INVALID_ID)
-}
-
-/// Parses an id. `missing` is its sequence number if the argument contains only the time.
-pub(super) fn id(rules: Rules, text: &[u8], missing: u64) -> Result<Id, Error> {
-    match text.iter().position(|byte| *byte == b'-') {
-        Some(at) => {
-            Ok(Id { ms: number(rules, &text[..at])?, number: number(rules, &text[at + 1..])? })
-        }
-        None => Ok(Id { ms: number(rules, text)?, number: missing }),
-    }
-}
 
 /// Which entries are kept.
 enum Kept {
@@ -252,6 +234,22 @@ fn xadd(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::text(id.to_string()))
 }
 
+/// The position of the MAXLEN or MINID option in XADD or XTRIM.
+fn trim_at(args: Args<'_>) -> Option<usize> {
+    let mut options = args.iter().enumerate().skip(2);
+    let (at, option) = options.find(|(_, arg)| !is(arg, "NOMKSTREAM"))?;
+    (is(option, "MAXLEN") || is(option, "MINID")).then_some(at)
+}
+
+/// Whether XADD or XTRIM removes few entries: either none, or a limited number because of `~`.
+pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
+    let is_approximate = |at: usize| {
+        let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));
+        args.get(at + 1).is_some_and(|arg| &arg[..] == b"~") && !has_limit
+    };
+    matches!(name, "xadd" | "xtrim") && trim_at(args).is_none_or(is_approximate)
+}
+
 /// The number of entries that XADD or XTRIM removes.
 pub(super) fn trimmed(view: &View<'_>, args: Args<'_>) -> usize {
     let trim = trim_at(args).and_then(|at| Trim::read(&args[at..], view.space.rules).ok());
@@ -382,37 +380,6 @@ fn xlen(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::count(view.get::<Stream>(&args[1])?.map_or(0, Stream::count)))
 }
 
-pub(super) fn entry_reply(entry: Entry<'_>) -> Reply {
-    let parts = entry.parts().map(Reply::text).collect();
-    Reply::Array(vec![Reply::text(entry.id().to_string()), Reply::Array(parts)])
-}
-
-/// The first id of a range that starts with `text`.
-pub(super) fn first(rules: Rules, text: &[u8]) -> Result<Id, Error> {
-    match text {
-        b"-" => Ok(Id::default()),
-        b"+" => Ok(Id::MAX),
-        [b'(', rest @ ..] => {
-            let refusal = Error::new("ERR invalid start ID for the interval");
-            id(rules, rest, 0)?.next().ok_or(refusal)
-        }
-        _ => id(rules, text, 0),
-    }
-}
-
-/// The last id of a range that ends with `text`.
-pub(super) fn last(rules: Rules, text: &[u8]) -> Result<Id, Error> {
-    match text {
-        b"-" => Ok(Id::default()),
-        b"+" => Ok(Id::MAX),
-        [b'(', rest @ ..] => {
-            let refusal = Error::new("ERR invalid end ID for the interval");
-            id(rules, rest, u64::MAX)?.previous().ok_or(refusal)
-        }
-        _ => id(rules, text, u64::MAX),
-    }
-}
-
 fn range(view: &View<'_>, args: Args<'_>, from_end: bool) -> Answer {
     let (low, high) = if from_end { (&args[3], &args[2]) } else { (&args[2], &args[3]) };
     let low = first(view.space.rules, low)?;
@@ -453,7 +420,7 @@ fn xinfo(view: &View<'_>, args: Args<'_>) -> Answer {
         "groups" => Ok(groups::groups_of(view, stream)),
         "consumers" => {
             let group = stream.groups.get(&args[3]);
-            let group = group.ok_or_else(|| groups::no_group_of(&args[2], &args[3]))?;
+            let group = group.ok_or_else(|| no_group_of(&args[2], &args[3]))?;
             Ok(groups::consumers_of(group, view.clock_ms))
         }
         _ => stream_info(view, stream, &args[3..]),

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::{Args, Spec, is, lcs, table};
-use crate::command::Run::{Read, Write};
+use super::args::is;
+use super::lcs;
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
@@ -11,8 +11,10 @@ use crate::keyspace::{View, Work};
 use crate::number::{integer, sum};
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "get", 2, Read(get), [FAST], (1 1 1), "Returns the string at a key.";
     "set", -3, Write(set), [DENYOOM], (1 1 1), "Sets a key to a string, optionally with a time to live.";
     "setnx", 3, Write(setnx), [DENYOOM FAST], (1 1 1), "Sets a key if it does not exist.";

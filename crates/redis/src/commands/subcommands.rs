@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::{Args, is};
-use crate::command;
+use super::args::is;
 use crate::reply::Error;
+use crate::spec::Args;
 
-/// The subcommands of `command` with their arities; none if it has no subcommands.
-pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
-    match command {
-        "acl" => &[
+/// The commands that have subcommands, with the name and the arity of each subcommand.
+const SUBCOMMANDS: &[(&str, &[(&str, i32)])] = &[
+    (
+        "acl",
+        &[
             ("whoami", 2),
             ("users", 2),
             ("list", 2),
@@ -19,7 +20,10 @@ pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
             ("log", -2),
             ("help", 2),
         ],
-        "client" => &[
+    ),
+    (
+        "client",
+        &[
             ("getname", 2),
             ("getredir", 2),
             ("help", 2),
@@ -38,7 +42,10 @@ pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
             ("unpause", 2),
             ("capa", -3),
         ],
-        "command" => &[
+    ),
+    (
+        "command",
+        &[
             ("count", 2),
             ("docs", -2),
             ("getkeys", -3),
@@ -47,8 +54,11 @@ pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
             ("info", -2),
             ("list", -2),
         ],
-        "config" => &[("get", -3), ("set", -4), ("resetstat", 2), ("rewrite", 2), ("help", 2)],
-        "latency" => &[
+    ),
+    ("config", &[("get", -3), ("set", -4), ("resetstat", 2), ("rewrite", 2), ("help", 2)]),
+    (
+        "latency",
+        &[
             ("doctor", 2),
             ("graph", 3),
             ("help", 2),
@@ -57,7 +67,10 @@ pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
             ("latest", 2),
             ("reset", -2),
         ],
-        "memory" => &[
+    ),
+    (
+        "memory",
+        &[
             ("usage", -3),
             ("stats", 2),
             ("malloc-stats", 2),
@@ -65,15 +78,11 @@ pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
             ("purge", 2),
             ("help", 2),
         ],
-        _ => parts_of_keys(command),
-    }
-}
-
-/// The subcommands of commands about keys, channels and scripts.
-fn parts_of_keys(command: &str) -> &'static [(&'static str, i32)] {
-    match command {
-        "object" => &[("encoding", 3), ("freq", 3), ("help", 2), ("idletime", 3), ("refcount", 3)],
-        "pubsub" => &[
+    ),
+    ("object", &[("encoding", 3), ("freq", 3), ("help", 2), ("idletime", 3), ("refcount", 3)]),
+    (
+        "pubsub",
+        &[
             ("channels", -2),
             ("numsub", -2),
             ("numpat", 2),
@@ -81,11 +90,15 @@ fn parts_of_keys(command: &str) -> &'static [(&'static str, i32)] {
             ("shardnumsub", -2),
             ("help", 2),
         ],
-        "script" => {
-            &[("load", 3), ("exists", -3), ("flush", -2), ("kill", 2), ("debug", 3), ("help", 2)]
-        }
-        "slowlog" => &[("get", -2), ("len", 2), ("reset", 2), ("help", 2)],
-        "xgroup" => &[
+    ),
+    (
+        "script",
+        &[("load", 3), ("exists", -3), ("flush", -2), ("kill", 2), ("debug", 3), ("help", 2)],
+    ),
+    ("slowlog", &[("get", -2), ("len", 2), ("reset", 2), ("help", 2)]),
+    (
+        "xgroup",
+        &[
             ("create", -5),
             ("setid", -5),
             ("destroy", 4),
@@ -93,9 +106,16 @@ fn parts_of_keys(command: &str) -> &'static [(&'static str, i32)] {
             ("delconsumer", 5),
             ("help", 2),
         ],
-        "xinfo" => &[("stream", -3), ("groups", 3), ("consumers", 4), ("help", 2)],
-        _ => &[],
-    }
+    ),
+    ("xinfo", &[("stream", -3), ("groups", 3), ("consumers", 4), ("help", 2)]),
+];
+
+/// The subcommands of `command` with their arities; none if it has no subcommands.
+pub fn subcommands_of(command: &str) -> &'static [(&'static str, i32)] {
+    SUBCOMMANDS
+        .iter()
+        .find(|(name, _)| *name == command)
+        .map_or(&[], |(_, subcommands)| subcommands)
 }
 
 /// The subcommand that `args` call. `subcommands` contains the names and arities of the subcommands.
@@ -128,7 +148,7 @@ static FULL_NAMES: LazyLock<BTreeMap<&'static str, Vec<String>>> = LazyLock::new
             .map(|(subcommand, _)| format!("{command}|{subcommand}"))
             .collect()
     };
-    command::all().map(|(spec, _)| (spec.name, full(spec.name))).collect()
+    SUBCOMMANDS.iter().map(|(command, _)| (*command, full(command))).collect()
 });
 
 /// The full names of all subcommands, such as `client|list`.

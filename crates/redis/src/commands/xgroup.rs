@@ -1,14 +1,16 @@
 //! XGROUP, which creates, changes and deletes the consumer groups of a stream.
 
-use super::groups::{change, no_group_of, notify_consumer_created};
-use super::streams::id;
-use super::{Args, find_subcommand, is, subcommands_of, unknown_subcommand};
+use super::args::{is, unknown_subcommand};
+use super::entries::id;
+use super::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::Work;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::group::Group;
-use crate::keyspace::stream::{Id, Stream};
+use crate::keyspace::stream::Stream;
+use crate::keyspace::stream_id::Id;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::spec::Args;
 
 /// The options of XGROUP after the id.
 struct GroupOptions {
@@ -120,4 +122,34 @@ fn create_consumer(work: &mut Work<'_>, key: &[u8], group: &[u8], name: &[u8]) -
     }
     notify_consumer_created(work, key, !is_known);
     Ok(Reply::Integer(i64::from(!is_known)))
+}
+
+/// The error for a missing group of a stream that exists.
+pub(super) fn no_group_of(key: &[u8], group: &[u8]) -> Error {
+    let key = key.escape_ascii();
+    let group = group.escape_ascii();
+    Error(format!("NOGROUP No such consumer group '{group}' for key name '{key}'").into())
+}
+
+/// Changes an existing group.
+pub(super) fn change<R>(
+    work: &mut Work<'_>,
+    key: &[u8],
+    name: &[u8],
+    change: impl FnOnce(&mut Stream, &mut Group) -> R,
+) -> Result<R, Error> {
+    work.change(key, |stream: &mut Stream| {
+        let mut groups = std::mem::take(&mut stream.groups);
+        let group = groups.get_mut(name).expect("it was looked up");
+        let result = change(stream, group);
+        stream.groups = groups;
+        (result, true)
+    })
+}
+
+/// Publishes the event for a consumer that was created implicitly.
+pub(super) fn notify_consumer_created(work: &mut Work<'_>, key: &[u8], is_new: bool) {
+    if is_new {
+        work.notify(class::STREAM, "xgroup-createconsumer", key);
+    }
 }

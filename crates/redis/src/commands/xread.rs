@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 
-use super::streams::{entry_reply, id};
-use super::{Args, is};
+use super::args::is;
+use super::entries::{entry_reply, id};
 use crate::keyspace::View;
-use crate::keyspace::stream::{Id, Stream};
+use crate::keyspace::stream::Stream;
+use crate::keyspace::stream_id::Id;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Args;
 
 /// The parsed arguments of XREAD and XREADGROUP.
 pub(super) struct ReadArgs<'a> {

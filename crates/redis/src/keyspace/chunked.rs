@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use super::Data;
 use super::frames::{Frames, Undoable};
 use super::journal::{self, Journal, put_number, take_number};
 use super::table::RecordLocation;
+use crate::reply::Data;
 
 /// The maximum length of a string. Redis allows 512 MiB, but here each member also writes the commands to its log.
 pub(crate) const STRING_BYTES_MAX: usize = 64 * 1024 * 1024;

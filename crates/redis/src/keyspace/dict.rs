@@ -5,10 +5,10 @@
 //! map never becomes small again, because the order of fields must be the same on a member that has loaded them from
 //! its disk.
 
-use super::Data;
 use super::frames::{Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
 use super::table::{self, Item, RecordLocation, Table};
+use crate::reply::Data;
 
 /// The maximum number of fields of a small map.
 const SMALL_FIELDS: usize = 128;

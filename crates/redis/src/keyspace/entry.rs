@@ -6,12 +6,11 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::Data;
 use super::chunked::Chunked;
 use super::journal::{kind, number_len, put_bytes, put_number, take_bytes, take_number};
 use super::table::{Item, Named};
 use super::value::Value;
-use crate::reply::Reply;
+use crate::reply::{Data, Reply};
 
 /// The maximum length of a short string's record. Longer strings are shared with replies instead of copied.
 const SHORT_RECORD_BYTES: usize = 1024;

@@ -1,7 +1,6 @@
 //! Events for other connections: keys that blocked clients wait for, and messages.
 
-use super::metadata::SCRIPTS;
-use super::{Data, Keyspace};
+use crate::reply::Data;
 
 /// An event that a log entry causes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,34 +81,6 @@ pub(crate) fn letters(classes: u32) -> String {
         .iter()
         .filter(|(_, class)| classes & class != 0 && !(has_all && class::ALL & class != 0));
     has_all.then_some('A').into_iter().chain(rest.map(|(letter, _)| *letter)).collect()
-}
-
-impl Keyspace {
-    /// The messages of a keyspace notification in database `number`; empty if its class is not enabled.
-    pub(super) fn notification(
-        &self,
-        number: usize,
-        class: u32,
-        event: &str,
-        name: &[u8],
-    ) -> Vec<Notice> {
-        if self.events & class == 0 || number == SCRIPTS {
-            return Vec::new();
-        }
-        let message = |kind: &str, of: &[u8], payload: &[u8]| Notice::Message {
-            channel: Data::from([format!("__{kind}@{number}__:").as_bytes(), of].concat()),
-            is_sharded: false,
-            payload: Data::from(payload),
-        };
-        let mut messages = Vec::new();
-        if self.events & class::KEYSPACE != 0 {
-            messages.push(message("keyspace", name, event.as_bytes()));
-        }
-        if self.events & class::KEYEVENT != 0 {
-            messages.push(message("keyevent", event.as_bytes(), name));
-        }
-        messages
-    }
 }
 
 #[cfg(test)]

@@ -7,57 +7,19 @@
 
 use bytes::Bytes;
 
+use super::Keyspace;
+use super::database::Database;
+use super::entry::Entry;
 use super::events::class;
 use super::metadata::DATABASES;
+use super::policy::{Order, Policy};
 use super::table::Named as _;
 use super::work::Work;
-use super::{Database, Entry, Keyspace};
 
 /// The maximum number of keys that one command evicts.
 const REMOVED_FOR_ROOM_MAX: usize = 10_000;
 /// The maximum number of keys to examine when looking for one with an expiry.
 const LOOKED_AT_FOR_ONE: usize = 16;
-
-/// The order in which keys are evicted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
-    /// Least recently used keys first.
-    Recent,
-    /// Least frequently used keys first.
-    Frequent,
-    /// Random keys.
-    Random,
-    /// Keys with the earliest expiry first.
-    Deadline,
-}
-
-/// An eviction policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
-    /// The order of eviction.
-    pub order: Order,
-    /// Whether only keys with an expiry are evicted.
-    pub volatile_only: bool,
-    /// The number of keys that are compared for each evicted key.
-    pub samples: usize,
-}
-
-/// The policies in Redis's order. `None` evicts nothing.
-const POLICIES: [(&str, Option<(Order, bool)>); 8] = [
-    ("volatile-lru", Some((Order::Recent, true))),
-    ("volatile-lfu", Some((Order::Frequent, true))),
-    ("volatile-random", Some((Order::Random, true))),
-    ("volatile-ttl", Some((Order::Deadline, true))),
-    ("allkeys-lru", Some((Order::Recent, false))),
-    ("allkeys-lfu", Some((Order::Frequent, false))),
-    ("allkeys-random", Some((Order::Random, false))),
-    ("noeviction", None),
-];
-
-/// The names of all policies.
-pub(crate) fn policies() -> impl Iterator<Item = &'static str> {
-    POLICIES.iter().map(|(name, _)| *name)
-}
 
 /// A key that may be evicted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,20 +46,6 @@ impl Keyspace {
     pub(crate) fn is_overfull(&self) -> bool {
         let bytes_max = self.bytes_max();
         self.bytes() as u64 > bytes_max.saturating_add(bytes_max / 8)
-    }
-
-    /// The policy in the settings; `None` evicts nothing.
-    pub(super) fn policy_of(&self) -> Option<Policy> {
-        let name = self.setting("maxmemory-policy")?;
-        let (_, policy) = POLICIES.iter().find(|(known, _)| *known == name)?;
-        let (order, volatile_only) = (*policy)?;
-        let samples = self.setting("maxmemory-samples").and_then(|samples| samples.parse().ok());
-        Some(Policy { order, volatile_only, samples: samples.unwrap_or(5).clamp(1, 64) })
-    }
-
-    /// The policy when memory is full; `None` if commands that need memory are refused instead.
-    pub fn policy(&self) -> Option<Policy> {
-        self.policy
     }
 
     /// The number of evicted keys since the keyspace was loaded.

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Data;
 use super::dict::{Dict, Part};
 use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
-use super::stream::Id;
+use super::stream_id::Id;
 use super::table::RecordLocation;
+use crate::reply::Data;
 
 /// The approximate memory of a pending entry besides its slot in the [`Dict`].
 const PENDING_BYTES: usize = 64;

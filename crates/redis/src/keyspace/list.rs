@@ -10,11 +10,11 @@
 
 use std::collections::VecDeque;
 
-use super::Data;
 use super::frames::{Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, put_number, take_bytes, take_number};
 use super::table::RecordLocation;
 use crate::Rules;
+use crate::reply::Data;
 
 /// The maximum number of elements in a row.
 const ROW_ELEMENTS: usize = 128;

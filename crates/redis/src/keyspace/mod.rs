@@ -7,21 +7,36 @@
 //! The same calls give the same keyspace, replies and records on every member: the time and the seed for random numbers
 //! are arguments. A key is gone once the keyspace's clock has passed its expiry, even before it is removed.
 //!
-//! - `entry`: a key with its value. `table`: names in the order of their hashes. `dict`, `list`, `sorted`, `ranks`,
-//!   `stream`: values with several elements. `chunked`: long strings.
-//! - `misses`: the event for reads of missing keys. `evict`: eviction when memory is full.
-//! - `value`: the types. `view`: reading. `work`: changing. `events`: events for other connections.
-//! - `transaction`: MULTI. `undo`, `frames`: savepoints. `steps`: the budget of a log entry.
-//! - `times`: when keys were written. `removals`: the versions of removed keys.
-//! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases. `load`: loading a keyspace
-//!   from its records. `trace`: commands for INFO, MONITOR and SLOWLOG.
+//! This file has the state of the [`Keyspace`]. These files contain its parts:
+//!
+//! - `database`: the keys of a database. `table`: names in the order of their hashes. `entry`: a key with its value.
+//! - `value`: the types. `chunked`: long strings. `dict`, `list`, `sorted`, `ranks`, `stream`, `stream_id`, `group`:
+//!   values with several elements.
+//! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases.
+//! - `policy`: eviction policies. `events`: events for other connections.
+//! - `trace`: commands for INFO, MONITOR and SLOWLOG.
+//! - `undo_log`, `frames`: earlier states. `times`: when keys were written. `removals`: the versions of removed keys.
+//!
+//! These files operate on it:
+//!
+//! - `log_entry`: begins and finishes log entries. `view`: reading. `work`: changing. `evict`: eviction.
+//! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: controls the trace.
+//! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
-
-use quorate_data_model::Slot;
+use crate::Rules;
+use crate::reply::{Data, Error};
+use crate::script::Programs;
+use database::Database;
+use entry::Entry;
+use events::class;
+use metadata::{Metadata, SCRIPTS, STORED_DATABASES};
+use removals::Removals;
+use times::Times;
+use trace::Trace;
+use undo_log::UndoLog;
 
 pub(crate) mod chunked;
+pub(crate) mod database;
 pub(crate) mod dict;
 pub(crate) mod entry;
 pub(crate) mod events;
@@ -31,112 +46,41 @@ pub(crate) mod group;
 pub(crate) mod journal;
 pub(crate) mod list;
 mod load;
+mod log_entry;
 pub(crate) mod metadata;
-mod misses;
 mod model;
+pub(crate) mod policy;
 pub(crate) mod ranks;
+mod recording;
 mod removals;
 pub(crate) mod sorted;
-mod steps;
+pub(crate) mod steps;
 pub(crate) mod stream;
+pub(crate) mod stream_id;
 pub(crate) mod table;
 mod times;
 mod trace;
 mod transaction;
 mod undo;
+mod undo_log;
 pub(crate) mod value;
 pub(crate) mod view;
 pub(crate) mod work;
 
+pub use database::Garbage;
 pub use events::Notice;
-pub use evict::{Candidate, Order, Policy};
+pub use evict::Candidate;
 pub use journal::Journal;
 pub use load::Loader;
-pub use steps::is_deferrable;
+pub use policy::{Order, Policy};
 pub use trace::{ScriptCalls, ScriptStats};
 pub use view::View;
 pub use work::{Guard, Work, unique_time_us};
-
-use crate::Rules;
-use crate::reply::Data;
-use crate::script::Programs;
-use entry::{Entry, put_record_head};
-use journal::kind;
-use metadata::{Metadata, STORED_DATABASES};
-use removals::Removals;
-use steps::Steps;
-use table::{Named as _, Table};
-use times::Times;
-use trace::Trace;
-use transaction::Transaction;
-use undo::UndoLog;
-use value::Value;
-
-/// The maximum number of expired keys that [`Keyspace::expire`] removes.
-const EXPIRED_AT_ONCE: usize = 200;
-/// The maximum number of expired keys that are removed at the start of a log entry. It is lower, because clients are
-/// waiting.
-const EXPIRED_PER_ENTRY_MAX: usize = 16;
 
 /// The first slot at feature level 2, far above all slots that level 1 can have used. At level 1, SMOVE could leave
 /// members with different slots, and random choices and versions depend on slots. Level 2 begins at a common slot, so
 /// that members agree again.
 const FIRST_SLOT: u64 = 1 << 48;
-
-/// The keys of a database.
-#[derive(Debug)]
-pub(crate) struct Database {
-    pub(crate) table: Table<Entry>,
-    /// The expiry times, with the hashes of their keys.
-    pub(crate) deadlines: BTreeSet<(u64, u64)>,
-    pub(crate) bytes: usize,
-}
-
-impl Default for Database {
-    fn default() -> Self {
-        Database { table: Table::new(), deadlines: BTreeSet::new(), bytes: 0 }
-    }
-}
-
-/// Deleted data that still takes memory and disk space.
-#[derive(Debug)]
-pub enum Garbage {
-    /// A collection.
-    #[doc(hidden)]
-    Value(#[expect(private_interfaces, reason = "only records() looks inside")] Value),
-    /// All keys of a flushed database.
-    #[doc(hidden)]
-    Database(usize, #[expect(private_interfaces, reason = "as above")] Table<Entry>),
-}
-
-impl Garbage {
-    /// Frees the memory, and returns the records that can be removed. This may take long.
-    pub fn records(self) -> Vec<(Slot, u32)> {
-        let mut records = Vec::new();
-        let mut add = |slot: u64, len| records.push((Slot { main: slot, sub: 0 }, len));
-        match self {
-            Garbage::Value(value) => {
-                value
-                    .record_locations()
-                    .into_iter()
-                    .for_each(|location| add(location.slot, location.len));
-            }
-            Garbage::Database(_, mut table) => {
-                while let Some((items, _)) = table.take_apart() {
-                    for item in items {
-                        add(item.it.version, item.it.record_len());
-                        let record_locations =
-                            item.it.value().map_or(Vec::new(), Value::record_locations);
-                        record_locations
-                            .into_iter()
-                            .for_each(|location| add(location.slot, location.len));
-                    }
-                }
-            }
-        }
-        records
-    }
-}
 
 /// How much a log entry has changed so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,6 +88,26 @@ pub(crate) struct ChangeCounts {
     next_slot: u64,
     touched: usize,
     notices: usize,
+}
+
+/// The steps that a log entry or a transaction has used.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Steps {
+    /// For executing scripts.
+    scripts: u64,
+    /// For other commands, and for preparing scripts.
+    commands: u64,
+}
+
+/// A transaction, which began below the memory limit and may exceed it slightly.
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    /// The result of [`Keyspace::changes`] before its first command.
+    changes: ChangeCounts,
+    /// From level 3 on: the steps that its commands have used.
+    steps: Steps,
+    /// The limit that it has reached.
+    refusal: Option<Error>,
 }
 
 /// The keys of all databases.
@@ -230,13 +194,20 @@ impl Keyspace {
     /// Caches settings that commands need frequently.
     pub(crate) fn cache_settings(&mut self) {
         self.events = self.setting("notify-keyspace-events").and_then(events::classes).unwrap_or(0);
-        self.policy = self.policy_of();
+        let samples = self.setting("maxmemory-samples");
+        self.policy =
+            self.setting("maxmemory-policy").and_then(|name| Policy::parse(name, samples));
     }
 
     /// Sets the rules for commands from now on. The caller derives them from the log, so that they change at the same
     /// log entry on all members.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
+    }
+
+    /// The policy when memory is full; `None` if commands that need memory are refused instead.
+    pub fn policy(&self) -> Option<Policy> {
+        self.policy
     }
 
     /// The rules for commands.
@@ -272,26 +243,6 @@ impl Keyspace {
         self.metadata == Metadata::default()
     }
 
-    /// Begins a log entry at `cluster_ms` on the cluster's clock. `seed` is used if the keyspace has none yet. With
-    /// `keeps_removed`, outdated records may be kept for a while, see [`Journal`].
-    pub fn begin(&mut self, cluster_ms: u64, seed: u64, keeps_removed: bool) {
-        if self.metadata.seed == 0 {
-            self.metadata.seed = seed.max(1);
-        }
-        if self.rules >= Rules::Level2 {
-            self.metadata.next_slot = self.metadata.next_slot.max(FIRST_SLOT);
-        }
-        self.now_ms = cluster_ms + self.metadata.ahead_ms;
-        self.times.note(self.metadata.next_slot, self.now_ms);
-        self.random = self.metadata.seed ^ self.now_ms ^ self.metadata.next_slot.rotate_left(32);
-        self.journal =
-            Journal { next_slot: self.metadata.next_slot, keeps_removed, ..Journal::default() };
-        self.begun_slot = self.metadata.next_slot;
-        self.steps = Steps::default();
-        self.trace.begin();
-        self.expire_some(EXPIRED_PER_ENTRY_MAX);
-    }
-
     /// Counts the changes of this log entry. The result differs after every change.
     pub(crate) fn changes(&self) -> ChangeCounts {
         ChangeCounts {
@@ -302,130 +253,30 @@ impl Keyspace {
         }
     }
 
-    /// Removes a batch of expired keys.
-    pub fn expire(&mut self) {
-        self.expire_some(EXPIRED_AT_ONCE);
-    }
-
-    fn expire_some(&mut self, mut left: usize) {
-        for number in 0..STORED_DATABASES {
-            while left > 0
-                && let Some(&(deadline_ms, hash)) = self.database(number).deadlines.first()
-                && deadline_ms < self.now_ms
-            {
-                let (mut found, _) = self.database(number).table.scan(hash, 1);
-                found.retain(|item| item.it.deadline_ms() == deadline_ms);
-                let names: Vec<Box<[u8]>> =
-                    found.iter().map(|item| item.it.name().into()).collect();
-                assert!(!names.is_empty(), "a deadline belongs to a key");
-                let mut work = self.work(number);
-                names.iter().for_each(|name| work.expire(name));
-                left = left.saturating_sub(names.len());
-            }
+    /// The messages of a keyspace notification in database `number`; empty if its class is not enabled.
+    pub(crate) fn notification(
+        &self,
+        number: usize,
+        class: u32,
+        event: &str,
+        name: &[u8],
+    ) -> Vec<Notice> {
+        if self.events & class == 0 || number == SCRIPTS {
+            return Vec::new();
         }
-    }
-
-    /// The number of expired keys that were removed since the keyspace was loaded.
-    pub fn expired(&self) -> u64 {
-        self.expired
-    }
-
-    /// Whether expired keys are waiting to be removed at `cluster_ms`.
-    pub fn has_expired(&self, cluster_ms: u64) -> bool {
-        let now_ms = cluster_ms + self.metadata.ahead_ms;
-        let first =
-            |database: &Database| database.deadlines.first().map(|(deadline_ms, _)| *deadline_ms);
-        self.databases.iter().filter_map(first).any(|deadline_ms| deadline_ms < now_ms)
-    }
-
-    /// Database `number`, for changes.
-    pub fn work(&mut self, number: usize) -> Work<'_> {
-        Work { space: self, number, guard: None }
-    }
-
-    /// As [`Keyspace::work`], with a check of the permissions of scripts.
-    pub fn guarded_work<'a>(&'a mut self, number: usize, guard: Guard<'a>) -> Work<'a> {
-        Work { space: self, number, guard: Some(guard) }
-    }
-
-    /// Database `number`, read-only, for a reader whose copy of the cluster's clock shows `clock_ms`.
-    pub fn view(&self, number: usize, state_ms: u64, clock_ms: u64, random: u64) -> View<'_> {
-        let ahead_ms = self.metadata.ahead_ms;
-        View {
-            space: self,
-            number,
-            now_ms: state_ms + ahead_ms,
-            clock_ms: clock_ms.max(state_ms) + ahead_ms,
-            random: Cell::new(random),
-            is_late: Cell::new(false),
-            is_replicated: false,
-            reads: Cell::new(0),
+        let message = |kind: &str, of: &[u8], payload: &[u8]| Notice::Message {
+            channel: Data::from([format!("__{kind}@{number}__:").as_bytes(), of].concat()),
+            is_sharded: false,
+            payload: Data::from(payload),
+        };
+        let mut messages = Vec::new();
+        if self.events & class::KEYSPACE != 0 {
+            messages.push(message("keyspace", name, event.as_bytes()));
         }
-    }
-
-    /// Database `number`, read-only, as the commands of the current log entry see it.
-    fn view_at_entry(&self, number: usize) -> View<'_> {
-        View {
-            space: self,
-            number,
-            now_ms: self.now_ms,
-            clock_ms: self.now_ms,
-            random: Cell::new(self.random ^ self.metadata.next_slot),
-            is_late: Cell::new(false),
-            is_replicated: true,
-            reads: Cell::new(0),
+        if self.events & class::KEYEVENT != 0 {
+            messages.push(message("keyevent", event.as_bytes(), name));
         }
-    }
-
-    /// Finishes a log entry, and returns its changes on disk and its events.
-    pub fn finish(&mut self) -> (Journal, Vec<Notice>) {
-        self.journal.close_gaps();
-        self.journal.rules = self.rules;
-        let mut touched = std::mem::take(&mut self.touched);
-        if touched.len() > 1 {
-            touched.sort_unstable();
-            touched.dedup();
-        }
-        if !touched.is_empty() {
-            // Reserve a slot, because deletion marks use sub-slots of the last reserved one, which must belong to this
-            // log entry.
-            self.journal.reserve();
-        }
-        for (database_index, name) in touched {
-            let hash = self.hash(&name);
-            let journal = &mut self.journal;
-            match self.databases[usize::from(database_index)].table.get_mut(hash, &name) {
-                Some(entry) => {
-                    let version = entry.version;
-                    let deadline_ms = entry.deadline_ms();
-                    // The record of a short string has already been added.
-                    let Some(value) = entry.value_mut() else { continue };
-                    let mut record = Vec::new();
-                    put_record_head(&mut record, value.kind(), database_index, deadline_ms, &name);
-                    value.save(journal, &mut record);
-                    journal.add_at(version, record);
-                }
-                None => journal.ended(|| {
-                    let mut record = Vec::new();
-                    put_record_head(&mut record, kind::NO_KEY, database_index, 0, &name);
-                    record
-                }),
-            }
-        }
-        self.metadata.next_slot = self.journal.next_slot;
-        self.begun_slot = self.metadata.next_slot;
-        if self.rules >= Rules::Level2 {
-            // Leave deletion marks, which have a sub-slot, out of the checksum: they exist only on members that are
-            // keeping outdated records.
-            let shared = self.journal.added.iter().filter(|(slot, _)| slot.sub == 0);
-            self.metadata.sum = shared.fold(self.metadata.sum, |sum, (slot, record)| {
-                let sum = crc32c::crc32c_append(sum, &slot.main.to_be_bytes());
-                let parts = journal::compared(record).expect("it was just written");
-                parts.into_iter().fold(sum, crc32c::crc32c_append)
-            });
-        }
-        self.missed = 0;
-        (std::mem::take(&mut self.journal), std::mem::take(&mut self.notices))
+        messages
     }
 
     /// Returns the deleted data that still takes memory, to be freed on another thread.

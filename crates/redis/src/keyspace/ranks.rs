@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use super::Data;
+use crate::reply::Data;
 
 /// A row with more members is split.
 const ROW_MEMBERS: usize = 256;

@@ -1,11 +1,11 @@
 //! Sorted sets: members by name, and in the order of their scores.
 
-use super::Data;
 use super::dict::Dict;
 use super::frames::Undoable;
 use super::journal::Journal;
 use super::ranks::Ranks;
 use super::table::RecordLocation;
+use crate::reply::Data;
 
 /// Members, each with a score.
 #[derive(Debug, Clone)]

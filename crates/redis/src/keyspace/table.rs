@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use siphasher::sip::SipHasher13;
 
-use super::Data;
 use super::frames::{Exchanged, Frames};
+use crate::reply::Data;
 
 /// The number of bits in a hash. Even clients that store numbers as floating point can represent a cursor of this size
 /// exactly.

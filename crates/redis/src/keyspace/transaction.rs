@@ -1,35 +1,17 @@
 //! Transactions, whose commands are executed completely or not at all.
 
-use bytes::Bytes;
-
-use super::steps::Steps;
-use super::{ChangeCounts, Keyspace};
+use super::{Keyspace, Steps, Transaction};
 use crate::Rules;
-use crate::command::needs_memory;
 use crate::reply::Error;
 
-/// A transaction, which began below the memory limit and may exceed it slightly.
-#[derive(Debug)]
-pub(crate) struct Transaction {
-    /// The result of [`Keyspace::changes`] before its first command.
-    changes: ChangeCounts,
-    /// From level 3 on: the steps that its commands have used.
-    pub(super) steps: Steps,
-    /// The limit that it has reached.
-    refusal: Option<Error>,
-}
-
 impl Keyspace {
-    /// Begins a transaction with these commands. Unless this fails, [`Keyspace::end_transaction`] has to follow.
+    /// Begins a transaction. Unless this fails, [`Keyspace::end_transaction`] has to follow.
     ///
     /// # Errors
-    /// If one of them needs memory, and the memory limit is reached.
-    pub fn begin_transaction<'c>(
-        &mut self,
-        commands: impl IntoIterator<Item = &'c [Bytes]>,
-    ) -> Result<(), Error> {
+    /// If `needs_memory` is set, and the memory limit is reached.
+    pub(crate) fn open_transaction(&mut self, needs_memory: bool) -> Result<(), Error> {
         self.save();
-        if commands.into_iter().any(needs_memory) {
+        if needs_memory {
             self.work(0).make_room();
             if self.is_out_of_memory {
                 self.release();

@@ -1,6 +1,5 @@
 //! The values of keys: Redis's types, and their format in the records.
 
-use super::Data;
 use super::chunked::Chunked;
 use super::dict::Dict;
 use super::frames::Undoable;
@@ -10,6 +9,7 @@ use super::list::List;
 use super::sorted::Sorted;
 use super::stream::Stream;
 use super::table::RecordLocation;
+use crate::reply::Data;
 
 /// A value with more elements is freed later, on another thread.
 const TAKEN_APART_AT_ONCE: usize = 256;

@@ -2,15 +2,14 @@
 
 use std::cell::Cell;
 
-use bytes::Bytes;
-
+use super::Keyspace;
+use super::database::Database;
 use super::entry::{Entry, Text};
 use super::metadata::{DATABASES, SCRIPTS};
+use super::policy::Order;
 use super::value::{Typed, Value};
-use super::{Data, Database, Keyspace, Order};
-use crate::Rules;
-use crate::number;
-use crate::reply::{Error, Reply};
+use crate::reply::{Data, Error};
+use crate::{Rules, number};
 
 /// A database at a point in time.
 #[derive(Debug, Clone)]
@@ -29,6 +28,37 @@ pub struct View<'a> {
     pub(crate) is_replicated: bool,
     /// For OBJECT FREQ: how often this member has recently read the key; 0 for replicated commands.
     pub(crate) reads: Cell<u32>,
+}
+
+impl Keyspace {
+    /// Database `number`, read-only, for a reader whose copy of the cluster's clock shows `clock_ms`.
+    pub fn view(&self, number: usize, state_ms: u64, clock_ms: u64, random: u64) -> View<'_> {
+        let ahead_ms = self.metadata.ahead_ms;
+        View {
+            space: self,
+            number,
+            now_ms: state_ms + ahead_ms,
+            clock_ms: clock_ms.max(state_ms) + ahead_ms,
+            random: Cell::new(random),
+            is_late: Cell::new(false),
+            is_replicated: false,
+            reads: Cell::new(0),
+        }
+    }
+
+    /// Database `number`, read-only, as the commands of the current log entry see it.
+    pub(crate) fn view_at_entry(&self, number: usize) -> View<'_> {
+        View {
+            space: self,
+            number,
+            now_ms: self.now_ms,
+            clock_ms: self.now_ms,
+            random: Cell::new(self.random ^ self.metadata.next_slot),
+            is_late: Cell::new(false),
+            is_replicated: true,
+            reads: Cell::new(0),
+        }
+    }
 }
 
 impl<'a> View<'a> {
@@ -50,15 +80,6 @@ impl<'a> View<'a> {
     /// Another database at the same point in time.
     pub fn of(&self, number: usize) -> View<'a> {
         View { number, ..self.clone() }
-    }
-
-    /// Executes a read-only command in another database at the same point in time.
-    pub fn call_in(&self, number: usize, arguments: &[Bytes]) -> Reply {
-        let there = self.of(number);
-        let reply = there.call(arguments);
-        self.random.set(there.random.get());
-        self.is_late.set(self.is_late.get() || there.is_late.get());
-        reply
     }
 
     /// The entry of `name`, unless it has expired.
@@ -169,8 +190,11 @@ pub(crate) fn database(text: &[u8], refusal: Error) -> Result<usize, Error> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::Loader;
+    use crate::reply::Reply;
 
     fn words(text: &str) -> Vec<Bytes> {
         text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()

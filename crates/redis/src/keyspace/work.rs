@@ -8,14 +8,15 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::Keyspace;
 use super::chunked::{Chunked, WHOLE_BYTES_MAX};
+use super::database::Database;
 use super::entry::{Entry, Text};
 use super::events::{Notice, class};
 use super::metadata::SCRIPTS;
 use super::table::{Named as _, RecordLocation};
 use super::value::{Typed, Value};
 use super::view::{View, next_random};
-use super::{Database, Keyspace};
 use crate::Rules;
 use crate::reply::Error;
 
@@ -48,6 +49,18 @@ pub fn unique_time_us(now_us: u64, last_us: u64) -> u64 {
     let next_us = last_us + 1;
     let is_ahead = next_us > now_us && next_us < now_us + AHEAD_MAX_US;
     if is_ahead { next_us } else { now_us }
+}
+
+impl Keyspace {
+    /// Database `number`, for changes.
+    pub fn work(&mut self, number: usize) -> Work<'_> {
+        Work { space: self, number, guard: None }
+    }
+
+    /// As [`Keyspace::work`], with a check of the permissions of scripts.
+    pub fn guarded_work<'a>(&'a mut self, number: usize, guard: Guard<'a>) -> Work<'a> {
+        Work { space: self, number, guard: Some(guard) }
+    }
 }
 
 impl Work<'_> {

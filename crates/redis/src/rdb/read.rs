@@ -9,7 +9,8 @@ use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::group::Group;
 use crate::keyspace::list::{End, List};
 use crate::keyspace::sorted::Sorted;
-use crate::keyspace::stream::{Id, Stream};
+use crate::keyspace::stream::Stream;
+use crate::keyspace::stream_id::Id;
 use crate::keyspace::value::{Hash, Set, Typed, Value};
 use crate::reply::Data;
 

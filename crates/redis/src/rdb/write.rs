@@ -5,7 +5,8 @@ use super::{kind, sealed};
 use crate::keyspace::Keyspace;
 use crate::keyspace::entry::Entry;
 use crate::keyspace::group::Group;
-use crate::keyspace::stream::{Id, Stream};
+use crate::keyspace::stream::Stream;
+use crate::keyspace::stream_id::Id;
 use crate::keyspace::value::Value;
 
 /// The format version of Redis 5, used for everything but streams.

@@ -15,7 +15,12 @@
 
 use std::cell::Cell;
 
+use mlua::LuaString;
+
 use crate::Rules;
+
+/// The error of a script that exceeds its steps.
+pub(super) const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 
 /// The limits of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,7 +152,7 @@ impl Budget {
     /// From level 3 on: charges for `bytes` that a function reads without producing output of a similar size.
     pub(super) fn scans(&self, bytes: usize) -> mlua::Result<()> {
         let is_left = self.rules < Rules::Level3 || self.reads(bytes);
-        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
     /// From level 2 on: whether memory outside of Lua may grow to `bytes` in total, for example for a reply or for
@@ -165,7 +170,7 @@ impl Budget {
             return Ok(());
         }
         self.end(Reached::Memory);
-        Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED))
+        Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     }
 
     /// As [`Budget::has_room`], for a reply that grows by `bytes`.
@@ -200,14 +205,14 @@ impl Budget {
         let value = VALUE_BYTES + elements * ELEMENT_BYTES + bytes;
         self.created.set(self.created.get().saturating_add(value));
         let is_left = self.take(VALUE_STEPS + elements as u64) && self.has_room(self.created.get());
-        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
     /// From level 2 on: as [`Budget::creates`], for further elements of a table.
     pub(super) fn grows(&self, elements: usize) -> mlua::Result<()> {
         self.created.set(self.created.get().saturating_add(elements * ELEMENT_BYTES));
         let has_room = self.has_room(self.created.get());
-        if has_room { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if has_room { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
     /// Records that Lua's memory, which includes all created values, was checked and is below the limit.
@@ -251,4 +256,14 @@ impl Budget {
         let weight = 1 + self.longest.get() as u64 / 1000 + self.grown.get() as u64 / GROWTH_BYTES;
         self.take(u64::from(self.limits().interval) * weight + growth as u64 / 100)
     }
+}
+
+/// Charges for text that a function reads completely.
+pub(super) fn read(budget: &Budget, text: &LuaString) -> mlua::Result<()> {
+    read_slowly(budget, text, 1)
+}
+
+pub(super) fn read_slowly(budget: &Budget, text: &LuaString, factor: usize) -> mlua::Result<()> {
+    let is_left = budget.reads(text.as_bytes().len().saturating_mul(factor));
+    if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
 }

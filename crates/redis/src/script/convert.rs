@@ -2,8 +2,8 @@
 
 use mlua::{Lua, Result, Table, Value};
 
-use super::budget::Budget;
-use super::machine::Context;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
+use super::context::Context;
 use super::order;
 use crate::number::{float, shortest};
 use crate::reply::{Data, Error, Replies, Reply};
@@ -101,7 +101,7 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize, context: &Context
 /// Charges for a part of a reply.
 fn charge(budget: &Budget, steps: u64, bytes: usize) -> Result<()> {
     let is_left = budget.take_slow(steps, 10) && budget.answers(bytes);
-    if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+    if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
 }
 
 /// Charges for text that is copied into a reply.

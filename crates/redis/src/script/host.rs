@@ -7,24 +7,38 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
-use super::budget::Reached;
+use super::budget::{BUDGET_EXHAUSTED, Reached};
+use super::bytecode::PRELUDE_BYTECODE;
+use super::context::Context;
+use super::errors::{SETUP_WORKS, is_memory_error, is_out_of_memory, message};
 use super::header::Flags;
 use super::interpreter::{Ended, Interpreter};
-use super::machine::{self, Context};
 use super::program::Libraries;
-use super::{BUDGET_EXHAUSTED, PRELUDE_BYTECODE, SETUP_WORKS, Script, convert, message};
+use super::{convert, machine};
 use crate::Rules;
-use crate::command::{self, Args, Run, Spec, flag};
-use crate::commands::check_in_script;
+use crate::commands::{check_in_script, full_name};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::{ChangeCounts, Work};
 use crate::number::shortest;
 use crate::reply::{Error, Reply};
+use crate::spec::{Args, Find, Run, Spec, flag, is_known_at};
+
+/// A script with its arguments.
+pub(super) struct Script<'a> {
+    pub(super) source: &'a [u8],
+    pub(super) checksum: String,
+    pub(super) keys: Args<'a>,
+    pub(super) arguments: Args<'a>,
+    pub(super) only_reads: bool,
+    /// Looks up the commands that the script calls.
+    pub(super) find: Find,
+}
 
 /// The state of a script that is being executed.
 pub(super) struct Host<'a, 'w> {
     work: RefCell<&'a mut Work<'w>>,
     context: Rc<Context>,
+    find: Find,
     only_reads: bool,
     /// Whether the first command that needs memory is refused, because the keys had reached the memory limit before the
     /// script started.
@@ -50,6 +64,7 @@ impl<'a, 'w> Host<'a, 'w> {
         context: &Rc<Context>,
         only_reads: bool,
         flags: Option<Flags>,
+        find: Find,
     ) -> Self {
         context.begin(work.random(), work.now_ms());
         Host {
@@ -60,6 +75,7 @@ impl<'a, 'w> Host<'a, 'w> {
             database: Cell::new(work.number),
             work: RefCell::new(work),
             context: Rc::clone(context),
+            find,
             only_reads: only_reads || flags.is_some_and(|flags| flags.only_reads),
             line: Cell::new(1),
             command_error: RefCell::default(),
@@ -140,7 +156,7 @@ impl<'a, 'w> Host<'a, 'w> {
         if is_done && !budget.is_spent() {
             return convert::to_reply(lua, &value, 0, &self.context);
         }
-        if budget.is_exact && machine::is_out_of_memory(&value) {
+        if budget.is_exact && is_out_of_memory(&value) {
             budget.end(Reached::Memory);
         }
         Ok(self.failure(&value, &script.checksum))
@@ -198,7 +214,7 @@ impl<'a, 'w> Host<'a, 'w> {
         }
         let is_permitted = self.given(args, text_bytes).and_then(|arguments| {
             let unknown = Error::new("ERR Invalid command passed to redis.acl_check_cmd()");
-            let (spec, _) = command::find(&arguments[0]).ok_or(unknown)?;
+            let (spec, _) = (self.find)(&arguments[0]).ok_or(unknown)?;
             if !spec.takes(arguments.len()) {
                 return Err(Error::new("ERR Wrong number of args for redis.acl_check_cmd()"));
             }
@@ -252,15 +268,18 @@ impl<'a, 'w> Host<'a, 'w> {
     fn traced(&self, arguments: &[Bytes]) -> Reply {
         let began = self.work.borrow().space.trace.now();
         let result = self.carry_out(arguments);
-        self.work.borrow_mut().space.trace.add(self.database.get(), arguments, &result, began);
+        let name = (self.find)(&arguments[0]).map(|(spec, _)| full_name(spec.name, arguments));
+        let trace = &mut self.work.borrow_mut().space.trace;
+        trace.count(name, &result);
+        trace.add(self.database.get(), arguments, &result, began);
         result.unwrap_or_else(Reply::Error)
     }
 
     /// Executes a command, unless it is refused.
     fn carry_out(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         let is = |word: &str| arguments[0].eq_ignore_ascii_case(word.as_bytes());
-        let is_known = command::is_known_at(self.work.borrow().space.rules, &arguments[0]);
-        let Some((spec, _)) = command::find(&arguments[0]).filter(|_| is_known) else {
+        let is_known = is_known_at(self.work.borrow().space.rules, &arguments[0]);
+        let Some((spec, _)) = (self.find)(&arguments[0]).filter(|_| is_known) else {
             let text = "ERR Unknown Redis command called from script";
             return Err(self.worded(text, "ERR Unknown command called from script"));
         };
@@ -397,7 +416,7 @@ fn text_bytes(args: &MultiValue) -> usize {
 /// Panics if a setup step at level 1 has failed, unless it ran out of memory. That happens on all members alike if the
 /// arguments are too large.
 fn limited_setup(result: mlua::Result<()>) -> mlua::Result<()> {
-    if !result.as_ref().is_err_and(machine::is_memory_error) {
+    if !result.as_ref().is_err_and(is_memory_error) {
         result.expect(SETUP_WORKS);
         return Ok(());
     }

@@ -17,10 +17,12 @@ use std::rc::Rc;
 
 use mlua::{Function, HookTriggers, Lua, Table, VmState};
 
-use super::budget::{Budget, Limits, Reached};
-use super::machine::{self, Context};
+use super::budget::{BUDGET_EXHAUSTED, Budget, Limits, Reached};
+use super::bytecode::{LIMITS, PERMISSIONS, PRELUDE_BYTECODE};
+use super::context::Context;
+use super::errors::SETUP_WORKS;
 use super::program::Program;
-use super::{BUDGET_EXHAUSTED, LIMITS, PERMISSIONS, PRELUDE_BYTECODE, SETUP_WORKS, order};
+use super::{machine, order};
 use crate::Rules;
 
 /// Functions that count their own work, by library. At level 1, the prelude charges for them by the length of a table

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::budget::Budget;
-use super::checksum;
-use super::machine::{Context, read};
+use super::budget::{Budget, read};
+use super::context::Context;
+use super::program::checksum;
 use crate::keyspace::view::next_random;
 
 /// A function of one number.

@@ -1,46 +1,14 @@
 //! The Lua interpreter for scripts, with its libraries, and the limits of level 1.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
 use mlua::{HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState};
 
-use super::budget::{Budget, Reached};
+use super::budget::{BUDGET_EXHAUSTED, Budget, Reached, read, read_slowly};
+use super::context::Context;
+use super::errors::{is_out_of_memory, message, placed, placed_in_script};
 use super::program::Libraries;
-use super::{BUDGET_EXHAUSTED, json, library, message, msgpack, order, packed, text};
-
-/// The state that the functions of an interpreter share. It is reset for each script.
-#[derive(Debug)]
-pub(super) struct Context {
-    pub(super) budget: Rc<Budget>,
-    /// The state of `math.random`.
-    pub(super) random: Cell<u64>,
-    pub(super) now_ms: Cell<u64>,
-    /// The settings of `cjson`.
-    pub(super) json: Rc<Cell<json::Config>>,
-    /// Whether the script receives replies as in RESP3.
-    pub(super) is_resp3: Cell<bool>,
-}
-
-impl Context {
-    pub(super) fn new(budget: Budget) -> Context {
-        Context {
-            budget: Rc::new(budget),
-            random: Cell::default(),
-            now_ms: Cell::default(),
-            json: Rc::default(),
-            is_resp3: Cell::default(),
-        }
-    }
-
-    /// Begins a script with a seed for random numbers.
-    pub(super) fn begin(&self, random: u64, now_ms: u64) {
-        self.random.set(random);
-        self.now_ms.set(now_ms);
-        self.json.take();
-        self.is_resp3.take();
-    }
-}
+use super::{json, library, msgpack, order, packed, text};
 
 /// Creates an interpreter without garbage collection.
 pub(super) fn interpreter() -> mlua::Result<Lua> {
@@ -65,43 +33,6 @@ pub(super) fn machine(budget: &Rc<Budget>) -> mlua::Result<Lua> {
         Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     })?;
     Ok(lua)
-}
-
-/// Whether a script failed with `value` because it reached its memory limit.
-pub(super) fn is_out_of_memory(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.as_bytes() == *b"not enough memory",
-        Value::Error(error) => is_memory_error(error),
-        _ => false,
-    }
-}
-
-pub(super) fn is_memory_error(error: &mlua::Error) -> bool {
-    match error {
-        mlua::Error::MemoryError(_) => true,
-        mlua::Error::CallbackError { cause, .. } => is_memory_error(cause),
-        _ => false,
-    }
-}
-
-/// Adds the position of the call to an error, as Lua's own functions do.
-pub(super) fn placed<T>(lua: &Lua, result: mlua::Result<T>) -> mlua::Result<T> {
-    placed_at(lua, 1, result)
-}
-
-/// As [`placed`], for a function that the prelude calls on behalf of a script. At level 1, the error points into the
-/// prelude instead.
-fn placed_in_script<T>(lua: &Lua, budget: &Budget, result: mlua::Result<T>) -> mlua::Result<T> {
-    placed_at(lua, if budget.is_exact { 2 } else { 1 }, result)
-}
-
-/// Adds the position of the call at `level` of the stack to an error.
-fn placed_at<T>(lua: &Lua, level: usize, result: mlua::Result<T>) -> mlua::Result<T> {
-    result.map_err(|error| {
-        let line = lua.inspect_stack(level, |frame| frame.current_line()).flatten();
-        let place = line.map_or(String::new(), |line| format!("user_script:{line}: "));
-        mlua::Error::runtime(place + &message(&error))
-    })
 }
 
 /// Adds the libraries of a script.
@@ -216,16 +147,6 @@ fn add_string_functions(lua: &Lua, strings: &Table, budget: &Rc<Budget>) -> mlua
         lua.create_function(move |lua, args| placed(lua, text::gsub(lua, &counted, args)))?,
     )?;
     Ok(())
-}
-
-/// Charges for text that a function reads completely.
-pub(super) fn read(budget: &Budget, text: &LuaString) -> mlua::Result<()> {
-    read_slowly(budget, text, 1)
-}
-
-fn read_slowly(budget: &Budget, text: &LuaString, factor: usize) -> mlua::Result<()> {
-    let is_left = budget.reads(text.as_bytes().len().saturating_mul(factor));
-    if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
 }
 
 /// `cmsgpack`.

@@ -16,10 +16,14 @@
 //!   executions. `host`: an execution, with the commands that it calls. `header`: the flags of a script.
 //! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps scripts from catching the error for their memory
 //!   limit. `permissions.lua`: `redis.acl_check_cmd`.
+//! - `bytecode`: these three files, compiled. `context`: the state of the functions in Rust. `errors`: error texts.
 //! - `convert`: replies. `text`, `pattern`: strings. `json`: `cjson`. `msgpack`: `cmsgpack`. `packed`: `struct`.
 
 mod budget;
+mod bytecode;
+mod context;
 mod convert;
+mod errors;
 mod header;
 mod host;
 mod interpreter;
@@ -34,27 +38,26 @@ mod program;
 mod text;
 
 use std::rc::Rc;
-use std::sync::LazyLock;
 
 use bytes::Bytes;
-use mlua::{Function, Lua, LuaOptions, StdLib};
-use sha1::{Digest, Sha1};
+use mlua::{Lua, LuaOptions, StdLib};
 
 use crate::Rules;
-use crate::command::Args;
-use crate::commands::{find_subcommand, subcommands_of};
+use crate::commands::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::Work;
 use crate::keyspace::metadata::SCRIPTS;
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::table::Named as _;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::spec::{Args, Find};
 use budget::{Budget, Reached};
+use context::Context;
+use errors::{SETUP_WORKS, is_memory_error, message};
 use header::{body_at_level_1, has_flag_at_level_1};
-use host::Host;
+use host::{Host, Script};
 use interpreter::Interpreter;
-use machine::Context;
-use program::Program;
+use program::{Program, SOURCE_BYTES_MAX, checksum, compiled};
 
 pub(crate) use budget::Limits;
 pub use interpreter::has_patched_lua;
@@ -64,13 +67,6 @@ pub(crate) use program::Programs;
 /// of them. That takes a little over 2 MiB in an unoptimized build.
 pub const SCRIPT_STACK_BYTES: usize = 8 << 20;
 
-/// The error of a script that exceeds its steps.
-const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
-/// The panic message if our own code fails to prepare an interpreter. Returning an error instead would make this member
-/// skip the writes of a script that the others execute.
-const SETUP_WORKS: &str = "the setup of an interpreter does not depend on the script";
-/// The maximum length of a script in bytes. Compiling may take quadratic time.
-const SOURCE_BYTES_MAX: usize = 128 * 1024;
 /// The steps that a log entry is charged for starting a script, plus an eighth of a step for each byte of its source.
 const START_STEPS: u64 = 5000;
 /// The maximum number of stored scripts. Scripts are evicted when this limit or [`STORE_BYTES_MAX`] is exceeded.
@@ -81,41 +77,6 @@ const STORE_BYTES_MAX: usize = 32 << 20;
 /// The set is stored next to the scripts, whose checksums cannot equal this name.
 const EVALUATED: &[u8] = b"evaluated";
 
-/// The prelude, compiled once.
-static PRELUDE_BYTECODE: LazyLock<Vec<u8>> =
-    LazyLock::new(|| own_code(include_str!("prelude.lua")));
-/// Runs before the prelude, from level 2 on.
-static LIMITS: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("limits.lua")));
-
-/// Runs after the prelude, from level 3 on.
-static PERMISSIONS: LazyLock<Vec<u8>> = LazyLock::new(|| own_code(include_str!("permissions.lua")));
-
-/// The name of our own code in stack traces. At level 1, scripts can store stack traces, so the name must be the same
-/// as in release 0.2.0.
-const OWN_NAME: &str = "@redis/src/script/mod.rs:53";
-
-fn own_code(source: &str) -> Vec<u8> {
-    let lua = Lua::new_with(StdLib::NONE, LuaOptions::default());
-    let code = lua.and_then(|lua| {
-        lua.load(source).set_name(OWN_NAME).into_function().map(|it| it.dump(true))
-    });
-    code.expect("our own code is Lua")
-}
-
-/// The checksum that identifies a script.
-pub(crate) fn checksum(script: &[u8]) -> String {
-    Sha1::digest(script).iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A script with its arguments.
-struct Script<'a> {
-    source: &'a [u8],
-    checksum: String,
-    keys: Args<'a>,
-    arguments: Args<'a>,
-    only_reads: bool,
-}
-
 /// Splits `args` into the keys, whose number comes first, and the rest.
 fn split(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), Error> {
     let count = integer(&args[2])?;
@@ -125,7 +86,8 @@ fn split(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), Error> {
     rest.ok_or(Error::new("ERR Number of keys can't be greater than number of args"))
 }
 
-pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>) -> Answer {
+/// EVAL and EVAL_RO. `find` looks up the commands that the script calls.
+pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer {
     let (keys, arguments) = split(args)?;
     let checksum = checksum(&args[1]);
     count_compiling(work, &checksum, &args[1]);
@@ -136,16 +98,17 @@ pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         remember(work, &checksum, &args[1], Origin::Eval);
     }
     let only_reads = args[0].eq_ignore_ascii_case(b"eval_ro");
-    run(work, &Script { source: &args[1], checksum, keys, arguments, only_reads })
+    run(work, &Script { source: &args[1], checksum, keys, arguments, only_reads, find })
 }
 
-pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>) -> Answer {
+/// EVALSHA and EVALSHA_RO. `find` looks up the commands that the script calls.
+pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer {
     let (keys, arguments) = split(args)?;
     let missing = || Error::new("NOSCRIPT No matching script. Please use EVAL.");
     let checksum = String::from_utf8(args[1].to_ascii_lowercase()).map_err(|_| missing())?;
     let source = work.view().script(checksum.as_bytes()).ok_or_else(missing)?;
     let only_reads = args[0].eq_ignore_ascii_case(b"evalsha_ro");
-    run(work, &Script { source: &source, checksum, keys, arguments, only_reads })
+    run(work, &Script { source: &source, checksum, keys, arguments, only_reads, find })
 }
 
 /// Charges the log entry for the worst case of compiling a script that is not stored yet. A stored script is not
@@ -263,33 +226,6 @@ pub(crate) fn script(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
 }
 
-fn compiled(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {
-    if source.len() > SOURCE_BYTES_MAX {
-        return Err(mlua::Error::runtime("the script is too long"));
-    }
-    lua.load(source).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text).into_function()
-}
-
-/// Removes memory addresses, which differ between members.
-fn masked(text: &str) -> String {
-    let mut parts = text.split(": 0x");
-    let begin = parts.next().unwrap_or_default().to_owned();
-    parts.fold(begin, |all, part| {
-        all + ": hidden" + part.trim_start_matches(|letter: char| letter.is_ascii_hexdigit())
-    })
-}
-
-fn message(error: &mlua::Error) -> String {
-    match error {
-        mlua::Error::SyntaxError { message, .. } | mlua::Error::RuntimeError(message) => {
-            masked(message.split("\nstack traceback").next().unwrap_or_default())
-        }
-        mlua::Error::CallbackError { cause, .. } => message(cause),
-        mlua::Error::MemoryError(_) => "not enough memory".to_owned(),
-        other => other.to_string(),
-    }
-}
-
 fn not_read(error: &mlua::Error) -> Error {
     let text = match error {
         mlua::Error::SyntaxError { .. } => "Error compiling script (new function): ",
@@ -317,11 +253,11 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     let budget = &interpreter.context.budget;
     budget.reset(work.space.script_limits());
     let before = work.space.changes();
-    let host = Host::new(work, &interpreter.context, script.only_reads, program.flags);
+    let host = Host::new(work, &interpreter.context, script.only_reads, program.flags, script.find);
     let result = host.run(&interpreter, script);
     let line = host.line.get();
     if let Err(error) = &result
-        && machine::is_memory_error(error)
+        && is_memory_error(error)
     {
         budget.end(Reached::Memory);
     }
@@ -367,7 +303,7 @@ fn check_flags(work: &mut Work<'_>, script: &Script<'_>, program: &Program) -> R
 fn run_once(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     let context = Rc::new(Context::new(Budget::new(work.space.script_limits(), work.space.rules)));
     let only_reads = script.only_reads || has_flag_at_level_1(script.source, "no-writes");
-    let host = Host::new(work, &context, only_reads, None);
+    let host = Host::new(work, &context, only_reads, None, script.find);
     let lua = machine::machine(&context.budget).expect(SETUP_WORKS);
     let function = body_at_level_1(script.source).and_then(|body| compiled(&lua, body));
     let result = function.and_then(|function| host.run_once(&lua, function, script));

@@ -3,7 +3,7 @@
 use bytes::Buf;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 use super::order;
 
 /// A table at this depth is encoded as nil.
@@ -26,7 +26,7 @@ pub(super) fn pack(lua: &Lua, budget: &Budget, values: &MultiValue) -> Result<Lu
 /// Charges for a value of `bytes` that is appended to `out`.
 fn pay(budget: &Budget, bytes: usize, out: &[u8]) -> Result<()> {
     let is_left = budget.take_slow(10 + bytes as u64 / 20, 5) && budget.has_room(out.len());
-    if is_left { Ok(()) } else { Err(Error::runtime(super::BUDGET_EXHAUSTED)) }
+    if is_left { Ok(()) } else { Err(Error::runtime(BUDGET_EXHAUSTED)) }
 }
 
 fn put(lua: &Lua, budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use mlua::{Error, Function, Lua, Result, Table, Value};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 
 /// The number of steps per key at level 1.
 const KEY_STEPS_1: u64 = 10;
@@ -72,7 +72,7 @@ fn charge(key: &Value, budget: &Budget) -> Result<()> {
     let steps = if budget.is_exact { KEY_STEPS } else { KEY_STEPS_1 };
     let bytes = key.as_string().map_or(0, |text| text.as_bytes().len());
     let is_left = budget.take(steps) && budget.reads(bytes);
-    if is_left { Ok(()) } else { Err(Error::runtime(super::BUDGET_EXHAUSTED)) }
+    if is_left { Ok(()) } else { Err(Error::runtime(BUDGET_EXHAUSTED)) }
 }
 
 impl SortKey {
@@ -104,11 +104,7 @@ impl Copied<'_> {
     fn add(&mut self, key: &Value) -> Result<()> {
         let bytes = key.as_string().map_or(0, |text| text.as_bytes().len());
         self.bytes += bytes;
-        if self.budget.copies_key(bytes) {
-            Ok(())
-        } else {
-            Err(Error::runtime(super::BUDGET_EXHAUSTED))
-        }
+        if self.budget.copies_key(bytes) { Ok(()) } else { Err(Error::runtime(BUDGET_EXHAUSTED)) }
     }
 }
 

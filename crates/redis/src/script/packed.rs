@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Value};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 
 /// The maximum width of a number, in bytes.
 const WIDTH_MAX: usize = 32;
@@ -204,7 +204,7 @@ pub(super) fn unpack(
             b's' => {
                 let end = rest.iter().position(|byte| *byte == 0);
                 if !budget.reads(end.unwrap_or(rest.len())) {
-                    return Err(Error::runtime(super::BUDGET_EXHAUSTED));
+                    return Err(Error::runtime(BUDGET_EXHAUSTED));
                 }
                 let end = end.ok_or_else(|| Error::runtime("unfinished string in data"))?;
                 values.push_back(Value::String(lua.create_string(&rest[..end])?));

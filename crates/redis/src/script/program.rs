@@ -4,9 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mlua::{Function, Lua, LuaOptions, StdLib};
+use sha1::{Digest, Sha1};
 
+use super::errors::SETUP_WORKS;
 use super::header::{self, Flags};
-use super::{SETUP_WORKS, compiled};
+
+/// The maximum length of a script in bytes. Compiling may take quadratic time.
+pub(super) const SOURCE_BYTES_MAX: usize = 128 * 1024;
 
 /// The libraries that a script gets. Unused ones are left out, because creating their functions takes as long as
 /// running a small script.
@@ -85,4 +89,16 @@ impl Programs {
         self.all.insert(checksum.to_owned(), Arc::clone(&program));
         Ok(program)
     }
+}
+
+/// The checksum that identifies a script.
+pub(super) fn checksum(script: &[u8]) -> String {
+    Sha1::digest(script).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(super) fn compiled(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {
+    if source.len() > SOURCE_BYTES_MAX {
+        return Err(mlua::Error::runtime("the script is too long"));
+    }
+    lua.load(source).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text).into_function()
 }

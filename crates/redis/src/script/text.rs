@@ -3,7 +3,7 @@
 use memchr::memmem;
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value, Variadic};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 use super::pattern::{self, Capture, Failure, Steps};
 
 /// Calls `look` with the remaining steps, and charges for the steps that it uses.
@@ -22,7 +22,7 @@ fn counted<T>(
         Failure::Malformed(text) => Error::runtime(text),
         Failure::Spent => {
             budget.take(before);
-            Error::runtime(super::BUDGET_EXHAUSTED)
+            Error::runtime(BUDGET_EXHAUSTED)
         }
     })
 }
@@ -261,7 +261,7 @@ pub(super) fn gsub(
             budget.take(out.len() as u64 / 100_000) && out.len() <= super::budget::TEXT_BYTES_MAX
         };
         if !is_left {
-            return Err(Error::runtime(super::BUDGET_EXHAUSTED));
+            return Err(Error::runtime(BUDGET_EXHAUSTED));
         }
         if end > at {
             at = end;

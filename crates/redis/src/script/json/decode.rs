@@ -5,10 +5,9 @@
 
 use mlua::{Error, Lua, LuaString, Result, Value};
 
-use super::super::BUDGET_EXHAUSTED;
-use super::super::budget::Budget;
-use super::{Config, DEPTH_MAX};
+use super::config::{Config, DEPTH_MAX};
 use crate::number::c_number;
+use crate::script::budget::{BUDGET_EXHAUSTED, Budget};
 
 /// The number of steps for a value that is neither text nor a table.
 const PLAIN_STEPS: u64 = 15;

@@ -2,10 +2,10 @@
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::super::budget::Budget;
-use super::super::{BUDGET_EXHAUSTED, order};
-use super::{Config, DEPTH_MAX, Invalid};
+use super::config::{Config, DEPTH_MAX, Invalid};
 use crate::number::general;
+use crate::script::budget::{BUDGET_EXHAUSTED, Budget};
+use crate::script::order;
 
 /// Text is written in pieces of this size, after each of which the budget is checked.
 const PIECE_BYTES: usize = 64 << 10;

@@ -1,8 +1,9 @@
-//! `cjson`: converts tables to JSON and back. This file contains the library and its settings; `encode`, `decode` and
-//! `level_1` contain the conversions.
+//! `cjson`: converts tables to JSON and back. This file contains the library, `config` its settings, and `encode`,
+//! `decode` and `level_1` the conversions.
 //!
 //! From level 2 on, all of lua-cjson 2.1.0 works as in Redis, except that the keys of objects are sorted.
 
+mod config;
 mod decode;
 mod encode;
 mod level_1;
@@ -12,60 +13,15 @@ use std::rc::Rc;
 
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::budget::Budget;
-use super::machine::{placed, read};
+use super::budget::{BUDGET_EXHAUSTED, Budget, read};
+use super::errors::placed;
+use config::{DIGITS, Invalid};
 
-/// The maximum depth of nested tables, for encoding and decoding. Threads have a small stack.
-const DEPTH_MAX: i64 = 128;
+pub(super) use config::Config;
+
 /// The steps that `cjson.new` is charged. This keeps scripts from creating many libraries, because Lua does not count
 /// the memory of functions in Rust.
 const LIBRARY_STEPS: u64 = 10_000;
-
-/// How to encode numbers that JSON cannot represent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Invalid {
-    Refused,
-    Written,
-    Null,
-}
-
-/// The settings that a script can change.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Config {
-    /// Whether an array that is too sparse becomes an object. Otherwise it is refused.
-    sparse_convert: bool,
-    /// An array is too sparse if its length is more than this many times its number of elements; 0 means never.
-    sparse_ratio: i64,
-    /// Arrays up to this length are never too sparse.
-    sparse_safe: i64,
-    encode_depth: i64,
-    decode_depth: i64,
-    digits: i64,
-    invalid: Invalid,
-    /// Whether decoding accepts infinity, NaN, hexadecimal numbers and leading zeros.
-    decode_invalid: bool,
-    /// Has no effect: buffers are cheap.
-    keep_buffer: bool,
-}
-
-impl Default for Config {
-    fn default() -> Config {
-        Config {
-            sparse_convert: false,
-            sparse_ratio: 2,
-            sparse_safe: 10,
-            encode_depth: 1000,
-            decode_depth: 1000,
-            digits: DIGITS,
-            invalid: Invalid::Refused,
-            decode_invalid: true,
-            keep_buffer: true,
-        }
-    }
-}
-
-/// The number of significant digits, as in Lua's `print`.
-const DIGITS: i64 = 14;
 
 /// The library with these settings. From level 2 on, it has functions that release 0.2.0 lacks.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<Table> {
@@ -87,7 +43,7 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>)
         let budget = Rc::clone(budget);
         let new = move |lua: &Lua, _: MultiValue| {
             if !budget.take(LIBRARY_STEPS) {
-                return Err(Error::runtime(super::BUDGET_EXHAUSTED));
+                return Err(Error::runtime(BUDGET_EXHAUSTED));
             }
             library(lua, &budget, &Rc::default())
         };

@@ -1,0 +1,52 @@
+//! Charges commands to the budget of a log entry, and decides which ones are deferred; see `keyspace/steps.rs`.
+
+use bytes::Bytes;
+
+use super::Cost;
+use super::estimate::STEP_NANOS;
+use crate::Rules;
+use crate::command::checked;
+use crate::keyspace::Keyspace;
+use crate::keyspace::steps::ENTRY_STEPS;
+use crate::spec::{Args, Spec};
+
+/// Whether a log entry may defer this command, so that the member that proposes it has to keep a copy.
+pub fn is_deferrable(args: &[Bytes]) -> bool {
+    let is_script = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"script"));
+    is_script || Cost::fixed(args) != Some(Cost::default())
+}
+
+impl Keyspace {
+    /// Whether `commands`, which have to be executed together, are deferred to a later log entry. Each is paired with
+    /// its database number.
+    pub fn defers<'c>(&self, commands: impl IntoIterator<Item = (usize, &'c [Bytes])>) -> bool {
+        if self.entry_steps() < ENTRY_STEPS {
+            return false;
+        }
+        let mut steps = self.command_steps();
+        commands.into_iter().filter(|(_, args)| is_deferrable(args)).any(|(number, args)| {
+            let Ok(spec) = checked(args) else { return false };
+            let more = self.view_at_entry(number).entry_steps(spec, args);
+            steps = steps.saturating_add(more);
+            // Do not defer short commands after a long script, or their clients might have to wait for another one.
+            spec.name == "script"
+                || spec.name.starts_with("eval")
+                || more > 0 && steps > ENTRY_STEPS
+        })
+    }
+
+    /// Counts a command before it is executed in database `number`.
+    pub(crate) fn count_command(&mut self, number: usize, spec: &Spec, args: Args<'_>) {
+        if self.rules < Rules::Level3 {
+            return;
+        }
+        let view = self.view_at_entry(number);
+        let steps = view.entry_steps(spec, args);
+        if steps > 0 {
+            // Charge a transaction the likely cost, not the worst case, so that it is not refused merely because a key
+            // is large.
+            let likely = self.transaction.as_ref().map_or(0, |_| view.cost(number, args).micros);
+            self.count_steps(steps, likely.saturating_mul(1000 / STEP_NANOS));
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Estimates how long commands take.
+//!
+//! A member applies a log entry as a whole, and applies no other entry in the meantime. A slow pipeline is therefore
+//! split into several entries, and a command that would block all members for so long that followers could start an
+//! election is refused. Scripts and log entries are charged for their commands, so a changed estimate needs a feature
+//! level. The estimates assume a slow machine.
+//!
+//! - `estimate`: what the time of each command depends on. `defer`: commands in the budget of a log entry.
+
+pub(crate) mod defer;
+mod estimate;
+
+use bytes::Bytes;
+
+use crate::command::find;
+use crate::commands;
+use crate::keyspace::View;
+use crate::number::integer;
+use crate::spec::Args;
+use estimate::{FEW_ELEMENTS, Unit, popped_max, unit};
+
+/// The maximum estimate for a command that usually visits few elements of a large key. The size of its key alone must
+/// not cause a refusal.
+const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
+
+/// The estimated cost of a command.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Cost {
+    /// Time in microseconds, without scripts.
+    pub micros: u64,
+    /// Whether the command is a script.
+    pub is_script: bool,
+}
+
+impl Cost {
+    const SCRIPT: Cost = Cost { micros: 0, is_script: true };
+
+    /// The cost of a command, if it does not depend on the keys.
+    pub fn fixed(args: &[Bytes]) -> Option<Cost> {
+        let (spec, _) = args.first().and_then(|name| find(name)).unzip();
+        let Some(spec) = spec else { return Some(Cost::default()) };
+        match unit(spec) {
+            Unit::Arguments => Some(Cost::default()),
+            Unit::Removed(_) if commands::trims_few(spec.name, args) => Some(Cost::default()),
+            Unit::Popped(_) if popped_max(spec, args) <= FEW_ELEMENTS => Some(Cost::default()),
+            Unit::Chosen(_) if chosen_max(args) <= FEW_ELEMENTS => Some(Cost::default()),
+            Unit::Read(_) if commands::read_max(args) <= FEW_ELEMENTS => Some(Cost::default()),
+            Unit::ReturnedKibiByte(_) if returns_few_bytes(args) => Some(Cost::default()),
+            Unit::Sketch(each) => {
+                let micros = spec.keys_of(args).len() as u64 * each / 1000;
+                Some(Cost { micros, is_script: false })
+            }
+            Unit::Script => Some(Cost::SCRIPT),
+            _ => None,
+        }
+    }
+}
+
+/// The number of random elements that a command returns according to its arguments.
+fn chosen_max(args: Args<'_>) -> u64 {
+    let count = args.get(2).and_then(|count| integer(count).ok());
+    count.map_or(1, i64::unsigned_abs)
+}
+
+/// Whether GETRANGE returns a short part, whatever the length of the string.
+fn returns_few_bytes(args: Args<'_>) -> bool {
+    const BYTES: i64 = 1024;
+    let end = |at: usize| args.get(at).and_then(|end| integer(end).ok());
+    let ends = end(2).zip(end(3));
+    ends.is_some_and(|(start, end)| start >= 0 && end >= 0 && end - start < BYTES)
+}
+
+impl View<'_> {
+    /// Estimates the cost of a command with the current keys.
+    pub fn cost(&self, number: usize, args: &[Bytes]) -> Cost {
+        let found = args.first().and_then(|name| find(name));
+        let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else {
+            return Cost::default();
+        };
+        let unit = unit(spec);
+        let nanos = self.of(number).nanos(unit, spec, args);
+        let nanos = match unit {
+            Unit::Script => return Cost::SCRIPT,
+            Unit::SomeElements(_) | Unit::Removed(_) | Unit::Pending(_) | Unit::Dismissed(_) => {
+                nanos.min(SOME_ELEMENTS_NANOS_MAX)
+            }
+            _ => nanos,
+        };
+        Cost { micros: nanos / 1000, is_script: false }
+    }
+
+    /// The maximum time that a command may take, in nanoseconds. The member uses it to choose the thread that applies
+    /// the log entry.
+    pub fn nanos_max(&self, args: &[Bytes]) -> u64 {
+        let found = args.first().and_then(|name| find(name));
+        let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else { return 0 };
+        match unit(spec) {
+            Unit::Script => u64::MAX,
+            unit => self.nanos(unit, spec, args),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::estimate::UNITS;
+    use super::*;
+    use crate::spec::Spec;
+    use crate::{Keyspace, command};
+
+    #[test]
+    fn every_command_on_keys_has_one_unit() {
+        let mut names: Vec<&str> = UNITS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        names.sort_unstable();
+        let is_on_keys = |spec: &&Spec| !matches!(spec.run, command::Run::Session);
+        let specs = command::all().map(|(spec, _)| spec).filter(is_on_keys);
+        let mut all: Vec<&str> = specs.map(|spec| spec.name).collect();
+        all.sort_unstable();
+        assert_eq!(names, all);
+    }
+
+    /// Regression: scripts could use an hour for commands that counted as a few steps, such as LCS.
+    #[test]
+    fn steps_of_a_command_grow_with_the_values_that_it_visits() {
+        let words = |line: &str| -> Vec<Bytes> {
+            line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
+        };
+        let mut space = Keyspace::default();
+        space.begin(1000, 7, false);
+        let all = |pair: &dyn Fn(u32) -> String| (0..5000).map(pair).collect::<String>();
+        for line in [
+            format!("set text {}", "x".repeat(16_000)),
+            format!("rpush list{}", all(&|number| format!(" {number}"))),
+            format!("sadd set{}", all(&|number| format!(" {number}"))),
+            format!("hset hash{}", all(&|number| format!(" {number} 1"))),
+            format!("zadd sorted{}", all(&|number| format!(" {number} {number}"))),
+            "xadd stream 1-0 a 1".to_owned(),
+            "xadd stream 2-0 a 1".to_owned(),
+        ] {
+            assert!(!matches!(space.work(0).call(&words(&line)), crate::reply::Reply::Error(_)));
+        }
+        let steps = |line: &str| {
+            let words = words(line);
+            let spec = command::checked(&words).unwrap();
+            space.view(0, 1000, 1000, 0).steps(spec, &words)
+        };
+        for line in [
+            "lcs text text",
+            "bitcount text",
+            "bitpos text 0",
+            "bitop not to text",
+            "copy list to",
+            "dump hash",
+            "zintercard 1 sorted",
+            "zrangestore to sorted 0 -1",
+            "zremrangebyrank sorted 0 -1",
+            "ltrim list 1 0",
+            "sscan set 0 match x count 9999",
+            "sscan set 0 count 1 count 9999",
+            "srandmember set 200",
+            "sort list",
+            "lrem list 0 x",
+            "keys *x*",
+            "zremrangebyscore sorted 100 (4000",
+            "sunion set",
+        ] {
+            let least = if line.starts_with("keys") { 50 } else { 700 };
+            assert!(steps(line) >= least, "{line}: {}", steps(line));
+        }
+        // Only patterns make it slower.
+        assert_eq!(steps("sort list alpha desc limit 0 2"), steps("sort list"));
+        assert_eq!(steps("sort list by a_* get b_* desc"), 2 * steps("sort list"));
+        for line in [
+            "zrangestore to sorted 0 9",
+            "zremrangebyrank sorted 0 1",
+            "ltrim list 0 4999",
+            "srandmember set 9",
+            "sscan set 0",
+            "lrange list 0 -1",
+            "xadd stream maxlen ~ 1 * a 1",
+            "xadd stream * a 1",
+            "get text",
+        ] {
+            assert!(steps(line) <= 600, "{line}: {}", steps(line));
+        }
+    }
+
+    #[test]
+    fn cost_grows_with_the_number_of_examined_elements() {
+        let words = |line: &str| -> Vec<Bytes> {
+            line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
+        };
+        let mut space = Keyspace::default();
+        space.begin(1000, 7, false);
+        let members: String = (0..10_000).map(|number| format!(" {number}")).collect();
+        space.work(3).call(&words(&format!("sadd s{members}")));
+        space.work(3).call(&words("setbit text 400000000 1"));
+        let _ = space.finish();
+        let cost = |line: &str| space.view(0, 1000, 1000, 0).cost(3, &words(line));
+        assert_eq!(cost("sunionstore t s s").micros, 12_000);
+        assert_eq!(cost("setbit text 7 1"), Cost::default(), "it is changed in place");
+        assert!(cost("bitcount text").micros > 20_000);
+        assert!(cost("evalsha 0 0").is_script);
+        // A list with a listpack that has 16 MiB after decompression.
+        let payload = b"\x12\x01\x02\xc3\x01\x80\x01\0\0\0\0";
+        let restore = [&b"restore"[..], b"k", b"0", payload].map(Bytes::from_static);
+        let micros = space.view(0, 1000, 1000, 0).cost(3, &restore).micros;
+        assert_eq!(micros, 16 * 1024 * 15);
+        let fixed = |line: &str| Cost::fixed(&words(line));
+        assert_eq!(
+            ["get s", "EVAL 0 0", "SMEMBERS s"].map(fixed),
+            [Some(Cost::default()), Some(Cost::SCRIPT), None]
+        );
+        // Keys and fields may be named like options.
+        assert_eq!(
+            ["xadd s * maxlen 1", "xadd maxlen maxlen 0 * a 1"].map(fixed),
+            [Some(Cost::default()), None]
+        );
+    }
+}

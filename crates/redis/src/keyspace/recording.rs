@@ -1,0 +1,90 @@
+//! How a member controls the `trace` and reads it, for INFO, MONITOR and SLOWLOG.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::View;
+use super::trace::ScriptStats;
+use crate::reply::{RecordedCall, Reply};
+
+impl View<'_> {
+    /// Statistics of the commands of scripts since this keyspace was loaded.
+    pub fn script_stats(&self) -> ScriptStats {
+        self.space.trace.stats.clone()
+    }
+
+    /// Starts or stops recording all commands of scripts, which are returned in [`Reply::Traced`].
+    pub fn trace_scripts(&self, is_on: bool) {
+        self.space.trace.is_on.store(is_on, Relaxed);
+    }
+
+    /// From now on, commands that take at least `slow_us` microseconds are returned in [`Reply::Traced`]. `stopwatch`
+    /// returns the time since some fixed moment, and is used for nothing else.
+    pub fn record_slow(&self, slow_us: u64, stopwatch: fn() -> Duration) {
+        self.space.trace.slow_us.store(slow_us, Relaxed);
+        self.space.trace.stopwatch.get_or_init(|| stopwatch);
+    }
+
+    /// Copies the recording settings from `before`, the keyspace that this one replaces.
+    pub fn record_like(&self, before: &View<'_>) {
+        let before = &before.space.trace;
+        self.trace_scripts(before.is_on.load(Relaxed));
+        if let Some(stopwatch) = before.stopwatch.get() {
+            self.record_slow(before.slow_us.load(Relaxed), *stopwatch);
+        }
+    }
+
+    /// The time at which the next command begins, for [`View::timed`].
+    pub fn stopwatch(&self) -> Option<Duration> {
+        self.space.trace.now()
+    }
+
+    /// If the command that started at `began` was slow, attaches it to its reply. Resets `began` to now, for the next
+    /// command.
+    pub fn timed(
+        &self,
+        database: usize,
+        arguments: &[Bytes],
+        reply: Reply,
+        began: &mut Option<Duration>,
+    ) -> Reply {
+        let now = self.stopwatch();
+        let Some((now, began)) = now.zip(std::mem::replace(began, now)) else { return reply };
+        let took = now.saturating_sub(began);
+        if !self.space.trace.is_slow(took) {
+            return reply;
+        }
+        let arguments = arguments.to_vec();
+        reply.with_call(RecordedCall { database, arguments, took, is_in_script: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Keyspace;
+
+    #[test]
+    fn commands_of_scripts_are_counted() {
+        let mut space = Keyspace::default();
+        for script in [
+            "redis.call('set', 'k', 'v') return redis.call('lpush', 'k', 'v')",
+            "redis.pcall('get') redis.pcall('incr', 'k') error('another one')",
+        ] {
+            space.begin(1000, 7, false);
+            space.work(0).call(&[Bytes::from("eval"), Bytes::from(script), Bytes::from("0")]);
+            drop(space.finish());
+        }
+        let ScriptStats { commands, errors } = space.view(0, 1000, 1000, 0).script_stats();
+        let counts: Vec<_> =
+            commands.iter().map(|(name, it)| (*name, it.calls, it.rejected, it.failed)).collect();
+        assert_eq!(
+            counts,
+            [("get", 0, 1, 0), ("incr", 1, 0, 1), ("lpush", 1, 0, 1), ("set", 1, 0, 0)]
+        );
+        // The error of LPUSH became the reply.
+        assert_eq!((errors["ERR"], errors["WRONGTYPE"]), (2, 0));
+    }
+}

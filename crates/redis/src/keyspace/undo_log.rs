@@ -1,0 +1,106 @@
+//! The undo log: the open savepoints, and the changes of keys since the first one. `undo` explains how they are used.
+
+use super::database::Database;
+use super::entry::Entry;
+use super::frames::Undoable as _;
+use super::metadata::{Metadata, STORED_DATABASES};
+use super::table::Named as _;
+use super::value::Value;
+
+/// A change of the keys of one database.
+#[derive(Debug)]
+pub(super) enum Change {
+    /// A key was inserted. `is_moved` is set if its value is an older collection, which may have frames.
+    Inserted { name: Box<[u8]>, is_moved: bool },
+    /// This string was removed or overwritten.
+    Replaced(Entry),
+    /// A collection began a frame.
+    Framed { name: Box<[u8]>, version: u64, counted_bytes: usize },
+    /// A collection was detached from its key. `Inserted` or `Dropped` follows.
+    Taken { name: Box<[u8]>, version: u64, deadline_ms: u64 },
+    /// The collection of the preceding `Taken` was deleted.
+    Dropped(Entry),
+    /// All keys were deleted.
+    Flushed(Box<Database>),
+}
+
+/// The state of the keyspace besides its keys. Lists only grow during a log entry, so their lengths suffice.
+#[derive(Debug)]
+pub(super) struct Savepoint {
+    pub(super) changes: usize,
+    pub(super) metadata: Metadata,
+    pub(super) bytes: [usize; STORED_DATABASES],
+    pub(super) next_slot: u64,
+    pub(super) added: usize,
+    pub(super) removed: usize,
+    pub(super) orphaned: usize,
+    pub(super) touched: usize,
+    pub(super) notices: usize,
+    pub(super) missed: usize,
+    pub(super) garbage: usize,
+    pub(super) expired: u64,
+    pub(super) evicted: u64,
+    pub(super) random: u64,
+}
+
+/// The open savepoints, and the changes since the first one.
+#[derive(Debug, Default)]
+pub(super) struct UndoLog {
+    pub(super) savepoints: Vec<Savepoint>,
+    pub(super) changes: Vec<(usize, Change)>,
+    /// The number of the current epoch, counted from 1.
+    pub(super) epoch: u64,
+    /// The first slot of the current epoch.
+    pub(super) first_slot: u64,
+}
+
+impl UndoLog {
+    pub(super) fn is_open(&self) -> bool {
+        !self.savepoints.is_empty()
+    }
+
+    /// Whether a savepoint is open, and the value of `entry` is older than the current epoch.
+    pub(super) fn protects(&self, entry: &Entry) -> bool {
+        self.is_open()
+            && entry.value().and_then(Value::owner).unwrap_or(entry.version) < self.first_slot
+    }
+
+    /// Logs an insertion. Call this before `entry` is inserted.
+    pub(super) fn inserts(&mut self, database_index: usize, entry: &Entry) {
+        if self.is_open() {
+            let is_moved = self.protects(entry);
+            self.changes
+                .push((database_index, Change::Inserted { name: entry.name().into(), is_moved }));
+        }
+    }
+
+    /// Logs that `entry` is detached from its key.
+    pub(super) fn takes(&mut self, database_index: usize, entry: &Entry) {
+        if !self.protects(entry) {
+            return;
+        }
+        let change = match entry.value().and_then(Value::owner) {
+            None => Change::Replaced(entry.clone()),
+            Some(_) => Change::Taken {
+                name: entry.name().into(),
+                version: entry.version,
+                deadline_ms: entry.deadline_ms(),
+            },
+        };
+        self.changes.push((database_index, change));
+    }
+
+    /// Begins a frame if the collection of `entry` needs one. Call this before the collection is changed in place.
+    pub(super) fn changes(&mut self, database_index: usize, entry: &mut Entry) {
+        let needs_frame = |value: &Value| value.owner().is_some() && value.epoch() != self.epoch;
+        if !self.protects(entry) || !entry.value().is_some_and(needs_frame) {
+            return;
+        }
+        let name = entry.name().into();
+        let version = entry.version;
+        let value = entry.value_mut().expect("it is a collection");
+        value.begin_frame(self.epoch);
+        let counted_bytes = value.counted_bytes();
+        self.changes.push((database_index, Change::Framed { name, version, counted_bytes }));
+    }
+}
