@@ -1,4 +1,5 @@
-// Builds the console into dist/, which the server embeds; with --tests the unit tests into node_modules/.tests/.
+// Builds the console into dist/, which the server embeds.
+// With --tests, builds the unit tests into node_modules/.tests/.
 import { copyFile, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { build } from "esbuild";
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks the console's sources and tests, and that dist/ is what they build. The server embeds dist/, so that
-# building it needs no Node.
+# Checks the console: types, lint (which includes import cycles), unit tests, and that dist/ matches the sources. The
+# server embeds dist/, so that building the server needs no Node.
 #
 #   console/check.sh          fails if dist/ is not current
 #   console/check.sh --write  brings it up to date

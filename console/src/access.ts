@@ -41,11 +41,11 @@ export async function readableRoots(user: string | null): Promise<Folder[]> {
       const end = permission.range_end ? fromBase64(permission.range_end) : (`${start}\0` as Bytes);
       return folder(parentPath(start), start, end);
     });
-  // Several roles may permit the same keys. Of equal ranges, the first one stays.
+  // Drop ranges that others contain, because several roles may permit the same keys. Keep the first duplicate.
   const isLargest = (range: Folder, index: number): boolean =>
     !ranges.some((it, at) => at !== index && contains(it, range) && (at < index || !contains(range, it)));
   const sorted = ranges.filter(isLargest).sort((one, other) => (one.start < other.start ? -1 : 1));
-  // Of two ranges that overlap, the second one begins where the first one ends.
+  // Trim overlaps: a range begins no earlier than the previous one ends.
   return sorted.map((range, index) => {
     const end = sorted[index - 1]?.end ?? EMPTY;
     return end > range.start ? folder(parentPath(end), end, range.end) : range;

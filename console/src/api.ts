@@ -25,7 +25,7 @@ async function refusal(response: Response): Promise<ApiError> {
   try {
     message = (JSON.parse(text) as { message?: string }).message ?? message;
   } catch {
-    // Plain text is fine.
+    // The body is not JSON, so use it as the message.
   }
   if (response.status === 401 || LOGIN.test(message)) {
     needsLogin.value = true;
@@ -51,7 +51,7 @@ export async function post<T>(path: string, body: unknown): Promise<T> {
   return (await (await request(path, init)).json()) as T;
 }
 
-/** A pair in JSON: bytes in base64, numbers as text, and no fields with default values. */
+/** A key-value pair in JSON: bytes in base64, numbers as text, and no fields with default values. */
 interface RawPair {
   key?: string;
   value?: string;
@@ -141,7 +141,7 @@ interface RawTxn {
 /** The maximum number of operations per transaction, below the default of --max-txn-ops. */
 const TXN_MAX = 100;
 
-/** Many ranges with few round trips. */
+/** Reads many ranges with few round trips, by batching them in transactions. */
 export async function ranges(requests: RangeRequest[]): Promise<Range[]> {
   const found: Range[] = [];
   for (let at = 0; at < requests.length; at += TXN_MAX) {
@@ -154,7 +154,7 @@ export async function ranges(requests: RangeRequest[]): Promise<Range[]> {
   return found;
 }
 
-/** A change of `key`; undefined deletes it. */
+/** A change of `key`. An undefined `value` deletes the key. */
 export interface Change {
   key: Bytes;
   value: Bytes | undefined;

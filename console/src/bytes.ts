@@ -30,8 +30,8 @@ export function toText(bytes: Bytes): string | undefined {
 }
 
 /**
- * `text` as a form field has it, where every line ends in "\n", and how its lines really end. Undefined if they end in
- * different ways: saving the field would change lines that the user has not touched.
+ * `text` with "\n" as its line ending, as in a form field, and its original line ending. Undefined if the line endings
+ * are mixed: saving the field would change lines that the user has not touched.
  */
 export function fieldText(text: string): { text: string; lineEnd: string } | undefined {
   const lineEnd = text.includes("\r\n") ? "\r\n" : "\n";
@@ -89,7 +89,7 @@ export function fromUrl(text: string): Bytes {
   return text.replace(/%([0-9a-f]{2})|([^%]+|%)/gi, decode) as Bytes;
 }
 
-/** A key as an argument in a shell. */
+/** A key, quoted as a shell argument. */
 export function shellWord(key: Bytes): string {
   const text = toText(key);
   if (text !== undefined && /^[\w/.:@%+=,-]+$/.test(text)) {

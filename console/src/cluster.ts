@@ -61,7 +61,7 @@ async function poll(): Promise<void> {
     failures.value = 0;
     needsLogin.value = false;
   } catch (error) {
-    // A request for a login is a response, so the member is reachable.
+    // A 401 does not count as a failure: it shows that the member is reachable.
     failures.value = error instanceof ApiError && error.status === 401 ? 0 : failures.value + 1;
   }
 }

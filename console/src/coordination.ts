@@ -27,7 +27,7 @@ interface Listed {
 export interface Lease {
   id: string;
   ttlSeconds: number;
-  /** When it ends on this page's clock, in milliseconds. */
+  /** When it expires on this page's clock, in milliseconds. */
   endsAt: number;
   keys: Bytes[];
   keyCount: number;
@@ -97,7 +97,7 @@ export function watchCoordination(): void {
   let isAsking = false;
   effect(() => {
     if (needsLogin.value) {
-      // The next user may have other permissions.
+      // Clear the data, because the next user may have other permissions.
       coordination.value = undefined;
     }
     if (overview.value === undefined || needsLogin.value || isAsking) {

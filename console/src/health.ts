@@ -13,7 +13,7 @@ export interface Health {
   steps: Step[];
 }
 
-/** A healthy member may lack this many log entries for a moment, as in `quoratectl endpoint status`. */
+/** A healthy member may briefly lag by this many log entries, as in `quoratectl endpoint status`. */
 const ENTRIES_BEHIND = 1000;
 const CERTIFICATE_SECONDS = 14 * 86_400;
 
@@ -40,7 +40,7 @@ export function freeDiskBytes(member: Member): number | undefined {
   return free.length === 0 ? undefined : Math.min(...free.map(([, bytes]) => bytes));
 }
 
-/** Members of release 0.2.0 answer without a report. */
+/** Members of release 0.2.0 respond without a report. */
 export const isSilent = (member: Member): boolean => member.report === null && member.error === null;
 
 /** Whether a member is in contact with a leader that has a majority. */

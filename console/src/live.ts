@@ -4,7 +4,7 @@ import { pair } from "./api";
 import { toBase64 } from "./bytes";
 import type { KeyEvent, KeyTree } from "./tree";
 
-/** Whether changes are shown at once, every few seconds, or not at all because the member does not answer. */
+/** Whether changes are shown at once, every few seconds, or not at all because the member does not respond. */
 export const liveness = signal<"live" | "busy" | "off">("off");
 
 const BYTES_MAX_PER_SECOND = 1_000_000;
@@ -49,7 +49,7 @@ function eventsOf(lines: Line[]): KeyEvent[] {
   }));
 }
 
-/** The requests for changes after `tree` was read, or for new changes if no folder has been opened yet. */
+/** The requests that create watches: from the revision of `tree`, or from now if no folder has been opened yet. */
 export function creations(tree: KeyTree): string {
   const start = tree.revision === 0 ? {} : { start_revision: String(tree.revision + 1) };
   const requests = tree.roots.map((root) => {
@@ -59,7 +59,7 @@ export function creations(tree: KeyTree): string {
   return requests.join("\n");
 }
 
-/** Applies changes to `tree` until the watch ends. Returns whether to reload the tree before the next. */
+/** Applies changes to `tree` until the watch ends. Returns whether to reload the tree before the next watch. */
 async function watch(tree: KeyTree, stop: AbortSignal): Promise<boolean> {
   const wasRead = tree.revision !== 0;
   const own = new AbortController();
@@ -75,7 +75,7 @@ async function watch(tree: KeyTree, stop: AbortSignal): Promise<boolean> {
     const isBusy = bytes > BYTES_MAX_PER_SECOND;
     // A folder that was opened while the watch was being created may lack changes.
     const isLate = !wasRead && tree.revision !== 0 && lines.some((line) => line.result?.created);
-    // Most likely the history since the last change was compacted.
+    // The member canceled the watch, most likely because its start revision was compacted.
     const isOver = lines.some((line) => line.error !== undefined || line.result?.canceled);
     if (isBusy || isLate || isOver) {
       own.abort();

@@ -160,7 +160,7 @@ export class KeyTree {
     this.touch();
   }
 
-  /** Applies the changes of a page that arrived before it. They are already included in the number of `target`'s keys. */
+  /** Replays on a new page the changes that arrived while it was loading. `target.keys` already includes them. */
   private catchUp(target: Folder, from: Bytes, events: KeyEvent[]): void {
     const { keys } = target;
     for (const event of events) {
@@ -223,7 +223,7 @@ export class KeyTree {
     }
   }
 
-  /** Reloads the first page of the open folders, which is the visible part of most of them. */
+  /** Reloads the first page of each open folder. In most folders, that is all that is visible. */
   async refresh(): Promise<void> {
     const known = this.revision;
     this.revision = 0;
@@ -261,7 +261,7 @@ export class KeyTree {
         await reload(root);
       }
     } catch (error) {
-      // The next watch must not begin later than this one, or changes would be missing.
+      // Restore the revision, or the next watch would begin too late and miss changes.
       this.revision = known;
       throw error;
     }

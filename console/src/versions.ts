@@ -47,10 +47,10 @@ export async function older({ pairs }: Versions): Promise<Versions> {
   return { pairs: found, hasMore: end === "" && found.length > pairs.length, end };
 }
 
-/** JSON with more levels is not indented: the blanks could exceed the maximum length of a string. */
+/** JSON with more levels is not indented: the indentation could exceed the maximum length of a string. */
 const LEVELS_MAX = 100;
 
-/** JSON with a line for each member. Numbers and strings stay as written, which JSON.parse does not guarantee. */
+/** Pretty-prints JSON. Numbers and strings stay as written, which JSON.parse does not guarantee. */
 export function indented(json: string): string | undefined {
   try {
     if (typeof JSON.parse(json) !== "object") {

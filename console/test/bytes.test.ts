@@ -27,7 +27,7 @@ test("what cannot be seen is escaped", () => {
   assert.equal(readable(fromText("<b>ü</b>")), "<b>ü</b>");
 });
 
-// Regression test: browsers give the text of a field with "\n" only, so an edit changed the ends of all lines.
+// Regression test: browsers normalize the text of a field to "\n", so an edit changed all line endings.
 test("an edit keeps the ends of lines", () => {
   assert.deepEqual(fieldText("a\r\nb\r\n"), { text: "a\nb\n", lineEnd: "\r\n" });
   assert.deepEqual(fieldText("a\nb"), { text: "a\nb", lineEnd: "\n" });

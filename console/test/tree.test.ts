@@ -4,7 +4,7 @@ import type { Pair, Range, RangeRequest } from "../src/api";
 import type { Bytes } from "../src/bytes";
 import { type Folder, folder, isBefore, KeyTree, prefixName } from "../src/tree";
 
-/** A store in memory that answers as the gateway does. */
+/** A store in memory that responds as the gateway does. */
 class Store {
   revision = 1;
   requests = 0;
@@ -157,7 +157,7 @@ test("a refresh keeps what is open and finds what a watch has missed", async () 
   assert.equal(tree.revision, store.revision);
 });
 
-// Regression test: the next watch began with new changes only, so the tree stayed old.
+// Regression test: the next watch began with new changes only, so the tree stayed stale.
 test("a failed refresh forgets no revision", async () => {
   const store = new Store();
   store.put("a");

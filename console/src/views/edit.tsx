@@ -1,10 +1,10 @@
-/** Changes of keys. Each contains the revision that the user has seen, so that no concurrent change is lost. */
+/** Edits keys. Each write is conditional on the revision that the user has seen, so no concurrent change is lost. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { change, type Pair } from "../api";
 import { type Bytes, EMPTY, fieldText, fromText, readable, toText } from "../bytes";
 import { read, SHOWN_MAX } from "../versions";
-import { Difference } from "./key";
+import { Difference } from "./value";
 
 const CONFLICT = "Another client has changed the key meanwhile. Nothing was saved.";
 
@@ -65,10 +65,10 @@ interface EditProps {
 /** What the user is writing, and the state of the key that it is based on. */
 interface Draft {
   text: string;
-  /** How the lines of the value end. */
+  /** The line ending of the value. */
   lineEnd: string;
   base: Pair | undefined;
-  /** The value of a concurrent change, because of which saving failed. */
+  /** The concurrent change that made saving fail. */
   theirs?: Pair | undefined;
 }
 

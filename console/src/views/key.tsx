@@ -1,13 +1,13 @@
 /** One key: its value, its versions, and what changed from one to the next. */
 import { type Signal, useSignal, useSignalEffect } from "@preact/signals";
-import type { ComponentChildren } from "preact";
 import { changes, type Pair } from "../api";
 import { type Bytes, readable, shellWord } from "../bytes";
 import { isEditing, revision } from "../cluster";
 import * as format from "../format";
-import { difference, older, read, SHOWN_MAX, shown, type Versions } from "../versions";
+import { older, read, type Versions } from "../versions";
 import { EditKey } from "./edit";
 import { Command } from "./parts";
+import { Difference, Value } from "./value";
 
 const NONE: Versions = { pairs: [], hasMore: true, end: "" };
 
@@ -94,7 +94,7 @@ function VersionView({ versions, isGone, index, show, load }: VersionProps) {
   const { pairs, hasMore, end } = versions;
   const [pair, before] = [pairs[index] as Pair, pairs[index + 1]];
   const goBack = async () => {
-    // To compare the version that is shown next, the one before it has to be loaded, too.
+    // Load one version further back than the one to show, so that the two can be compared.
     const count = hasMore && index + 2 >= pairs.length ? await load() : pairs.length;
     show(Math.min(index + 1, count - 1));
   };
@@ -147,61 +147,5 @@ function Facts({ pair }: { pair: Pair }) {
         </div>
       ))}
     </dl>
-  );
-}
-
-interface ScrolledProps {
-  label: string;
-  isDifference?: boolean;
-  children: ComponentChildren;
-}
-
-/** Text in a box that can be scrolled, also by the keyboard. */
-function Scrolled({ label, isDifference = false, children }: ScrolledProps) {
-  return (
-    // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus
-    <section class={isDifference ? "text difference" : "text"} tabIndex={0} aria-label={label}>
-      <pre>{children}</pre>
-    </section>
-  );
-}
-
-function Value({ value }: { value: Bytes }) {
-  const { text, format: kind, isCut } = shown(value);
-  return (
-    <>
-      <Scrolled label="Value">{value === "" ? <span class="faint">empty</span> : text}</Scrolled>
-      {(kind !== "text" || isCut) && (
-        <p class="faint">
-          {kind}
-          {isCut && `, the first ${format.bytes(kind === "binary" ? SHOWN_MAX / 4 : SHOWN_MAX)}`}
-        </p>
-      )}
-    </>
-  );
-}
-
-/** Two values as one text, in which removed and added lines are marked by a sign and a colour. */
-export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
-  const changes = difference(before, after);
-  if (changes === undefined) {
-    return <p class="faint">The two versions differ too much to be compared.</p>;
-  }
-  const lines = changes.flatMap(({ value, added, removed }) => {
-    const sign = added ? "+" : removed ? "−" : " ";
-    return value
-      .replace(/\n$/, "")
-      .split("\n")
-      .map((text) => ({ sign, text }));
-  });
-  return (
-    <Scrolled label="What changed" isDifference>
-      {before === after && <span class="faint">The value is the same.{"\n"}</span>}
-      {lines.map(({ sign, text }, index) => (
-        <span key={index} class={sign === "+" ? "added" : sign === " " ? "" : "removed"}>
-          {`${sign} ${text}\n`}
-        </span>
-      ))}
-    </Scrolled>
   );
 }

@@ -38,7 +38,7 @@ export function LoginView() {
 /** Ends the session in this browser. */
 export async function logOut(): Promise<void> {
   await post("logout", {});
-  // The next user may have other permissions.
+  // Clear the data, because the next user may have other permissions.
   overview.value = undefined;
   needsLogin.value = true;
 }

@@ -39,7 +39,7 @@ function dataSize(member: Member): string {
 const optional = (value: number | null | undefined, text: (value: number) => string): string =>
   value === null || value === undefined ? "–" : text(value);
 
-/** Transfers leadership to `member`. Only the leader can do this, so it has to serve the page. */
+/** Transfers leadership to `member`. Only the leader can do this, so the page must come from the leader. */
 function MakeLeader({ member, found }: { member: Member; found: Overview }) {
   const leader = leaderOf(found);
   const isPossible = leader?.id === found.member_id && member.error === null && !member.is_learner;

@@ -26,7 +26,7 @@ export function Command({ text }: { text: string }) {
 interface SectionProps {
   id: string;
   title: string;
-  /** The command that shows the same. */
+  /** The terminal command that shows the same data. */
   command?: string;
   side?: ComponentChildren;
   children: ComponentChildren;

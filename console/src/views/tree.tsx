@@ -4,7 +4,7 @@ import type { Bytes } from "../bytes";
 import { count, plural } from "../format";
 import { type Folder, type KeyTree, prefixName, type Row } from "../tree";
 
-/** Touch screens need higher rows. */
+/** Touch screens need taller rows. */
 const ROW_PIXELS = matchMedia("(pointer: coarse)").matches ? 40 : 28;
 /** The number of rows that are rendered above and below the visible ones. */
 const SPARE_ROWS = 10;
@@ -76,7 +76,7 @@ function useActive(rows: Row[]): [number, (index: number) => void] {
   return [Math.min(active, Math.max(0, rows.length - 1)), move];
 }
 
-interface Place {
+interface Navigation {
   tree: KeyTree;
   rows: Row[];
   active: number;
@@ -85,7 +85,7 @@ interface Place {
 }
 
 /** Handles a key press. Returns the row that then has the focus; undefined if the key has no function. */
-function press(key: string, { tree, rows, active, page, use }: Place): number | undefined {
+function press(key: string, { tree, rows, active, page, use }: Navigation): number | undefined {
   const row = rows[active];
   const folder = row?.note === undefined && row?.entry.kind === "folder" ? row.entry : undefined;
   if (row && (key === "Enter" || key === " ")) {

@@ -1,0 +1,61 @@
+/** The value of a key, and the difference between two values. */
+import type { ComponentChildren } from "preact";
+import type { Bytes } from "../bytes";
+import * as format from "../format";
+import { difference, SHOWN_MAX, shown } from "../versions";
+
+interface ScrolledProps {
+  label: string;
+  isDifference?: boolean;
+  children: ComponentChildren;
+}
+
+/** Text in a box that can be scrolled, also by the keyboard. */
+function Scrolled({ label, isDifference = false, children }: ScrolledProps) {
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus
+    <section class={isDifference ? "text difference" : "text"} tabIndex={0} aria-label={label}>
+      <pre>{children}</pre>
+    </section>
+  );
+}
+
+export function Value({ value }: { value: Bytes }) {
+  const { text, format: kind, isCut } = shown(value);
+  return (
+    <>
+      <Scrolled label="Value">{value === "" ? <span class="faint">empty</span> : text}</Scrolled>
+      {(kind !== "text" || isCut) && (
+        <p class="faint">
+          {kind}
+          {isCut && `, the first ${format.bytes(kind === "binary" ? SHOWN_MAX / 4 : SHOWN_MAX)}`}
+        </p>
+      )}
+    </>
+  );
+}
+
+/** Two values as one text, in which removed and added lines are marked by a sign and a colour. */
+export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
+  const changes = difference(before, after);
+  if (changes === undefined) {
+    return <p class="faint">The two versions differ too much to be compared.</p>;
+  }
+  const lines = changes.flatMap(({ value, added, removed }) => {
+    const sign = added ? "+" : removed ? "−" : " ";
+    return value
+      .replace(/\n$/, "")
+      .split("\n")
+      .map((text) => ({ sign, text }));
+  });
+  return (
+    <Scrolled label="What changed" isDifference>
+      {before === after && <span class="faint">The value is the same.{"\n"}</span>}
+      {lines.map(({ sign, text }, index) => (
+        <span key={index} class={sign === "+" ? "added" : sign === " " ? "" : "removed"}>
+          {`${sign} ${text}\n`}
+        </span>
+      ))}
+    </Scrolled>
+  );
+}
