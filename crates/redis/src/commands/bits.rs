@@ -1,8 +1,7 @@
 //! Strings as bit arrays. Bit 0 is the most significant bit of the first byte.
 
+use super::args::is;
 use super::strings::{byte_span, part_span};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
@@ -10,8 +9,10 @@ use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "setbit", 4, Write(setbit), [DENYOOM], (1 1 1), "Sets a bit of a string.";
     "getbit", 3, Read(getbit), [FAST], (1 1 1), "Returns a bit of a string.";
     "bitcount", -2, Read(bitcount), [], (1 1 1), "Counts the set bits in a string.";
@@ -74,7 +75,7 @@ fn bitcount(view: &View<'_>, args: Args<'_>) -> Answer {
     let end = args.get(3).map_or(Ok(-1), |end| integer(end))?;
     let Some(text) = view.string(&args[1])? else { return Ok(Reply::Integer(0)) };
     let count = |bytes| {
-        // Piece by piece, so that the compiler can use vector instructions.
+        // Count piece by piece, so that the compiler can vectorize the loop.
         let ones =
             |piece: &[u8]| piece.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>();
         text.pieces(bytes).map(ones).sum::<i64>()
@@ -113,7 +114,7 @@ fn bitpos(view: &View<'_>, args: Args<'_>) -> Answer {
     let unit = if in_bits { 1 } else { 8 };
     let found = byte_span(start, end.unwrap_or(-1), text.len() * 8 / unit);
     let bits = found.start * unit..found.end * unit;
-    // Bytes without such a bit are skipped as a whole.
+    // Skip whole bytes that do not contain the wanted bit.
     let empty = if wanted { 0 } else { u8::MAX };
     let mut at = bits.start;
     while at < bits.end {

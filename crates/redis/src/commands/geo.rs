@@ -2,18 +2,19 @@
 
 use bytes::Bytes;
 
+use super::args::is;
 use super::ranges::store;
 use super::sorted::{Condition, set_scores};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
 use crate::geohash::{Point, Shape};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::{View, Work};
 use crate::number::{float, integer};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "geoadd", -5, Write(geoadd), [DENYOOM], (1 1 1), "Adds members with their positions, or updates them.";
     "geodist", -4, Read(geodist), [], (1 1 1), "Returns the distance between two members.";
     "geohash", -2, Read(geohash), [], (1 1 1), "Returns the geohashes of members.";
@@ -130,7 +131,7 @@ enum Center<'a> {
 struct GeoSearchArgs<'a> {
     rules: Rules,
     center: Option<Center<'a>>,
-    /// The area, and the unit of returned distances in metres.
+    /// The area, and the length in metres of the unit in which distances are returned.
     shape: Option<(Shape, f64)>,
     count: Option<usize>,
     /// Whether any matches suffice, instead of the nearest ones.
@@ -145,7 +146,7 @@ struct GeoSearchArgs<'a> {
 }
 
 /// A matching position.
-struct Found<'a> {
+struct Match<'a> {
     member: &'a Data,
     score: f64,
     point: Point,
@@ -293,7 +294,7 @@ impl<'a> GeoSearchArgs<'a> {
     }
 
     /// The matching positions. They are sorted only if this is requested or their number is limited.
-    fn places<'s>(&self, sorted: &'s Sorted, rules: Rules) -> Result<Vec<Found<'s>>, Error> {
+    fn places<'s>(&self, sorted: &'s Sorted, rules: Rules) -> Result<Vec<Match<'s>>, Error> {
         let (Some(center), Some((shape, unit))) = (self.center, self.shape) else {
             return Ok(Vec::new());
         };
@@ -310,7 +311,7 @@ impl<'a> GeoSearchArgs<'a> {
             let within = here.filter_map(|(score, member)| {
                 let point = Point::from_number(score as u64);
                 let distance = shape.distance_within(center, point, rules)? / unit;
-                Some(Found { member, score, point, distance })
+                Some(Match { member, score, point, distance })
             });
             found.extend(within.take(enough - found.len()));
         }
@@ -325,7 +326,7 @@ impl<'a> GeoSearchArgs<'a> {
         Ok(found)
     }
 
-    fn reply(&self, found: &Found<'_>) -> Reply {
+    fn reply(&self, found: &Match<'_>) -> Reply {
         let member = Reply::Bulk(Data::clone(found.member));
         let optional = [
             self.with_distance.then(|| distance_reply(found.distance)),
@@ -351,9 +352,9 @@ impl<'a> GeoSearchArgs<'a> {
         let sorted = view.get::<Sorted>(key)?;
         let places = |sorted| self.places(sorted, view.space.rules);
         let found = sorted.map_or(Ok(Vec::new()), places)?;
-        // At level 1, the distance may be NaN, which is not a valid score. WITHDIST returns it as 0, too.
+        // At level 1, the distance may be NaN, which is not a valid score. Store 0 instead, as WITHDIST returns.
         let score =
-            |it: &Found<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
+            |it: &Match<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
         let members = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
         store(work, to, members, event)
     }
@@ -441,12 +442,12 @@ pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
     let options_at = if is(&args[0], "GEORADIUS") { 6 } else { 5 };
     let options = args.get(options_at..).unwrap_or_default();
     let mut search = GeoSearchArgs::default();
-    // A command with invalid options stores nothing.
+    // Ignore STORE if the options are invalid, because the command then stores nothing.
     let parsed = search.read(Form::Radius { may_store: true }, None, options);
     args.get(1).into_iter().chain(parsed.ok().and(search.to)).collect()
 }
 
-/// At level 1, a key named `store` is mistaken for the option.
+/// [`keys_of`] at level 1, where a key named `store` is mistaken for the option.
 pub(super) fn keys_at_level_1(args: Args<'_>) -> Vec<&Bytes> {
     let stored =
         args.windows(2).rev().find(|pair| is(&pair[0], "STORE") || is(&pair[0], "STOREDIST"));

@@ -1,15 +1,16 @@
 //! Hashes: keys that hold fields with values.
 
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
+use super::args::is;
 use crate::keyspace::events::class;
 use crate::keyspace::value::Hash;
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer, sum};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "hset", -4, Write(hset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash, and returns the number of new ones.";
     "hmset", -4, Write(hmset), [DENYOOM FAST], (1 1 1), "Sets fields of a hash.";
     "hsetnx", 4, Write(hsetnx), [DENYOOM FAST], (1 1 1), "Sets a field of a hash if it does not exist.";
@@ -180,11 +181,11 @@ pub(super) fn random_count(
     Ok(RandomCount { count, may_repeat })
 }
 
-/// The maximum number of elements that are drawn individually.
+/// Up to this many distinct elements are drawn one by one instead of by shuffling the collection.
 pub(crate) const DRAWN_MAX: usize = 128;
 
-/// Chooses random elements of a collection of `len` elements. `all` iterates over them, `any` returns the one that a
-/// random number selects.
+/// Chooses random elements of a collection of `len` elements. `all` iterates over the collection, and `any` returns the
+/// element that a random number selects.
 pub(super) fn chosen<T: Clone + PartialEq>(
     view: &View<'_>,
     wanted: RandomCount,

@@ -2,9 +2,9 @@
 
 use std::cmp::Ordering;
 
+use super::args::is;
 use super::strings::{invalid_expire, whole_number};
-use super::{Args, Spec, is, table};
-use crate::command::Run::{Read, Write};
+use super::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::events::class;
 use crate::keyspace::table::Named as _;
@@ -13,8 +13,10 @@ use crate::keyspace::view::database;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "del", -2, Write(del), [], (1 -1 1), "Deletes keys.";
     "unlink", -2, Write(del), [FAST], (1 -1 1), "Deletes keys, and frees large values later.";
     "exists", -2, Read(exists), [FAST], (1 -1 1), "Returns how many of the keys exist.";
@@ -126,7 +128,7 @@ fn move_to(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if view.entry(key).is_none() || view.of(target).entry(key).is_some() {
         return Ok(false.into());
     }
-    // The target database may still hold an expired entry for this key.
+    // Remove any expired entry that the target database still holds for this key.
     work.of(target).discard(key);
     work.relocate(key, target, key);
     work.notify(class::GENERIC, "move_from", key);
@@ -282,7 +284,8 @@ fn dbsize(view: &View<'_>, _args: Args<'_>) -> Answer {
     Ok(Reply::count(view.database().table.len()))
 }
 
-/// Large values are always freed on another thread, so ASYNC and SYNC are equivalent.
+/// Validates the option of FLUSHDB or FLUSHALL. ASYNC and SYNC are equivalent, because large values are always freed on
+/// another thread.
 fn check_flush(args: Args<'_>) -> Result<(), Error> {
     match &args[1..] {
         [] => Ok(()),
@@ -313,7 +316,7 @@ fn swapdb(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn object(view: &View<'_>, args: Args<'_>) -> Answer {
-    let part = super::find_subcommand("object", super::subcommands_of("object"), args)?;
+    let part = find_subcommand("object", subcommands_of("object"), args)?;
     if part == "help" {
         let lines = ["ENCODING <key>", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>"];
         return Ok(Reply::Array(lines.iter().map(|line| Reply::Status((*line).into())).collect()));
@@ -336,7 +339,7 @@ fn object(view: &View<'_>, args: Args<'_>) -> Answer {
     }
 }
 
-/// Redis's counter for a key that was read this many times. A new key starts at 5, and further reads count less and
+/// Redis's LFU counter for a key that was read this many times. A new key starts at 5, and further reads count less and
 /// less, as with the default `lfu-log-factor`.
 fn frequency(reads: u32) -> i64 {
     (5 + i64::from((reads / 5).isqrt())).min(255)

@@ -4,10 +4,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use super::args::option_value;
 use super::hashes::{RandomCount, chosen, random_count};
 use super::lists::counted_keys;
-use super::{Args, Spec, option_value, table};
-use crate::command::Run::{Read, Write};
 use crate::keyspace::events::class;
 use crate::keyspace::value::{Set, Typed};
 use crate::keyspace::view::next_random;
@@ -15,8 +14,10 @@ use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Run::{Read, Write};
+use crate::spec::{Args, Spec, table};
 
-pub(super) const TABLE: &[Spec] = table! {
+pub(crate) const TABLE: &[Spec] = table! {
     "sadd", -3, Write(sadd), [DENYOOM FAST], (1 1 1), "Adds members to a set.";
     "srem", -3, Write(srem), [FAST], (1 1 1), "Removes members of a set.";
     "smembers", 2, Read(smembers), [], (1 1 1), "Returns all members of a set.";
@@ -99,8 +100,8 @@ fn smove(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     work.change(from, |set: &mut Set| ((), set.remove(member).is_some()))?;
     work.notify_removal(class::SET, "srem", from);
-    // At level 1, a target that already contains the member is marked as changed but not saved. Members that restart
-    // later therefore differ from the others.
+    // Do not touch a target that already contains the member. At level 1, such a target is marked as changed but not
+    // saved, so cluster members that restart later differ from the others.
     if is_known && work.space.rules >= Rules::Level2 {
         return Ok(true.into());
     }
@@ -201,7 +202,7 @@ fn joined(view: &View<'_>, join: Join, keys: Args<'_>, max: usize) -> Result<Vec
     let has = |set: &Option<&Set>, member: &Data| set.is_some_and(|set| set.get(member).is_some());
     Ok(match join {
         Join::Union => {
-            // In the order of their first occurrence.
+            // Keep the members in the order of their first occurrence.
             let mut known: HashSet<&Data> = HashSet::new();
             let members = sets.iter().flatten().flat_map(|set| set.iter());
             let new = members.filter(|(member, ())| known.insert(*member));

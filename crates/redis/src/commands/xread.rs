@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 
-use super::streams::{entry_reply, id};
-use super::{Args, is};
+use super::args::is;
+use super::entries::{entry_reply, id};
 use crate::keyspace::View;
-use crate::keyspace::stream::{Id, Stream};
+use crate::keyspace::stream::Stream;
+use crate::keyspace::stream_id::Id;
 use crate::number::integer;
 use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
+use crate::spec::Args;
 
 /// The parsed arguments of XREAD and XREADGROUP.
 pub(super) struct ReadArgs<'a> {
@@ -205,7 +207,7 @@ pub(crate) fn counted_read(
     let is_repeated = |(at, key)| read.keys[..at].contains(key);
     (!read.keys.iter().enumerate().any(is_repeated)).then_some(())?;
     let unread = read.keys.iter().map(|key| unread(view, &read, key, b">")).max()?;
-    // The last COUNT applies.
+    // Append COUNT after the other options, because the last one applies.
     let (options, streams) = args.split_at(read.ids_at - read.keys.len() - 1);
     let count = [Bytes::from_static(b"COUNT"), Bytes::new()];
     let counts = [read.count.min(i64::MAX as usize), unread];

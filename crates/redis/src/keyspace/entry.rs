@@ -1,17 +1,16 @@
 //! A key with its value, stored compactly.
 //!
-//! Most keys are short strings. The entry of such a key is its record: one allocation with the expiry, the name and the
-//! text, in the format of the disk.
+//! Most keys are short strings. The entry of such a key is simply its record: one allocation with the expiry, the name
+//! and the text, in the on-disk format.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::Data;
 use super::chunked::Chunked;
 use super::journal::{kind, number_len, put_bytes, put_number, take_bytes, take_number};
 use super::table::{Item, Named};
 use super::value::Value;
-use crate::reply::Reply;
+use crate::reply::{Data, Reply};
 
 /// The maximum length of a short string's record. Longer strings are shared with replies instead of copied.
 const SHORT_RECORD_BYTES: usize = 1024;
@@ -60,7 +59,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The length without long parts that were never written.
+    /// The length, excluding chunks that were never written.
     pub(crate) fn written_bytes(self) -> usize {
         match self {
             Text::Chunked(text) => text.written_bytes(),
@@ -110,7 +109,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// As a reply, which shares long strings.
+    /// The string as a reply. A long string is shared instead of copied.
     pub(crate) fn reply(self) -> Reply {
         match self {
             Text::Chunked(text) => Reply::Chunks(text.shared()),
@@ -141,10 +140,10 @@ impl Named for Entry {
 }
 
 impl Entry {
-    /// A key of the database at `place`. It has no version yet.
-    pub(super) fn new(place: u8, name: &[u8], deadline_ms: u64, value: Value) -> Entry {
+    /// A key of the database at `database_index`. It has no version yet.
+    pub(super) fn new(database_index: u8, name: &[u8], deadline_ms: u64, value: Value) -> Entry {
         if let Value::String(text) = &value
-            && let Some(entry) = Entry::short(place, name, deadline_ms, text)
+            && let Some(entry) = Entry::short(database_index, name, deadline_ms, text)
         {
             return entry;
         }
@@ -153,18 +152,24 @@ impl Entry {
     }
 
     /// As [`Entry::new`], for a string.
-    pub(super) fn with_text(place: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Entry {
-        Entry::short(place, name, deadline_ms, text)
-            .unwrap_or_else(|| Entry::new(place, name, deadline_ms, Value::String(text.into())))
+    pub(super) fn with_text(
+        database_index: u8,
+        name: &[u8],
+        deadline_ms: u64,
+        text: &[u8],
+    ) -> Entry {
+        Entry::short(database_index, name, deadline_ms, text).unwrap_or_else(|| {
+            Entry::new(database_index, name, deadline_ms, Value::String(text.into()))
+        })
     }
 
-    fn short(place: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Option<Entry> {
+    fn short(database_index: u8, name: &[u8], deadline_ms: u64, text: &[u8]) -> Option<Entry> {
         let head_len = record_head_len(deadline_ms, name);
         if head_len + text.len() > SHORT_RECORD_BYTES {
             return None;
         }
         let mut record = Vec::with_capacity(head_len + text.len());
-        put_record_head(&mut record, kind::STRING, place, deadline_ms, name);
+        put_record_head(&mut record, kind::STRING, database_index, deadline_ms, name);
         record.extend_from_slice(text);
         Some(Entry { version: 0, body: Body::Short(record.into()) })
     }
@@ -180,10 +185,12 @@ impl Entry {
     }
 
     /// The same value with another name or expiry.
-    pub(super) fn moved(self, place: u8, name: &[u8], deadline_ms: u64) -> Entry {
+    pub(super) fn moved(self, database_index: u8, name: &[u8], deadline_ms: u64) -> Entry {
         match self.body {
-            Body::Short(record) => Entry::with_text(place, name, deadline_ms, own_parts(&record).2),
-            Body::Other(other) => Entry::new(place, name, deadline_ms, other.value),
+            Body::Short(record) => {
+                Entry::with_text(database_index, name, deadline_ms, own_parts(&record).2)
+            }
+            Body::Other(other) => Entry::new(database_index, name, deadline_ms, other.value),
         }
     }
 
@@ -284,11 +291,11 @@ impl Entry {
 pub(super) fn put_record_head(
     out: &mut Vec<u8>,
     kind: u8,
-    place: u8,
+    database_index: u8,
     deadline_ms: u64,
     name: &[u8],
 ) {
-    out.extend_from_slice(&[kind, place]);
+    out.extend_from_slice(&[kind, database_index]);
     put_number(out, deadline_ms);
     put_bytes(out, name);
 }

@@ -2,62 +2,24 @@
 //!
 //! Usually the leader evicts keys in advance: it knows how keys are used, selects some of the [`Candidate`]s, and
 //! evicts those that have not changed meanwhile. If writes are faster than that, every command that needs memory evicts
-//! keys itself. It then selects the keys that were written longest ago: members must evict the same keys, and they all
-//! know when keys were written, but not when they were read.
+//! keys itself, and selects the least recently written ones: members must evict the same keys, and they all know when
+//! keys were written, but not when they were read.
 
 use bytes::Bytes;
 
+use super::Keyspace;
+use super::database::Database;
+use super::entry::Entry;
 use super::events::class;
 use super::metadata::DATABASES;
+use super::policy::{Order, Policy};
 use super::table::Named as _;
 use super::work::Work;
-use super::{Database, Entry, Keyspace};
 
 /// The maximum number of keys that one command evicts.
 const REMOVED_FOR_ROOM_MAX: usize = 10_000;
 /// The maximum number of keys to examine when looking for one with an expiry.
 const LOOKED_AT_FOR_ONE: usize = 16;
-
-/// The order in which keys are evicted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
-    /// Least recently used keys first.
-    Recent,
-    /// Least frequently used keys first.
-    Frequent,
-    /// Random keys.
-    Random,
-    /// Keys with the earliest expiry first.
-    Deadline,
-}
-
-/// An eviction policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
-    /// The order of eviction.
-    pub order: Order,
-    /// Whether only keys with an expiry are evicted.
-    pub volatile_only: bool,
-    /// The number of keys that are compared for each evicted key.
-    pub samples: usize,
-}
-
-/// The policies in Redis's order. `None` evicts nothing.
-const POLICIES: [(&str, Option<(Order, bool)>); 8] = [
-    ("volatile-lru", Some((Order::Recent, true))),
-    ("volatile-lfu", Some((Order::Frequent, true))),
-    ("volatile-random", Some((Order::Random, true))),
-    ("volatile-ttl", Some((Order::Deadline, true))),
-    ("allkeys-lru", Some((Order::Recent, false))),
-    ("allkeys-lfu", Some((Order::Frequent, false))),
-    ("allkeys-random", Some((Order::Random, false))),
-    ("noeviction", None),
-];
-
-/// The names of all policies.
-pub(crate) fn policies() -> impl Iterator<Item = &'static str> {
-    POLICIES.iter().map(|(name, _)| *name)
-}
 
 /// A key that may be evicted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,27 +48,13 @@ impl Keyspace {
         self.bytes() as u64 > bytes_max.saturating_add(bytes_max / 8)
     }
 
-    /// The policy in the settings; `None` evicts nothing.
-    pub(super) fn policy_of(&self) -> Option<Policy> {
-        let name = self.setting("maxmemory-policy")?;
-        let (_, policy) = POLICIES.iter().find(|(known, _)| *known == name)?;
-        let (order, volatile_only) = (*policy)?;
-        let samples = self.setting("maxmemory-samples").and_then(|samples| samples.parse().ok());
-        Some(Policy { order, volatile_only, samples: samples.unwrap_or(5).clamp(1, 64) })
-    }
-
-    /// The policy when memory is full; `None` if commands that need memory are refused instead.
-    pub fn policy(&self) -> Option<Policy> {
-        self.policy
-    }
-
     /// The number of evicted keys since the keyspace was loaded.
     pub fn evicted(&self) -> u64 {
         self.evicted
     }
 
-    /// About `count` keys of one database that `policy` may evict; none if it evicts no keys. `random` selects the
-    /// database and the keys.
+    /// About `count` keys of one database that `policy` may evict; empty if there are no such keys. `random` selects
+    /// the database and the keys.
     pub fn candidates(&self, policy: Policy, random: u64, count: usize) -> Vec<Candidate> {
         let (database, entries) = self.some_entries(policy, random, count);
         let candidate = |entry: &Entry| Candidate {
@@ -127,7 +75,7 @@ impl Keyspace {
         if all == 0 {
             return (0, Vec::new());
         }
-        // Each key has the same probability.
+        // Choose a database weighted by its size, so that each key has the same probability.
         let mut turn = random % all;
         let number = (0..DATABASES).find(|number| {
             let size = size(self.database(*number)) as u64;
@@ -295,7 +243,7 @@ mod tests {
             let read = [view.call(&words(&freq)), view.call(&words(&idle))];
             assert_eq!(read.each_ref().map(refused), [!is_lfu, is_lfu], "{policy}: {read:?}");
             assert!(!is_lfu || read[0] == Reply::Integer(19), "{read:?}");
-            // In MULTI, all members have to return the same, and earlier releases always did.
+            // In MULTI, all members must return the same reply, including those of earlier releases.
             assert_eq!(refused(&execute(&mut space, &freq)), !is_lfu);
             space.set_rules(Rules::Level1);
             assert!(refused(&execute(&mut space, &freq)) && !refused(&execute(&mut space, &idle)));

@@ -8,12 +8,12 @@ use super::journal::{put_bytes, put_number, take_bytes, take_number};
 pub const DATABASES: usize = 16;
 /// The database with the scripts, which clients cannot select.
 pub(crate) const SCRIPTS: usize = DATABASES;
-/// The number of places for databases.
-pub(crate) const PLACES: usize = DATABASES + 1;
+/// The number of stored databases: those of clients, and [`SCRIPTS`].
+pub(crate) const STORED_DATABASES: usize = DATABASES + 1;
 
 /// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
-/// The checksum of the written records is stored in the same way.
+/// The checksum of the written records is stored as a setting for the same reason.
 const SUM: &str = "quorate-sum";
 
 /// The limit for slots and clocks, which is never reached: a million changes per second take 146,000 years.
@@ -30,10 +30,10 @@ pub(crate) struct Metadata {
     pub(crate) ahead_ms: u64,
     /// The difference between the time of day and the keys' clock; negative if the time of day is behind.
     pub(crate) day_offset_ms: i64,
-    /// The place of each database. Swapping two databases only swaps their places.
-    pub(crate) places: [u8; PLACES],
-    /// For each place, the first valid slot. Records in lower slots were flushed.
-    pub(crate) floors: [u64; PLACES],
+    /// The index at which each database is stored, by its number. Swapping two databases only swaps their indexes.
+    pub(crate) database_indexes: [u8; STORED_DATABASES],
+    /// The first valid slot, by database index. Records in lower slots were flushed.
+    pub(crate) floors: [u64; STORED_DATABASES],
     /// The last time that TIME returned to a script, in microseconds. Every script gets a different time.
     pub(crate) script_time_us: u64,
     /// The settings that were changed with CONFIG SET.
@@ -49,8 +49,8 @@ impl Default for Metadata {
             seed: 0,
             ahead_ms: 0,
             day_offset_ms: 0,
-            places: std::array::from_fn(|at| at as u8),
-            floors: [0; PLACES],
+            database_indexes: std::array::from_fn(|at| at as u8),
+            floors: [0; STORED_DATABASES],
             script_time_us: 0,
             settings: BTreeMap::new(),
             sum: 0,
@@ -63,7 +63,7 @@ impl Metadata {
         let mut out = Vec::new();
         let numbers = [self.next_slot, self.seed, self.ahead_ms];
         numbers.into_iter().for_each(|number| put_number(&mut out, number));
-        out.extend_from_slice(&self.places);
+        out.extend_from_slice(&self.database_indexes);
         self.floors.iter().for_each(|floor| put_number(&mut out, *floor));
         for (name, value) in &self.settings {
             put_bytes(&mut out, name.as_bytes());
@@ -77,8 +77,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Release 0.2.0 does not know this value, but it stays 0 at feature level 1. It is stored under the empty name,
-        // which no setting has.
+        // Store this value under the empty name, which no setting has. Release 0.2.0 cannot read that, but the value
+        // stays 0 at feature level 1.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);
@@ -96,9 +96,9 @@ impl Metadata {
             ahead_ms: take_number(from).filter(is_sound)?,
             ..Metadata::default()
         };
-        let (places, rest) = from.split_first_chunk::<PLACES>()?;
+        let (database_indexes, rest) = from.split_first_chunk::<STORED_DATABASES>()?;
         *from = rest;
-        metadata.places = *places;
+        metadata.database_indexes = *database_indexes;
         let next_slot = metadata.next_slot;
         for floor in &mut metadata.floors {
             *floor = take_number(from).filter(|floor| *floor <= next_slot)?;
@@ -117,9 +117,9 @@ impl Metadata {
         if let Some(offset_ms) = metadata.settings.remove(DAY_OFFSET) {
             metadata.day_offset_ms = offset_ms.parse().ok()?;
         }
-        let mut sorted = metadata.places;
+        let mut sorted = metadata.database_indexes;
         sorted.sort_unstable();
-        let is_sound = from.is_empty() && sorted == Metadata::default().places;
+        let is_sound = from.is_empty() && sorted == Metadata::default().database_indexes;
         is_sound.then_some(metadata)
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     fn metadata_round_trips() {
         let mut metadata =
             Metadata { next_slot: 1 << 50, seed: u64::MAX, ahead_ms: 7, ..Metadata::default() };
-        metadata.places.swap(0, 3);
+        metadata.database_indexes.swap(0, 3);
         metadata.floors[2] = 99;
         metadata.script_time_us = 1 << 50;
         metadata.settings.insert("maxmemory".into(), "5".into());
@@ -145,7 +145,7 @@ mod tests {
         // A tampered file: valid slots are below 2^62.
         let wrong = Metadata { next_slot: 1 << 63, ..Metadata::default() };
         assert_eq!(Metadata::decode(&wrong.encode()), None);
-        // Records that are written later would count as flushed.
+        // A floor above the next slot is refused: records that are written later would count as flushed.
         let mut wrong = Metadata { next_slot: 9, ..Metadata::default() };
         wrong.floors[2] = 10;
         assert_eq!(Metadata::decode(&wrong.encode()), None);

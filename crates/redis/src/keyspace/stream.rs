@@ -3,66 +3,14 @@
 //! The entries are elements of a [`List`]; the stream adds metadata about its ids.
 
 use std::cmp::Ordering;
-use std::fmt;
 
-use super::Data;
 use super::frames::{Frames, Undoable};
 use super::group::Groups;
 use super::journal::{self, Journal};
-use super::list::{End, List, Place};
+use super::list::{End, List, Position};
+use super::stream_id::Id;
 use super::table::RecordLocation;
-
-/// The id of an entry: the Unix time in milliseconds at which it was added, and a sequence number within that
-/// millisecond.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Id {
-    pub(crate) ms: u64,
-    pub(crate) number: u64,
-}
-
-impl Id {
-    pub(crate) const MAX: Id = Id { ms: u64::MAX, number: u64::MAX };
-    const BYTES: usize = 16;
-
-    /// The next id; `None` after the highest one.
-    pub(crate) fn next(self) -> Option<Id> {
-        match self.number.checked_add(1) {
-            Some(number) => Some(Id { number, ..self }),
-            None => Some(Id { ms: self.ms.checked_add(1)?, number: 0 }),
-        }
-    }
-
-    /// The previous id; `None` before the lowest one.
-    pub(crate) fn previous(self) -> Option<Id> {
-        match self.number.checked_sub(1) {
-            Some(number) => Some(Id { number, ..self }),
-            None => Some(Id { ms: self.ms.checked_sub(1)?, number: u64::MAX }),
-        }
-    }
-
-    pub(super) fn read(from: &mut &[u8]) -> Option<Id> {
-        let (bytes, rest) = from.split_first_chunk()?;
-        *from = rest;
-        Some(Id::from_bytes(*bytes))
-    }
-
-    /// The inverse of [`Id::bytes`].
-    pub(crate) fn from_bytes(bytes: [u8; Id::BYTES]) -> Id {
-        let both = u128::from_be_bytes(bytes);
-        Id { ms: (both >> 64) as u64, number: both as u64 }
-    }
-
-    /// The id as bytes that sort in the same order as the ids.
-    pub(crate) fn bytes(self) -> [u8; Id::BYTES] {
-        (u128::from(self.ms) << 64 | u128::from(self.number)).to_be_bytes()
-    }
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.ms, self.number)
-    }
-}
+use crate::reply::Data;
 
 /// A stored entry: its id, then alternating fields and values.
 #[derive(Debug, Clone, Copy)]
@@ -85,7 +33,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// A stream: its entries, and metadata that includes deleted ones.
+/// A stream: its entries, and counters and ids that also cover deleted entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Stream {
     entries: List,
@@ -142,7 +90,7 @@ impl Stream {
         self.entries.bytes() + self.groups.bytes() + 48
     }
 
-    /// Adds an entry. Its id must be higher than all others.
+    /// Adds an entry. `id` must be higher than all earlier ids.
     pub(crate) fn add<'a>(&mut self, id: Id, parts: impl Iterator<Item = &'a [u8]>) {
         let mut entry = id.bytes().to_vec();
         parts.for_each(|part| journal::put_bytes(&mut entry, part));
@@ -152,24 +100,25 @@ impl Stream {
     }
 
     /// The position of the first entry whose id is at least `id`.
-    fn place(&self, id: Id) -> Place {
+    fn position(&self, id: Id) -> Position {
         self.entries.partition(|entry| Entry(entry).id() < id)
     }
 
     /// The number of entries with lower ids.
     pub(crate) fn count_before(&self, id: Id) -> usize {
-        self.entries.index_of(self.place(id))
+        self.entries.index_of(self.position(id))
     }
 
     /// The entries from the id `from` on.
     pub(crate) fn from(&self, from: Id) -> impl Iterator<Item = Entry<'_>> {
-        self.entries.from(self.place(from)).map(Entry)
+        self.entries.from(self.position(from)).map(Entry)
     }
 
     /// The entries with ids below `end` in reverse order; all entries if it is `None`.
     pub(crate) fn back_from(&self, end: Option<Id>) -> impl Iterator<Item = Entry<'_>> {
-        let place = self.entries.partition(|entry| end.is_none_or(|end| Entry(entry).id() < end));
-        self.entries.back_from(place).map(Entry)
+        let position =
+            self.entries.partition(|entry| end.is_none_or(|end| Entry(entry).id() < end));
+        self.entries.back_from(position).map(Entry)
     }
 
     /// Up to `count` entries from index `from` on.
@@ -186,11 +135,11 @@ impl Stream {
 
     /// Deletes the entry with this id; returns whether it existed.
     pub(crate) fn delete(&mut self, id: Id) -> bool {
-        let place = self.place(id);
-        let found = self.entries.from(place).next().map(Entry);
+        let position = self.position(id);
+        let found = self.entries.from(position).next().map(Entry);
         let is_there = found.is_some_and(|entry| entry.id() == id);
         if is_there {
-            self.entries.remove(place);
+            self.entries.remove(position);
             self.deleted = self.deleted.max(id);
         }
         is_there

@@ -15,7 +15,12 @@
 
 use std::cell::Cell;
 
+use mlua::LuaString;
+
 use crate::Rules;
+
+/// The error of a script that exceeds its steps.
+pub(super) const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 
 /// The limits of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +35,10 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// The same limits as in release 0.2.0, so that scripts end at the same step.
+    /// The same limits as in release 0.2.0, so that scripts are aborted at the same step.
     const LEVEL_1: Limits = Limits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
-    /// A few seconds. For comparison: a script that removes 50,000 finished jobs from a queue takes 100 million steps.
+    /// A few seconds of execution. For comparison: a script that removes 50,000 finished jobs from a queue takes 100
+    /// million steps.
     const LEVEL_2: Limits = Limits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
 
     pub(crate) fn of(rules: Rules) -> Limits {
@@ -58,7 +64,8 @@ pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
 const BUILT_BYTES_MAX: usize = 512 << 20;
 /// If memory grows by more than this between two checks, the likely cause is a single string.
 const LONG_BYTES: usize = 256 * 1024;
-/// Smaller growth is often caused by a table. It makes each instruction cost one extra step per this many bytes.
+/// Smaller growth is often caused by a table. Each instruction is then charged one extra step per this many bytes of
+/// growth.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -79,7 +86,7 @@ pub(super) struct Budget {
     reached: Cell<Option<Reached>>,
     /// The size of the reply so far, in bytes.
     answered: Cell<usize>,
-    /// The size of the keys that are copied to visit tables in order. Nested tables are visited at the same time.
+    /// The size of the keys that were copied to iterate over tables in order. The keys of nested tables add up.
     keys: Cell<usize>,
     /// The memory of the values that functions in Rust have created since Lua's memory was last checked.
     created: Cell<usize>,
@@ -142,10 +149,10 @@ impl Budget {
         !self.is_exact || self.take(bytes as u64 / 4)
     }
 
-    /// From level 3 on: charges for `bytes` that a function reads without producing as much.
+    /// From level 3 on: charges for `bytes` that a function reads without producing output of a similar size.
     pub(super) fn scans(&self, bytes: usize) -> mlua::Result<()> {
         let is_left = self.rules < Rules::Level3 || self.reads(bytes);
-        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
     /// From level 2 on: whether memory outside of Lua may grow to `bytes` in total, for example for a reply or for
@@ -157,13 +164,13 @@ impl Budget {
         !self.is_spent()
     }
 
-    /// Ends the script if a function is about to build more than [`BUILT_BYTES_MAX`].
+    /// Aborts the script if a function is about to build more than [`BUILT_BYTES_MAX`].
     pub(super) fn builds(&self, bytes: usize) -> mlua::Result<()> {
         if bytes <= BUILT_BYTES_MAX {
             return Ok(());
         }
         self.end(Reached::Memory);
-        Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED))
+        Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     }
 
     /// As [`Budget::has_room`], for a reply that grows by `bytes`.
@@ -198,22 +205,22 @@ impl Budget {
         let value = VALUE_BYTES + elements * ELEMENT_BYTES + bytes;
         self.created.set(self.created.get().saturating_add(value));
         let is_left = self.take(VALUE_STEPS + elements as u64) && self.has_room(self.created.get());
-        if is_left { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
     /// From level 2 on: as [`Budget::creates`], for further elements of a table.
     pub(super) fn grows(&self, elements: usize) -> mlua::Result<()> {
         self.created.set(self.created.get().saturating_add(elements * ELEMENT_BYTES));
         let has_room = self.has_room(self.created.get());
-        if has_room { Ok(()) } else { Err(mlua::Error::runtime(super::BUDGET_EXHAUSTED)) }
+        if has_room { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
-    /// Records that Lua's memory, which includes everything created, is below the limit.
+    /// Records that Lua's memory, which includes all created values, was checked and is below the limit.
     pub(super) fn has_checked_memory(&self) {
         self.created.set(0);
     }
 
-    /// Ends the script because of a limit other than its steps.
+    /// Aborts the script because of a limit other than its steps.
     pub(super) fn end(&self, reached: Reached) {
         self.reached.set(self.reached.get().or(Some(reached)));
     }
@@ -227,7 +234,7 @@ impl Budget {
         self.reached.get().or(self.is_spent().then_some(Reached::Steps))
     }
 
-    /// The used steps and `more`, but at most one above the limit: work is charged before it is done.
+    /// The used steps plus `more`, capped at one above the limit, because work is charged before it is done.
     pub(super) fn used_with(&self, more: u64) -> u64 {
         self.used.get().saturating_add(more).min(self.limits().steps + 1)
     }
@@ -249,4 +256,14 @@ impl Budget {
         let weight = 1 + self.longest.get() as u64 / 1000 + self.grown.get() as u64 / GROWTH_BYTES;
         self.take(u64::from(self.limits().interval) * weight + growth as u64 / 100)
     }
+}
+
+/// Charges for text that a function reads completely.
+pub(super) fn read(budget: &Budget, text: &LuaString) -> mlua::Result<()> {
+    read_slowly(budget, text, 1)
+}
+
+pub(super) fn read_slowly(budget: &Budget, text: &LuaString, factor: usize) -> mlua::Result<()> {
+    let is_left = budget.reads(text.as_bytes().len().saturating_mul(factor));
+    if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
 }

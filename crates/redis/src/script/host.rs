@@ -7,24 +7,38 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
-use super::budget::Reached;
+use super::budget::{BUDGET_EXHAUSTED, Reached};
+use super::bytecode::PRELUDE_BYTECODE;
+use super::context::Context;
+use super::errors::{SETUP_WORKS, is_memory_error, is_out_of_memory, message};
 use super::header::Flags;
 use super::interpreter::{Ended, Interpreter};
-use super::machine::{self, Context};
 use super::program::Libraries;
-use super::{BUDGET_EXHAUSTED, PRELUDE_BYTECODE, SETUP_WORKS, Script, convert, message};
+use super::{convert, machine};
 use crate::Rules;
-use crate::command::{self, Args, Run, Spec, flag};
-use crate::commands::check_in_script;
+use crate::commands::{check_in_script, full_name};
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::{ChangeCounts, Work};
 use crate::number::shortest;
 use crate::reply::{Error, Reply};
+use crate::spec::{Args, Find, Run, Spec, flag, is_known_at};
+
+/// A script with its arguments.
+pub(super) struct Script<'a> {
+    pub(super) source: &'a [u8],
+    pub(super) checksum: String,
+    pub(super) keys: Args<'a>,
+    pub(super) arguments: Args<'a>,
+    pub(super) only_reads: bool,
+    /// Looks up the commands that the script calls.
+    pub(super) find: Find,
+}
 
 /// The state of a script that is being executed.
 pub(super) struct Host<'a, 'w> {
     work: RefCell<&'a mut Work<'w>>,
     context: Rc<Context>,
+    find: Find,
     only_reads: bool,
     /// Whether the first command that needs memory is refused, because the keys had reached the memory limit before the
     /// script started.
@@ -50,6 +64,7 @@ impl<'a, 'w> Host<'a, 'w> {
         context: &Rc<Context>,
         only_reads: bool,
         flags: Option<Flags>,
+        find: Find,
     ) -> Self {
         context.begin(work.random(), work.now_ms());
         Host {
@@ -60,6 +75,7 @@ impl<'a, 'w> Host<'a, 'w> {
             database: Cell::new(work.number),
             work: RefCell::new(work),
             context: Rc::clone(context),
+            find,
             only_reads: only_reads || flags.is_some_and(|flags| flags.only_reads),
             line: Cell::new(1),
             command_error: RefCell::default(),
@@ -140,7 +156,7 @@ impl<'a, 'w> Host<'a, 'w> {
         if is_done && !budget.is_spent() {
             return convert::to_reply(lua, &value, 0, &self.context);
         }
-        if budget.is_exact && machine::is_out_of_memory(&value) {
+        if budget.is_exact && is_out_of_memory(&value) {
             budget.end(Reached::Memory);
         }
         Ok(self.failure(&value, &script.checksum))
@@ -151,7 +167,7 @@ impl<'a, 'w> Host<'a, 'w> {
         // On the stack, the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
-        // Lua shares strings, but the arguments of a command are copies.
+        // Check the memory first: Lua shares strings, but the arguments of a command are copies.
         let text_bytes = text_bytes(&args);
         if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
@@ -198,7 +214,7 @@ impl<'a, 'w> Host<'a, 'w> {
         }
         let is_permitted = self.given(args, text_bytes).and_then(|arguments| {
             let unknown = Error::new("ERR Invalid command passed to redis.acl_check_cmd()");
-            let (spec, _) = command::find(&arguments[0]).ok_or(unknown)?;
+            let (spec, _) = (self.find)(&arguments[0]).ok_or(unknown)?;
             if !spec.takes(arguments.len()) {
                 return Err(Error::new("ERR Wrong number of args for redis.acl_check_cmd()"));
             }
@@ -214,13 +230,13 @@ impl<'a, 'w> Host<'a, 'w> {
         })
     }
 
-    /// An error with Redis 7.2's text. At level 1, it has release 0.2.0's text, `before`, because scripts can store the
-    /// text.
+    /// An error with the text of Redis 7.2. Level 1 uses `before`, the text of release 0.2.0, because scripts can store
+    /// the text.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
 
-    /// Converts the arguments of a call for the keyspace. Its strings have `text_bytes` in total.
+    /// Converts the Lua arguments of a call to those of a command. `text_bytes` is the total length of their strings.
     fn given(&self, args: &MultiValue, text_bytes: usize) -> Result<Vec<Bytes>, Error> {
         if args.is_empty() {
             let text = "ERR Please specify at least one argument for this redis lib call";
@@ -252,15 +268,18 @@ impl<'a, 'w> Host<'a, 'w> {
     fn traced(&self, arguments: &[Bytes]) -> Reply {
         let began = self.work.borrow().space.trace.now();
         let result = self.carry_out(arguments);
-        self.work.borrow_mut().space.trace.add(self.database.get(), arguments, &result, began);
+        let name = (self.find)(&arguments[0]).map(|(spec, _)| full_name(spec.name, arguments));
+        let trace = &mut self.work.borrow_mut().space.trace;
+        trace.count(name, &result);
+        trace.add(self.database.get(), arguments, &result, began);
         result.unwrap_or_else(Reply::Error)
     }
 
     /// Executes a command, unless it is refused.
     fn carry_out(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         let is = |word: &str| arguments[0].eq_ignore_ascii_case(word.as_bytes());
-        let is_known = command::is_known_at(self.work.borrow().space.rules, &arguments[0]);
-        let Some((spec, _)) = command::find(&arguments[0]).filter(|_| is_known) else {
+        let is_known = is_known_at(self.work.borrow().space.rules, &arguments[0]);
+        let Some((spec, _)) = (self.find)(&arguments[0]).filter(|_| is_known) else {
             let text = "ERR Unknown Redis command called from script";
             return Err(self.worded(text, "ERR Unknown command called from script"));
         };
@@ -294,7 +313,7 @@ impl<'a, 'w> Host<'a, 'w> {
             return Ok(Reply::Array(parts.collect()));
         }
         if is("wait") && work.space.rules >= Rules::Level2 {
-            // Scripts do not block, and the log does not contain the acknowledgements of members.
+            // WAIT returns 0: scripts do not block, and the log does not contain the acknowledgements of members.
             return Ok(Reply::Integer(0));
         }
         if matches!(spec.run, Run::Session) || spec.is(flag::NOSCRIPT) && !spec.is(flag::BLOCKING) {
@@ -343,8 +362,8 @@ impl<'a, 'w> Host<'a, 'w> {
         if !self.context.budget.is_exact {
             return work.space.is_out_of_memory || work.space.is_overfull();
         }
-        // As in Redis, memory is checked before the first change. Otherwise, a script that moves an element could fail
-        // after removing it, and lose it.
+        // As in Redis, the usual memory limit applies only before the first change. Otherwise, a script that moves an
+        // element could fail after removing it, and lose it.
         if has_changes {
             work.space.bytes() as u64 > self.bytes_max
         } else {
@@ -394,9 +413,10 @@ fn text_bytes(args: &MultiValue) -> usize {
     args.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
 }
 
-/// Checks a step of the setup at level 1, where it fails on all members alike if the arguments have taken the memory.
+/// Panics if a setup step at level 1 has failed, unless it ran out of memory. That happens on all members alike if the
+/// arguments are too large.
 fn limited_setup(result: mlua::Result<()>) -> mlua::Result<()> {
-    if !result.as_ref().is_err_and(machine::is_memory_error) {
+    if !result.as_ref().is_err_and(is_memory_error) {
         result.expect(SETUP_WORKS);
         return Ok(());
     }

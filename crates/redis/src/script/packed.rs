@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Value};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 
 /// The maximum width of a number, in bytes.
 const WIDTH_MAX: usize = 32;
@@ -32,7 +32,7 @@ impl Format<'_> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (number, rest) = self.rest.split_at(digits);
         self.rest = rest;
-        // A number with more digits than any valid length is too large.
+        // A number that overflows counts as too large.
         (digits > 0).then(|| {
             std::str::from_utf8(number).ok().and_then(|it| it.parse().ok()).unwrap_or(usize::MAX)
         })
@@ -204,7 +204,7 @@ pub(super) fn unpack(
             b's' => {
                 let end = rest.iter().position(|byte| *byte == 0);
                 if !budget.reads(end.unwrap_or(rest.len())) {
-                    return Err(Error::runtime(super::BUDGET_EXHAUSTED));
+                    return Err(Error::runtime(BUDGET_EXHAUSTED));
                 }
                 let end = end.ok_or_else(|| Error::runtime("unfinished string in data"))?;
                 values.push_back(Value::String(lua.create_string(&rest[..end])?));

@@ -23,7 +23,7 @@ pub(super) enum Capture {
     /// A range, from start to end.
     Part(usize, usize),
     /// A position.
-    Place(usize),
+    Position(usize),
 }
 
 impl Capture {
@@ -31,7 +31,7 @@ impl Capture {
     pub(super) fn len(self) -> usize {
         match self {
             Capture::Part(start, end) => end - start,
-            Capture::Place(_) => 0,
+            Capture::Position(_) => 0,
         }
     }
 }
@@ -39,7 +39,7 @@ impl Capture {
 #[derive(Clone, Copy)]
 enum Len {
     Open,
-    Place,
+    Position,
     Known(usize),
 }
 
@@ -47,8 +47,8 @@ enum Len {
 #[derive(Debug)]
 pub(super) struct Steps {
     pub(super) left: u64,
-    /// Set from level 2 on, where a step takes about as long as a Lua instruction. At level 1, all steps count the
-    /// same, and the length of a set does not count.
+    /// Whether the rules of level 2 apply, where a step takes about as long as a Lua instruction. At level 1, all steps
+    /// count the same, and the length of a set does not count.
     pub(super) is_exact: bool,
 }
 
@@ -101,7 +101,7 @@ pub(super) fn fit(
     let Some(end) = matcher.matches(start, 0)? else { return Ok(None) };
     let capture = |&(start, len): &(usize, Len)| match len {
         Len::Known(len) => Ok(Capture::Part(start, start + len)),
-        Len::Place => Ok(Capture::Place(start)),
+        Len::Position => Ok(Capture::Position(start)),
         Len::Open => Err(Failure::Malformed("unfinished capture")),
     };
     let captures: Result<Vec<Capture>, Failure> = matcher.captures.iter().map(capture).collect();
@@ -114,7 +114,7 @@ impl Matcher<'_> {
         self.steps.take(if self.steps.is_exact { 3 } else { 1 })
     }
 
-    /// From level 2 on: charges for the set at `item`, if it is one. Each of its characters may be compared.
+    /// From level 2 on: if `item` is a set, charges for its length, because each of its characters may be compared.
     fn visit_set(&mut self, item: usize, end: usize) -> Result<(), Failure> {
         let is_set = self.steps.is_exact && self.pattern[item] == b'[';
         self.steps.take(if is_set { (end - item) as u64 / 2 } else { 0 })
@@ -136,7 +136,7 @@ impl Matcher<'_> {
             self.step()?;
             match &self.pattern[item..] {
                 [] => return Ok(Some(at)),
-                [b'(', b')', ..] => return self.capture(at, item + 2, Len::Place),
+                [b'(', b')', ..] => return self.capture(at, item + 2, Len::Position),
                 [b'(', ..] => return self.capture(at, item + 1, Len::Open),
                 [b')', ..] => return self.end_capture(at, item + 1),
                 [b'$'] => return Ok((at == self.subject.len()).then_some(at)),
@@ -365,7 +365,7 @@ mod tests {
             find(subject.as_bytes(), pattern.as_bytes(), 0, &mut steps(100_000)).unwrap()?;
         let shown = |capture: &Capture| match capture {
             Capture::Part(start, end) => subject[*start..*end].to_owned(),
-            Capture::Place(at) => format!("@{at}"),
+            Capture::Position(at) => format!("@{at}"),
         };
         let captures: Vec<String> = found.2.iter().map(shown).collect();
         Some(format!("{} {}", &subject[found.0..found.1], captures.join(",")))

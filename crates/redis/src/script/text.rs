@@ -3,7 +3,7 @@
 use memchr::memmem;
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value, Variadic};
 
-use super::budget::Budget;
+use super::budget::{BUDGET_EXHAUSTED, Budget};
 use super::pattern::{self, Capture, Failure, Steps};
 
 /// Calls `look` with the remaining steps, and charges for the steps that it uses.
@@ -22,7 +22,7 @@ fn counted<T>(
         Failure::Malformed(text) => Error::runtime(text),
         Failure::Spent => {
             budget.take(before);
-            Error::runtime(super::BUDGET_EXHAUSTED)
+            Error::runtime(BUDGET_EXHAUSTED)
         }
     })
 }
@@ -30,7 +30,7 @@ fn counted<T>(
 fn value(lua: &Lua, subject: &[u8], capture: Capture) -> Result<Value> {
     Ok(match capture {
         Capture::Part(start, end) => Value::String(lua.create_string(&subject[start..end])?),
-        Capture::Place(at) => Value::Integer(at as i64 + 1),
+        Capture::Position(at) => Value::Integer(at as i64 + 1),
     })
 }
 
@@ -41,7 +41,7 @@ fn values(
     subject: &[u8],
     (start, end, captures): &(usize, usize, Vec<Capture>),
 ) -> Result<Vec<Value>> {
-    // Nested captures each copy the same part of the subject.
+    // Check the total size: nested captures each copy the same part of the subject.
     budget.builds(captures.iter().map(|capture| capture.len()).sum())?;
     if captures.is_empty() {
         return Ok(vec![value(lua, subject, Capture::Part(*start, *end))?]);
@@ -216,7 +216,7 @@ fn put_text(
                 budget.builds(out.len() + capture.len())?;
                 match capture {
                     Capture::Part(start, end) => out.extend_from_slice(&subject[start..end]),
-                    Capture::Place(at) => out.extend_from_slice((at + 1).to_string().as_bytes()),
+                    Capture::Position(at) => out.extend_from_slice((at + 1).to_string().as_bytes()),
                 }
             }
             (b'%', Some(&escaped)) => {
@@ -226,7 +226,8 @@ fn put_text(
             _ => out.push(byte),
         }
     }
-    // The caller charges for the output, which is shorter than the text if captures are empty.
+    // Charge for the rest of the replacement text. The caller charges for the output, which is shorter if captures are
+    // empty.
     budget.scans(text.len().saturating_sub(out.len() - before))
 }
 
@@ -260,7 +261,7 @@ pub(super) fn gsub(
             budget.take(out.len() as u64 / 100_000) && out.len() <= super::budget::TEXT_BYTES_MAX
         };
         if !is_left {
-            return Err(Error::runtime(super::BUDGET_EXHAUSTED));
+            return Err(Error::runtime(BUDGET_EXHAUSTED));
         }
         if end > at {
             at = end;

@@ -2,10 +2,10 @@
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::super::budget::Budget;
-use super::super::{BUDGET_EXHAUSTED, order};
-use super::{Config, DEPTH_MAX, Invalid};
+use super::config::{Config, DEPTH_MAX, Invalid};
 use crate::number::general;
+use crate::script::budget::{BUDGET_EXHAUSTED, Budget};
+use crate::script::order;
 
 /// Text is written in pieces of this size, after each of which the budget is checked.
 const PIECE_BYTES: usize = 64 << 10;
@@ -93,7 +93,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The length of a table as an array; `None` if it has keys that are not positions.
+    /// The length of a table as an array; `None` if it has keys other than positive integers.
     fn array_len(&self, table: &Table) -> Result<Option<i64>> {
         let mut max = 0_i64;
         let mut count = 0_i64;
