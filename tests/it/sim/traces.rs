@@ -1,6 +1,6 @@
-//! Traces of a Put, a watch and a lease: the messages between members and the steps of each, in order.
+//! Traces of requests, a failover, a snapshot and a replacement: the messages between members and the steps of each, in order.
 //!
-//! Three members without faults run each scenario, and the trace is compared with the golden file in
+//! Three members run each scenario, and the trace is compared with the golden file in
 //! `tests/scripts/traces/`. The files document how Quorate works, and the test reports when that changes.
 //! `QUORATE_BLESS=1` rewrites them.
 
@@ -15,19 +15,25 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate::level;
 use quorate::pb::etcdserverpb::{
-    LeaseGrantRequest, PutRequest, PutResponse, WatchCreateRequest, WatchResponse,
+    LeaseGrantRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreateRequest,
+    WatchResponse,
 };
 use quorate::pb::mvccpb::event::EventType;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::peer::append_response::Outcome;
+use quorate::pb::quorate::peer::change_request::Change;
+use quorate::pb::quorate::peer::snapshot_frame::Body as Frame;
 use quorate::pb::quorate::peer::{
-    AppendRequest, AppendResponse, ConfirmReply, Entry, ForwardRequest, ProposeRequest, entry,
+    AddMember, AppendRequest, AppendResponse, ConfirmReply, Entry, ForwardRequest, ProposeRequest,
+    SnapshotFrame, VoteResponse, entry,
 };
 use quorate::raft::proposal;
 use tokio::time::sleep;
 
 use super::plan::Plan;
 use super::run::connection;
+use crate::sim::machines::host::Crash;
+use crate::sim::machines::net::peer_urls;
 use crate::sim::scenarios::{SimCluster, run_scenario_in};
 use crate::support::history::Op;
 use crate::support::workload::{ClusterClient, WatchStream};
@@ -76,6 +82,11 @@ fn write(with: impl FnOnce(&mut Trace)) {
     TRACE.with_borrow_mut(|trace| trace.as_mut().map(with));
 }
 
+/// Notes what the scenario does to `member`.
+fn note(member: usize, what: &str) {
+    write(|trace| trace.step(member, what));
+}
+
 /// `member` starts to flush its log.
 pub(crate) fn flushes(member: usize) {
     write(|trace| trace.step(member, "flushes its log"));
@@ -84,8 +95,9 @@ pub(crate) fn flushes(member: usize) {
 /// `member` has applied the entry at `index`.
 pub(crate) fn applied(member: usize, index: u64) {
     write(|trace| {
-        let entry = index - trace.before;
-        trace.step(member, &format!("applies entry {entry}"));
+        if let Some(entry @ 1..) = index.checked_sub(trace.before) {
+            trace.step(member, &format!("applies entry {entry}"));
+        }
     });
 }
 
@@ -157,6 +169,11 @@ fn description(
                 None => format!("Confirm: {}", if answer.holds { "yes" } else { "no" }),
             }
         }
+        ("PreVote" | "Vote" | "InstallSnapshot", _) => return recovery(name, is_request, message),
+        ("Range", false) => {
+            let revision = RangeResponse::decode(message).ok()?.header?.revision;
+            format!("Range: the value at revision {revision}")
+        }
         ("Put", false) => {
             let revision = PutResponse::decode(message).ok()?.header?.revision;
             format!("Put: done, revision {revision}")
@@ -165,6 +182,23 @@ fn description(
         (_, true) => name.to_owned(),
         (_, false) => format!("{name}: done"),
     })
+}
+
+/// Describes a message of an election or of a snapshot.
+fn recovery(name: &str, is_request: bool, message: Bytes) -> Option<String> {
+    let what = match (name, is_request) {
+        ("PreVote", true) => "would you vote for me?",
+        ("Vote", true) => "vote for me",
+        ("PreVote" | "Vote", false) if VoteResponse::decode(message.clone()).ok()?.granted => "yes",
+        ("PreVote" | "Vote", false) => "no",
+        (_, true) => match SnapshotFrame::decode(message).ok()?.body? {
+            Frame::Header(_) | Frame::FilesHeader(_) => "the position and the members",
+            Frame::Records(_) | Frame::Block(_) => "data",
+            Frame::Footer(_) => "the checksum",
+        },
+        (_, false) => "installed",
+    };
+    Some(format!("{name}: {what}"))
 }
 
 fn watched(response: &WatchResponse) -> String {
@@ -191,7 +225,14 @@ fn entry(entry: &Entry, before: u64) -> String {
             let bodies = commands.filter_map(|command| command.body.as_ref());
             bodies.map(command).collect::<Vec<_>>().join(", ")
         }
-        Some(entry::Body::Membership(_)) => "the members".to_owned(),
+        Some(entry::Body::Membership(members)) => {
+            let sets = members.voter_sets.iter().map(|set| format!("{} voters", set.ids.len()));
+            format!(
+                "{} members, {}",
+                members.nodes.len(),
+                sets.collect::<Vec<_>>().join(" jointly with ")
+            )
+        }
         None => "nothing".to_owned(),
     };
     let what = if what.is_empty() { "the cluster's time" } else { &what };
@@ -271,12 +312,85 @@ async fn trace_of_a_lease(cluster: &SimCluster) -> String {
     record(cluster, prepare, scenario).await
 }
 
+async fn trace_of_a_read(cluster: &SimCluster) -> String {
+    let prepare = async |[leader, ..]: &[usize; 3]| {
+        connection(&cluster.world, &cluster.hosts, *leader).call(put(0)).await;
+        sleep(Duration::from_secs(1)).await;
+    };
+    let scenario = async |[leader, follower, _]: &[usize; 3]| {
+        for member in [leader, follower] {
+            let get = Op::Range(RangeRequest { key: "k".into(), ..RangeRequest::default() });
+            connection(&cluster.world, &cluster.hosts, *member).call(get).await;
+        }
+    };
+    record(cluster, prepare, scenario).await
+}
+
+async fn trace_of_a_failover(cluster: &SimCluster) -> String {
+    let scenario = async |[leader, follower, other]: &[usize; 3]| {
+        note(*leader, "is cut off from follower A and hears nothing from follower B");
+        for (from, to) in [(leader, follower), (other, leader)] {
+            cluster.world.net.change(*from, *to, |link| link.is_blocked = true);
+        }
+        let client = connection(&cluster.world, &cluster.hosts, *follower);
+        let crash = async {
+            sleep(Duration::from_millis(50)).await;
+            note(*leader, "crashes");
+            cluster.hosts[*leader].crash(Crash::Kill).await;
+        };
+        tokio::join!(biased; client.call(put(0)), crash);
+    };
+    let connect = async |[_, follower, _]: &[usize; 3]| {
+        connection(&cluster.world, &cluster.hosts, *follower).call(put(0)).await;
+        sleep(Duration::from_secs(1)).await;
+    };
+    record(cluster, connect, scenario).await
+}
+
+async fn trace_of_a_snapshot(cluster: &SimCluster) -> String {
+    let prepare = async |[leader, lagging, other]: &[usize; 3]| {
+        [leader, other].into_iter().for_each(|at| cluster.block(*lagging, *at, true));
+        cluster.put(*leader, 200, 10).await;
+        // The log is purged periodically.
+        sleep(Duration::from_secs(60)).await;
+    };
+    let scenario = async |[leader, lagging, _]: &[usize; 3]| {
+        note(*lagging, "is reachable again");
+        cluster.world.net.heal();
+        sleep(Duration::from_secs(5)).await;
+        connection(&cluster.world, &cluster.hosts, *leader).call(put(0)).await;
+    };
+    record(cluster, prepare, scenario).await
+}
+
+async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
+    let scenario = async |[leader, _, lost]: &[usize; 3]| {
+        let machine = &cluster.hosts[*lost];
+        let replaces = machine.id().expect("it is a member");
+        note(*lost, "loses its disk");
+        machine.crash(Crash::Kill).await;
+        note(*leader, "is asked to replace follower B");
+        let add = AddMember { peer_urls: peer_urls(*lost), is_learner: false, replaces };
+        cluster.hosts[*leader].change_members(Change::Add(add)).await.unwrap().unwrap();
+        write(|trace| _ = trace.names.insert(*lost, "new member"));
+        note(*lost, "starts");
+        machine.replace_machine();
+        machine.start().await;
+        sleep(Duration::from_secs(5)).await;
+    };
+    record(cluster, async |_| {}, scenario).await
+}
+
 #[test]
 fn traces_match_their_golden_files() {
     type Scenario = fn(u64) -> String;
-    let scenarios: [(&str, Scenario); 4] = [
+    let scenarios: [(&str, Scenario); 8] = [
         ("put", |seed| run(seed, trace_of_a_put)),
         ("busy_follower", |seed| run(seed, trace_of_a_busy_follower)),
+        ("read", |seed| run(seed, trace_of_a_read)),
+        ("failover", |seed| run(seed, trace_of_a_failover)),
+        ("snapshot", |seed| run_in(Plan::without_faults(seed), trace_of_a_snapshot)),
+        ("replacement", |seed| run(seed, trace_of_a_replacement)),
         ("watch", |seed| run(seed, trace_of_a_watch)),
         ("lease", |seed| run(seed, trace_of_a_lease)),
     ];
@@ -296,9 +410,12 @@ fn traces_match_their_golden_files() {
 }
 
 fn run(seed: u64, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {
-    let mut text = String::new();
     // Prevents log purges during the scenario.
-    let plan = Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) };
+    run_in(Plan { snapshot_count: 10_000, ..Plan::without_faults(seed) }, scenario)
+}
+
+fn run_in(plan: Plan, scenario: impl AsyncFnOnce(&SimCluster) -> String) -> String {
+    let mut text = String::new();
     let violations = run_scenario_in(plan, async |cluster| text = scenario(cluster).await);
     assert_eq!(violations, Vec::<String>::new());
     text
