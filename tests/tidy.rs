@@ -55,17 +55,14 @@ fn the_repository_follows_the_rules() {
 }
 
 #[test]
-fn there_are_no_new_import_cycles() {
-    let mut new = Vec::new();
-    for package in packages().into_iter().filter(|package| !cycles::is_exempt(package)) {
+fn there_are_no_import_cycles() {
+    let mut found = Vec::new();
+    for package in packages() {
         let mut files = files_below(&package);
         files.retain(|path, _| is_product_code(path));
-        let cycles = cycles::find(&files).into_iter();
-        new.extend(
-            cycles.filter(|cycle| !cycles::is_known(cycle)).map(|cycle| (package.clone(), cycle)),
-        );
+        found.extend(cycles::find(&files).into_iter().map(|cycle| (package.clone(), cycle)));
     }
-    assert!(new.is_empty(), "new import cycles: {new:?}");
+    assert!(found.is_empty(), "import cycles: {found:?}");
 }
 
 /// Comments and pages refer to files by their path from the root.

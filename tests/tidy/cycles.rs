@@ -4,30 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::{paths_in, product_code};
 
-/// Import cycles that are older than this rule, as paths in their package. The list may only shrink.
-const KNOWN: &[&[&str]] = &[
-    &["recovery", "writer"],
-    &["record", "segment"],
-    &["sled", "sled/handles", "sled/pack", "sled/writer"],
-    &["watch/hub", "watch/stream"],
-    &["net/connection", "net/listen"],
-    &["api/http", "api/http/probes"],
-    &["api/grpc/gzip", "api/grpc/message", "api/grpc/requests"],
-    &["api/grpc", "api/grpc/responses"],
-    &["api/etcd", "api/etcd/methods"],
-];
-
-/// Packages whose files may import each other in cycles. All others may not.
-const EXEMPT: &[&str] = &["crates/redis/src/", "crates/tls/src/"];
-
-pub(crate) fn is_exempt(package: &str) -> bool {
-    EXEMPT.contains(&package)
-}
-
-pub(crate) fn is_known(cycle: &[String]) -> bool {
-    KNOWN.iter().any(|known| cycle.iter().all(|file| known.contains(&file.as_str())))
-}
-
 /// The path of a module from the crate's root.
 type Module = Vec<String>;
 
