@@ -111,12 +111,17 @@ pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
     }
 }
 
+/// Whether a command is a script or a SORT with patterns. Their bounds are far too high to be reserved, so
+/// [`Keyspace::set_room`](crate::Keyspace::set_room) limits them instead.
+pub fn is_open_ended(args: &[Bytes]) -> bool {
+    matches!(classified(args), Some((_, Growth::Script | Growth::Patterns)))
+}
+
 /// The disk space that a member reserves for a command in database `number`. `None` if it depends on the keys and there
 /// is no `view`.
 ///
-/// Commands that Redis accepts at its memory limit need none, so that locks can be renewed on a full disk. For scripts,
-/// only the arguments count: the bound of a script is far too high to reserve, and the storage pauses if their data
-/// does not fit.
+/// Commands that Redis accepts at its memory limit need none, so that locks can be renewed on a full disk. For
+/// [open-ended](is_open_ended) commands, only the arguments count.
 pub fn reserved_bytes(view: Option<&View<'_>>, number: usize, args: &[Bytes]) -> Option<u64> {
     match classified(args) {
         Some((_, Growth::Script | Growth::Patterns)) => Some(with_arguments(args, 0)),

@@ -300,9 +300,12 @@ mod tests {
         assert_eq!(keys.map(|key| record_revision(&key)), revisions.map(Some));
         assert_eq!(record_revision(b"r123"), None);
         let slot = Slot { main: 7, sub: 3 };
-        let redis_key = |slot| model_key(REDIS_PREFIX, slot);
+        let redis_key = |slot| model_key(model_prefix(ModelKind::Redis), slot);
         assert_eq!(record_revision(&redis_key(slot)), Some(Revision { main: 7, sub: 3 }));
-        assert!(is_known(&redis_key(slot)) && redis_key(slot)[..] < *REDIS);
+        assert!(
+            is_known(&redis_key(slot))
+                && redis_key(slot)[..] < *model_metadata_key(ModelKind::Redis)
+        );
         assert_eq!(record_revision(&keys[0][1..]), None);
     }
 

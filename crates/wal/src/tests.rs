@@ -725,7 +725,7 @@ fn check_fixture(format: u32) {
     let path =
         format!("{}/../../tests/fixtures/format-{format}/log.wal", env!("CARGO_MANIFEST_DIR"));
     let name = Segment::name(1);
-    if std::env::var_os("QUORATE_BLESS").is_some() && !std::path::Path::new(&path).exists() {
+    if std::env::var_os("QUORATE_BLESS").is_some() && !Path::new(&path).exists() {
         std::fs::write(&path, &disk.files()[&name]).unwrap();
     }
     let fixture = std::fs::read(&path).unwrap();

@@ -187,32 +187,60 @@ async fn write_larger_than_the_free_space_is_refused() {
     assert_eq!(redis.call("set small 1").await, "+OK");
 }
 
-/// The size of a script says nothing about what it stores.
+/// Regression: the size of a script says nothing about what it stores, so it filled the disk and stopped applying.
 #[tokio::test]
-async fn script_that_exceeds_the_disk_can_be_undone() {
-    let Some(mut cluster) = start(1).await else { return };
+async fn script_that_exceeds_the_disk_is_undone() {
+    let Some(cluster) = start(1).await else { return };
     let script =
         format!("for i = 1, {DISK_MIB} do redis.call('set', i, string.rep('x', 2^20)) end");
     let mut redis = Redis::to(&cluster.members[0]).await;
-    redis.call_bytes(&[b"eval", script.as_bytes(), b"0"]).await.unwrap();
-    for is_restarted in [false, true] {
-        let member = &mut cluster.members[0];
-        if is_restarted {
-            member.signal(Signal::TERM);
-            assert!(ended_well(member.until_exit(TIMEOUT).await), "{}", member.recent_log());
-            member.restart();
-            member.until_ready().await;
-        }
-        member.until_line("writing it is paused", TIMEOUT).await;
-        let metrics = http_get(member.endpoint(), "/metrics").await;
-        assert!(metrics.contains("\nquorate_storage_paused 1\n"));
-        assert!(!Api::Redis.write(member, 0).await);
-    }
-    let mut redis = Redis::to(&cluster.members[0]).await;
-    assert_eq!(redis.call("dbsize").await, format!(":{DISK_MIB}"));
-    assert_eq!(redis.call("flushall").await, "+OK");
-    until_healthy(&cluster.members[0]).await;
+    let reply = redis.call_bytes(&[b"eval", script.as_bytes(), b"0"]).await.unwrap();
+    assert!(reply.starts_with("-OOM the members have no room"), "{reply}");
+    assert_eq!(redis.call("dbsize").await, ":0");
     assert!(Api::Redis.write(&cluster.members[0], 0).await);
+}
+
+/// Regression: every script was refused, so locks could be neither renewed nor released.
+#[tokio::test]
+async fn scripts_of_locks_work_on_a_full_disk() {
+    let Some(cluster) = start(1).await else { return };
+    let mut redis = Redis::to(&cluster.members[0]).await;
+    assert_eq!(redis.call("set lock me px 600000").await, "+OK");
+    fs::write(cluster.disks[0].dir.path().join("ballast"), vec![1; DISK_MIB << 20])
+        .expect_err("the disk is full");
+    let refused = async { while !redis.call("set other 1").await.starts_with("-OOM") {} };
+    tokio::time::timeout(TIMEOUT, refused).await.expect("even small writes are refused");
+    let reply = redis.call("eval \"return redis.call('set', 'new', 1)\" 0").await;
+    assert!(reply.starts_with("-OOM the members have no room"), "{reply}");
+    for call in ["'pexpire', 'lock', 600000", "'del', 'lock'"] {
+        let script =
+            format!("if redis.call('get', 'lock') == 'me' then return redis.call({call}) end");
+        assert_eq!(redis.call(&format!("eval \"{script}\" 0")).await, ":1", "{call}");
+    }
+}
+
+/// Another program takes the space for data that the member has accepted.
+#[tokio::test]
+async fn writing_the_state_pauses_until_there_is_space() {
+    let Some(mut cluster) = start(1).await else { return };
+    let member = &mut cluster.members[0];
+    let mut redis = Redis::to(member).await;
+    assert_eq!(redis.call("set lock me").await, "+OK");
+    let ballast = cluster.disks[0].dir.path().join("ballast");
+    fs::write(&ballast, vec![1; DISK_MIB << 20]).expect_err("the disk is full");
+    assert_eq!(redis.call("del lock").await, ":1");
+    member.until_line("writing it is paused", TIMEOUT).await;
+    let metrics = http_get(member.endpoint(), "/metrics").await;
+    assert!(metrics.contains("\nquorate_storage_paused 1\n"));
+    assert!(!Api::Redis.write(member, 0).await);
+    member.signal(Signal::TERM);
+    assert!(ended_well(member.until_exit(TIMEOUT).await), "{}", member.recent_log());
+    member.restart();
+    fs::remove_file(ballast).unwrap();
+    member.until_ready().await;
+    until_healthy(member).await;
+    assert_eq!(Redis::to(member).await.call("dbsize").await, ":0");
+    assert!(Api::Redis.write(member, 0).await);
 }
 
 /// Regression: the member exited at every start.

@@ -25,11 +25,12 @@ impl SmallCluster {
             skip("this user may not mount a small file system");
             return None;
         };
-        let all: Vec<MemberAddresses> = (0..count).map(|number| MemberAddresses::free(&format!("m{number}"))).collect();
+        let all: Vec<MemberAddresses> =
+            (0..count).map(|number| MemberAddresses::free(&format!("m{number}"))).collect();
         let launch = |(disk, addresses): (&SmallDisk, &MemberAddresses)| {
             let alone = Launch::alone(&program_under_test(), &disk.dir.path().join("data"), flags);
             Server::launch(Launch {
-                place: place.clone(),
+                addresses: addresses.clone(),
                 all: all.clone(),
                 within: within.to_vec(),
                 ..alone

@@ -112,7 +112,7 @@ impl Fleet {
             within,
             addresses: all[at].clone(),
             all: all.to_vec(),
-            data_dir: disk.as_ref().map_or(&*home, Disk::addresses).join("data"),
+            data_dir: disk.as_ref().map_or(&*home, Disk::mount_point).join("data"),
             extra: FLAGS.map(str::to_owned).to_vec(),
             environment: Vec::new(),
         });

@@ -203,6 +203,9 @@ fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if (work.space.bytes() + bytes) as u64 > bytes_max {
         return Err(Error::OUT_OF_MEMORY);
     }
+    if bytes > 0 && !work.space.has_room_for(bytes) {
+        return Err(Error::new("OOM the members have no room for the result"));
+    }
     let owner = work.space.journal.reserve();
     let seed = work.space.metadata.seed;
     let count = found.len();

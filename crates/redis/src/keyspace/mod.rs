@@ -149,6 +149,8 @@ pub struct Keyspace {
     script_steps: Option<u64>,
     /// Whether the last script reached a limit after it had changed something, and has to be undone.
     pub(crate) is_torn: bool,
+    /// See [`Keyspace::set_room`].
+    room_bytes_max: u64,
     pub(crate) trace: Trace,
 }
 
@@ -185,6 +187,7 @@ impl Keyspace {
             programs: Programs::default(),
             script_steps: None,
             is_torn: false,
+            room_bytes_max: u64::MAX,
             trace: Trace::default(),
         };
         space.cache_settings();
@@ -358,6 +361,17 @@ impl Keyspace {
     pub(crate) fn bytes_max_within(&self) -> u64 {
         let bytes_max = self.bytes_max();
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)
+    }
+
+    /// Sets the size of the keys for which the members have room. From level 3 on, scripts and SORT may not make the keys
+    /// grow beyond it. It applies until the next call.
+    pub fn set_room(&mut self, bytes_max: Option<u64>) {
+        self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
+    }
+
+    /// Whether the members have room for the keys and `more_bytes`.
+    pub(crate) fn has_room_for(&self, more_bytes: usize) -> bool {
+        self.room_bytes_max == u64::MAX || (self.bytes() + more_bytes) as u64 <= self.room_bytes_max
     }
 
     /// The memory limit of the keys.

@@ -55,6 +55,8 @@ pub(super) enum Reached {
     Memory,
     /// Its writes exceed `maxmemory`.
     Keys,
+    /// Its writes exceed the disk space or the memory of the members.
+    Room,
 }
 
 /// The maximum length of a result of `gsub`, as in release 0.2.0.

@@ -47,6 +47,8 @@ pub(super) struct Host<'a, 'w> {
     ///
     /// [`Keyspace::changes`]: crate::Keyspace::changes
     began_changes: ChangeCounts,
+    /// The memory of the keys before the script started.
+    began_bytes: usize,
     /// The memory that the keys may take while the script runs.
     bytes_max: u64,
     /// The database that the script has selected.
@@ -71,6 +73,7 @@ impl<'a, 'w> Host<'a, 'w> {
             began_out_of_memory: work.space.is_out_of_memory
                 && !flags.is_some_and(|flags| flags.allows_oom),
             began_changes: work.space.changes(),
+            began_bytes: work.space.bytes(),
             bytes_max: work.space.bytes_max_within(),
             database: Cell::new(work.number),
             work: RefCell::new(work),
@@ -353,6 +356,12 @@ impl<'a, 'w> Host<'a, 'w> {
             && reply == Reply::Error(Error::OUT_OF_MEMORY)
         {
             self.context.budget.end(Reached::Keys);
+        }
+        if spec.is(flag::DENYOOM)
+            && !work.space.has_room_for(0)
+            && work.space.bytes() > self.began_bytes
+        {
+            self.context.budget.end(Reached::Room);
         }
         Ok(reply)
     }

@@ -94,7 +94,8 @@ pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer {
     // Do not store text that does not compile: it would only take memory.
     let is_script =
         work.space.rules < Rules::Level2 || work.space.programs.get(&checksum, &args[1]).is_ok();
-    if is_script {
+    // Without room, the script is executed but not stored. Its client then keeps using EVAL.
+    if is_script && work.space.has_room_for(args[1].len()) {
         remember(work, &checksum, &args[1], Origin::Eval);
     }
     let only_reads = args[0].eq_ignore_ascii_case(b"eval_ro");
@@ -274,6 +275,9 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
     let text = match reached {
         Reached::Steps => "ERR the script takes too many steps",
         Reached::Memory => "ERR the script needs too much memory",
+        Reached::Room => {
+            "OOM the members have no room on their disks or in memory for what the script stores"
+        }
         Reached::Keys => "OOM the script needs more than 'maxmemory'",
     };
     let text = format!("{text}, and its changes were undone");

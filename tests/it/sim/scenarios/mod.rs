@@ -7,7 +7,7 @@ mod links;
 mod liveness;
 mod membership;
 mod overload;
-mod takeover;
+pub(crate) mod takeover;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -31,7 +31,6 @@ use super::plan::Plan;
 use super::run::{check_convergence, connection, in_simulation};
 use crate::sim::clients::redis;
 use crate::sim::machines::host::{CLUSTER_ID, Crash, Host, World, member_id};
-use crate::sim::scenarios::{disks, grown, links, liveness, membership, overload, takeover};
 use crate::support::history::{Op, Outcome, Reply};
 use crate::support::workload::{ClusterClient, WatchStream};
 

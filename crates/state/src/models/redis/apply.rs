@@ -339,7 +339,7 @@ mod tests {
             assert_eq!(undone, expected);
             assert_eq!(
                 state.models.redis.model.encoded_metadata(),
-                plain.redis.store.model.encoded_metadata()
+                plain.models.redis.model.encoded_metadata()
             );
         }
         let stored = |memory: &Memory| {
@@ -464,6 +464,6 @@ mod tests {
             read(&again, "keys *"),
             Reply::Array(vec![Reply::text("later"), Reply::text("long")])
         );
-        assert!(again.redis.store.is_clean());
+        assert!(again.models.redis.is_clean());
     }
 }
