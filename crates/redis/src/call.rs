@@ -28,7 +28,7 @@ impl View<'_> {
         reply
     }
 
-    /// As `misses_of`, for a read in database `number`.
+    /// The `keymiss` events of a read in database `number`. Empty unless clients have enabled them.
     pub fn misses(&self, number: usize, arguments: &[Bytes]) -> Vec<Notice> {
         if self.space.events & class::MISSED == 0 {
             return Vec::new();

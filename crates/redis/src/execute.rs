@@ -12,8 +12,8 @@ use crate::reply::{Answer, Error, Reply};
 use crate::spec::{Args, Run, Spec, flag, sources_and_targets};
 
 impl Work<'_> {
-    /// Executes a command called by a script. The number of arguments must already have been checked. If `is_out_of_memory` is
-    /// set, commands that need memory are refused.
+    /// Executes a command called by a script. The number of arguments must already have been checked. If
+    /// `is_out_of_memory` is set, commands that need memory are refused.
     pub(crate) fn call_within(
         &mut self,
         spec: &Spec,

@@ -1,4 +1,4 @@
-//! The implementations of the commands, with one file per group. Each begins with its rows of the table in `command`.
+//! The implementations of the commands, by group. The files define their rows of the table in `command`.
 //!
 //! Several groups share `args`, `subcommands` and, for streams, `entries`. `key_positions` finds the keys of a command.
 

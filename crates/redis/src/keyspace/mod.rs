@@ -23,18 +23,6 @@
 //! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: controls the trace.
 //! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
 
-use crate::Rules;
-use crate::reply::{Data, Error};
-use crate::script::Programs;
-use database::Database;
-use entry::Entry;
-use events::class;
-use metadata::{Metadata, SCRIPTS, STORED_DATABASES};
-use removals::Removals;
-use times::Times;
-use trace::Trace;
-use undo_log::UndoLog;
-
 pub(crate) mod chunked;
 pub(crate) mod database;
 pub(crate) mod dict;
@@ -66,6 +54,18 @@ mod undo_log;
 pub(crate) mod value;
 pub(crate) mod view;
 pub(crate) mod work;
+
+use crate::Rules;
+use crate::reply::{Data, Error};
+use crate::script::Programs;
+use database::Database;
+use entry::Entry;
+use events::class;
+use metadata::{Metadata, SCRIPTS, STORED_DATABASES};
+use removals::Removals;
+use times::Times;
+use trace::Trace;
+use undo_log::UndoLog;
 
 pub use database::Garbage;
 pub use events::Notice;

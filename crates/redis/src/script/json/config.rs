@@ -16,7 +16,7 @@ pub(super) enum Invalid {
 
 /// The settings that a script can change.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::script) struct Config {
+pub(crate) struct Config {
     /// Whether an array that is too sparse becomes an object. Otherwise it is refused.
     pub(super) sparse_convert: bool,
     /// An array is too sparse if its length is more than this many times its number of elements; 0 means never.
