@@ -1,6 +1,6 @@
 //! Redis clients on real members: no acknowledged write is lost, whichever members fail.
 //!
-//! `crates/redis/tests/differential.rs` compares the commands with a real Redis.
+//! `crates/redis/tests/redis/differential.rs` compares the commands with a real Redis.
 
 use std::collections::BTreeSet;
 use std::path::Path;

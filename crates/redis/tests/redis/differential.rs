@@ -1,6 +1,6 @@
 //! Random commands get the same replies from a real Redis and from this keyspace.
 //!
-//! `tests/oracles.sh cargo test -p quorate-redis --test differential` starts Redis 7.4 and sets `REDIS_SERVER`. The
+//! `tests/oracles.sh tests/run.sh --test=redis differential::` starts Redis 7.4 and sets `REDIS_SERVER`. The
 //! tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number of
 //! commands.
 //!
@@ -8,13 +8,10 @@
 //! a server, a keyspace that is often reloaded is compared with one that is not.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
-#[path = "../../../tests/support/skip.rs"]
-mod skip;
-
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use bytes::Bytes;
 use quorate_data_model::Slot;
@@ -391,9 +388,7 @@ fn settled(name: &str, tree: Tree) -> Tree {
 /// Connects to the server and deletes all its data; `None` without `REDIS_SERVER`.
 /// Other tests wait for the server until the guard is dropped.
 fn server() -> Option<(Server, MutexGuard<'static, ()>)> {
-    static IN_USE: Mutex<()> = Mutex::new(());
-    let address = skip::oracle("REDIS_SERVER")?;
-    let guard = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+    let (address, guard) = crate::oracle::reserve()?;
     let stream = TcpStream::connect(address).expect("REDIS_SERVER answers");
     stream.set_nodelay(true).unwrap();
     let mut server = Server { reader: BufReader::new(stream) };
@@ -435,6 +430,7 @@ fn run(commands: u32) -> (u64, u32) {
 
 /// Members restart at different times, and have to write the same records afterwards.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn reloaded_keyspace_behaves_identically() {
     let (seed, count) = run(10_000);
     let mut shapes = Shapes::new(seed);

@@ -3,9 +3,6 @@
 //! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7 restores our dumps, too. It **replaces keys** there.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
-#[path = "../../../tests/support/skip.rs"]
-mod skip;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
@@ -245,7 +242,7 @@ fn idle_times_of_pending_entries_survive_on_clusters_with_other_clocks() {
 
 #[test]
 fn redis_restores_them() {
-    let Some(address) = skip::oracle("REDIS_SERVER") else { return };
+    let Some((address, _in_use)) = crate::oracle::reserve() else { return };
     let mut server = BufReader::new(TcpStream::connect(address).unwrap());
     let mut call = |args: &[Bytes]| {
         let mut out = format!("*{}\r\n", args.len()).into_bytes();

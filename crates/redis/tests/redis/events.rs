@@ -4,7 +4,7 @@
 //! from a server, and **deletes all its data**:
 //!
 //! ```text
-//! REDIS_SERVER=127.0.0.1:6379 UPDATE_GOLDENFILES=1 cargo test -p quorate-redis --test events
+//! REDIS_SERVER=127.0.0.1:6379 UPDATE_GOLDENFILES=1 cargo test --test redis events::
 //! ```
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
@@ -14,7 +14,7 @@ use std::net::TcpStream;
 use bytes::Bytes;
 use quorate_redis::{Keyspace, Notice};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/events.txt");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/events.txt");
 const ENABLE: &str = "config set notify-keyspace-events EAmn";
 
 fn words(line: &str) -> Vec<Bytes> {
@@ -122,7 +122,7 @@ impl Server {
 fn commands_publish_the_events_of_redis() {
     let script = std::fs::read_to_string(SCRIPT).unwrap();
     if std::env::var("UPDATE_GOLDENFILES").is_ok()
-        && let Ok(address) = std::env::var("REDIS_SERVER")
+        && let Some((address, _in_use)) = crate::oracle::reserve()
     {
         let mut server = Server::connect(&address);
         let recorded = replay(&script, |command| server.events_of(command));

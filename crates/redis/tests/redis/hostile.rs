@@ -60,6 +60,7 @@ fn space(rules: Rules) -> Keyspace {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn hostile_scripts_end_identically_on_all_members() {
     let all = SCRIPTS.iter().flat_map(|it| [(it, Rules::Level1), (it, Rules::Level2)]);
     for (script, rules) in all.chain(SLOW.iter().map(|it| (it, Rules::Level2))) {
@@ -125,14 +126,14 @@ fn scripts_end_at_the_same_step_in_every_process() {
         all
     };
     if let Ok(path) = std::env::var(CHILD) {
-        return std::fs::write(path, ended_at()).expect("the folder is there");
+        return std::fs::write(path, ended_at()).expect("the directory is there");
     }
-    let folder = std::env::temp_dir();
+    let directory = std::env::temp_dir();
     let own = ended_at();
-    let name = "scripts_end_at_the_same_step_in_every_process";
+    let name = "hostile::scripts_end_at_the_same_step_in_every_process";
     assert!(own.contains("too many steps") && own.contains("calls"), "{own}");
     for number in 0..3 {
-        let path = folder.join(format!("quorate-hostile-{}-{number}", std::process::id()));
+        let path = directory.join(format!("quorate-hostile-{}-{number}", std::process::id()));
         let test = std::env::current_exe().expect("the test runs");
         let status = Command::new(test).args(["--exact", name]).env(CHILD, &path).output();
         assert!(status.expect("a test can be started").status.success());

@@ -96,6 +96,7 @@ const ENDLESS: &str = "
     end";
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn scripts_end_at_the_same_step_first_and_later() {
     let earlier: Vec<String> = (1..1000).map(|number| (number % 7).to_string()).collect();
     let earlier: Vec<&str> = earlier.iter().map(String::as_str).collect();
@@ -142,7 +143,7 @@ fn garbage_collection_does_not_depend_on_earlier_executions() {
     assert_eq!(first, later);
 }
 
-/// `cargo test --release -p quorate-redis --test interpreters -- --ignored --nocapture`
+/// `cargo test --release --test redis a_long_script_takes -- --ignored --nocapture`
 #[test]
 #[ignore = "it measures"]
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints a duration")]

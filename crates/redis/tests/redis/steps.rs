@@ -93,6 +93,7 @@ fn calls(call: &str, steps: u64) -> (u64, Reply) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn calls_use_steps_for_what_they_produce_or_visit() {
     const STEPS: u64 = 3_000_000;
     for (call, visited) in CALLS {
@@ -102,7 +103,7 @@ fn calls_use_steps_for_what_they_produce_or_visit() {
     }
 }
 
-/// `cargo test --release -p quorate-redis --test steps -- --ignored --nocapture`
+/// `cargo test --release --test redis steps_take_about -- --ignored --nocapture`
 #[test]
 #[ignore = "it measures"]
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints a duration")]

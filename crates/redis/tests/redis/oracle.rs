@@ -1,0 +1,10 @@
+//! The real Redis in `REDIS_SERVER`. Tests delete or replace its keys, so only one may use it at a time.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The address of the server; `None` if there is none. Other tests wait for the server until the guard is dropped.
+pub(crate) fn reserve() -> Option<(String, MutexGuard<'static, ()>)> {
+    static IN_USE: Mutex<()> = Mutex::new(());
+    let address = crate::skip::oracle("REDIS_SERVER")?;
+    Some((address, IN_USE.lock().unwrap_or_else(PoisonError::into_inner)))
+}
