@@ -80,7 +80,8 @@ fn manifest_of_lua_src(metadata: &[u8]) -> Option<PathBuf> {
     package["manifest_path"].as_str().map(PathBuf::from)
 }
 
-/// Copies the sources and applies the patch. Returns the C files, sorted so that the same sources give the same library.
+/// Copies the sources and applies the patch. Returns the C files, sorted so that the same sources give the same
+/// library.
 fn write_patched(from: &Path, to: &Path) -> Vec<PathBuf> {
     fs::create_dir_all(to).expect("cargo's output directory can be written");
     let mut sources = Vec::new();

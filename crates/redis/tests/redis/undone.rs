@@ -158,8 +158,8 @@ fn full_memory_refuses_only_the_first_write_of_a_script() {
     assert_eq!(member.call(&words(&["exists", "active", "more"])), Reply::Integer(1));
 }
 
-/// Commands for the random test. `K` stands for the number of a key, `N` for a number below 600, `D` for a digit and `T`
-/// for text of any length. What follows `*` is repeated up to 300 times.
+/// Commands for the random test. `K` stands for the number of a key, `N` for a number below 600, `D` for a digit and
+/// `T` for text of any length. What follows `*` is repeated up to 300 times.
 const SHAPES: &str = "
     set sK T | set sK N px N | append sK T | setrange sK N0D T | setbit sK N00D 1 | getdel sK | incr nK
     | mset * kN N | del * kN | get sK | pfadd pK N | randomkey | scan 0 count 50 | ttl sK
