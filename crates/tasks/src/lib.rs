@@ -13,6 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::runtime::Builder;
 use tokio::task::JoinHandle;
 
@@ -28,8 +29,16 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    spawn_boxed(name, Box::pin(future))
+}
+
+/// Takes a boxed future, so that tokio's task code is compiled once for each type of output instead of each future.
+fn spawn_boxed<T: Send + 'static>(
+    name: &'static str,
+    future: BoxFuture<'static, T>,
+) -> JoinHandle<T> {
     match Scope::current() {
-        Some(scope) => scope.spawn(name, future),
+        Some(scope) => scope.spawn_boxed(name, future),
         None => spawn_here(guarded(name, future)),
     }
 }
@@ -38,6 +47,8 @@ where
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    // Boxed for the same reason as futures.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match Scope::current() {
         Some(scope) => scope.spawn_blocking(work),
         #[expect(clippy::disallowed_methods, reason = "the only place that spawns blocking work")]

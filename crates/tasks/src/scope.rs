@@ -93,12 +93,20 @@ impl Scope {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(future))
+    }
+
+    pub(super) fn spawn_boxed<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        future: Boxed<T>,
+    ) -> JoinHandle<T> {
         let id = {
             let mut tasks = self.inner.tasks.lock();
             tasks.last += 1;
             tasks.last
         };
-        let future: Boxed<F::Output> = Box::pin(guarded(name, future));
+        let future: Boxed<T> = Box::pin(guarded(name, future));
         let handle = spawn_here(Scoped { future: Some(future), scope: self.clone(), id });
         let mut tasks = self.inner.tasks.lock();
         if tasks.is_dead {
