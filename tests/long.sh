@@ -16,12 +16,12 @@
 #
 # Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it
 # skipped. A selection that matches no test fails. If a step fails, the others still run, and the script fails at the
-# end. QUORATE_PROFILE=dev uses the build of `cargo test` instead of an optimised one.
+# end. QUORATE_PROFILE selects another of cargo's profiles than `optimized`, such as `dev` or `release`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 step_seconds_max=5400
-profile=${QUORATE_PROFILE:-release}
+profile=${QUORATE_PROFILE:-optimized}
 
 say() { printf '[long] %s\n' "$*"; }
 run() { tests/run.sh --profile="$profile" "$@"; }

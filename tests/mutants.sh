@@ -38,9 +38,8 @@ fi
 status=0
 (
     cd "$tree"
-    # Optimisation level 1 is fast enough, and builds in half the time of a release.
-    CARGO_TARGET_DIR=$target CARGO_PROFILE_DEV_OPT_LEVEL=1 tests/run.sh --features=failpoints --nocapture \
-        mutants_are_all_caught
+    CARGO_TARGET_DIR=$target tests/run.sh --profile=optimized --config=profile.optimized.package.quorate.opt-level=1 \
+        --features=failpoints --nocapture mutants_are_all_caught
 ) || status=$?
 if [ "${QUORATE_BLESS:-0}" = 1 ]; then cp "$tree/docs/testing.md" docs/testing.md; fi
 exit "$status"

@@ -34,7 +34,7 @@ patch=tests/next-level.patch
 budget_seconds=5100
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 programs=$(realpath -m "${QUORATE_RELEASES:-$target/releases}")
-profile=${QUORATE_PROFILE:-release}
+profile=${QUORATE_PROFILE:-optimized}
 filter=${1:-}
 scratch=$(mktemp -d)
 tree=
@@ -83,7 +83,9 @@ check_out() {
 
 # Builds the server in $tree as the program $1, and removes the tree.
 build() {
+    # Earlier releases do not define the profile.
     bounded env CARGO_TARGET_DIR="$scratch/build" cargo build --locked --profile="$profile" --bin quorate \
+        --config='profile.optimized.inherits="release"' --config=profile.optimized.lto=false \
         --manifest-path "$tree/Cargo.toml"
     # Renamed last, so that a program with the final name is complete.
     cp "$scratch/build/${profile/#dev/debug}/quorate" "$1.new"

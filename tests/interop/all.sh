@@ -7,12 +7,11 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-profile=${1:?dev or release}
+profile=${1:?a profile of cargo, such as dev or release}
 folder=$profile
 [ "$profile" != dev ] || folder=debug
 programs=${CARGO_TARGET_DIR:-target}/$folder
-# Reuses the binaries of `cargo test`. `cargo build` resolves other features for the dependencies and would take
-# minutes.
+# Reuses the binaries of `cargo test`.
 if [ "$profile" != dev ] || [ ! -x "$programs/quorate" ] || [ ! -x "$programs/quoratectl" ]; then
     cargo build --locked --profile "$profile" --bins
 fi

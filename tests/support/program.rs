@@ -16,7 +16,13 @@ pub(crate) fn quoratectl() -> &'static Path {
         cargo
             .args(["test", "--locked", "--no-run", "--test", "prompt", "--target-dir"])
             .arg(target);
-        output(if cfg!(debug_assertions) { &mut cargo } else { cargo.arg("--release") });
+        let directory =
+            program.parent().and_then(Path::file_name).expect("it is named after the profile");
+        output(cargo.arg("--profile").arg(if directory == "debug" {
+            "dev".as_ref()
+        } else {
+            directory
+        }));
         program
     });
     &PROGRAM

@@ -92,7 +92,9 @@ pub(crate) fn run_seed(seed: u64) -> Report {
         Err(RecvTimeoutError::Timeout) => {
             // Gives up on the whole process: a thread cannot be killed, and its simulated time may have stopped.
             eprintln!("seed {seed} has not ended after {REAL_TIME_MAX:?} of real time");
-            eprintln!("  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --release sim_seeds");
+            eprintln!(
+                "  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds"
+            );
             std::process::abort();
         }
         report => {
@@ -140,7 +142,7 @@ fn report_failure(report: &Report) {
     for violation in &report.violations {
         eprintln!("  {violation}");
     }
-    eprintln!("  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --release sim_seeds");
+    eprintln!("  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds");
     keep(report);
 }
 
