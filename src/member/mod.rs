@@ -25,7 +25,7 @@
 //! | `login` | authenticating clients, and access to users and roles |
 //! | `maintenance` | automatic compaction, defragmentation |
 //! | `members` | cluster membership |
-//! | `models`, `model_clocks` | what differs between the data models; the clocks that a leader sets in them |
+//! | `models`, `model_clocks`, `model_maintenance` | what differs between the data models; their clocks and periodic work |
 //! | `peers` | requests from other members |
 //! | `propose` | writes: queue, log entries, outcomes |
 //! | `quota`, `quota_alarm` | `--quota-backend-bytes` and its alarm |
@@ -79,6 +79,7 @@ mod login;
 mod maintenance;
 mod members;
 mod model_clocks;
+mod model_maintenance;
 mod models;
 mod peers;
 mod propose;

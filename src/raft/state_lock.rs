@@ -372,7 +372,7 @@ mod tests {
         let lock = empty();
         let what_is_read = || lock.summarize(|_| "summary", |_| "state");
         let long_apply = lock.begin_long_apply(&lock.read());
-        let state = lock.write();
+        let state = lock.state.write();
         assert!(lock.read_for_client().now_or_never().is_none());
         assert!(lock.try_read_briefly().is_none());
         assert_eq!(what_is_read(), "summary");

@@ -187,6 +187,7 @@ async fn each_member_knows_new_tables_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn users_have_access_keys_with_their_permissions() {
     let mut member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let endpoint = member.endpoint().to_owned();
@@ -344,6 +345,7 @@ async fn follow(client: &mut DynamoDb, arn: &Value, count: usize) -> Vec<Value> 
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn all_members_have_the_same_stream_after_a_restart() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[URL_FLAG]);
     let mut clients = join_all(cluster.members.iter().map(DynamoDb::to)).await;
@@ -498,6 +500,7 @@ async fn backup_contains_every_table() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn an_export_is_imported_into_a_new_table() {
     let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let folder = tempfile::tempdir().unwrap();
@@ -538,6 +541,7 @@ async fn an_export_is_imported_into_a_new_table() {
 
 /// Regression: for each path of a projection, the list was read from its beginning, and writes had to wait.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn many_paths_into_long_lists_take_no_longer_than_one() {
     let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
     let mut client = DynamoDb::to(&member).await;

@@ -14,6 +14,7 @@
 //! | `pipeline` | splitting pipelines into short log entries, and proposing deferred commands again |
 //! | `publish` | messages to the subscribers of other members |
 //! | `pubsub` | pub/sub, and clients that are blocked on keys |
+//! | `room` | the limit of what scripts may store |
 //! | `usage` | which keys are used, for LRU and LFU eviction |
 
 mod clock;
@@ -24,6 +25,7 @@ mod missed;
 mod pipeline;
 mod publish;
 mod pubsub;
+mod room;
 mod usage;
 
 use std::collections::BTreeMap;

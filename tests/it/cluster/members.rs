@@ -194,6 +194,7 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
 /// A removed leader transfers leadership, learns of its removal, and exits as an etcd member does, also when it is
 /// restarted. Its old ID and data cannot be used again.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn removed_member_exits_and_cannot_return() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..10).await;
@@ -277,6 +278,7 @@ async fn dead_member_is_replaced_in_one_change() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn member_moves_to_another_address() {
     let mut cluster_of_three = Cluster::start(&program_under_test(), 3);
     write(&cluster_of_three.members[0], 0..10).await;

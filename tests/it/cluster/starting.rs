@@ -15,6 +15,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Regression: clients of Redis, ZooKeeper and DynamoDB could connect, and waited until the member had started,
 /// although another one could serve them. After a first fix, other processes could take the ports during the start.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn other_protocols_are_refused_until_the_member_is_ready() {
     let program = program_under_test();
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);

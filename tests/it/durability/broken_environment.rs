@@ -182,6 +182,7 @@ async fn new_member_without_peers_stops_on_sigterm() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn new_cluster_starts_without_a_minority() {
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
     let spawn =
@@ -199,6 +200,7 @@ async fn new_cluster_starts_without_a_minority() {
 
 /// The log of a member without a majority may lack the entry which shows that the empty member has run before.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn member_without_data_waits_for_a_majority() {
     let all_addresses = ["a", "b", "c"].map(MemberAddresses::free);
     let spawn =
@@ -219,6 +221,7 @@ async fn member_without_data_waits_for_a_majority() {
 /// Regression: such a member had lost its vote and the entries it had acknowledged, but rejoined as if nothing had
 /// happened.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn member_that_lost_its_data_is_refused() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[1], 0..3).await;
@@ -236,6 +239,7 @@ async fn member_that_lost_its_data_is_refused() {
 
 /// Regression: `--force-new-cluster` was left in the configuration, so the member removed the others at its next start.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn force_new_cluster_is_refused_while_a_majority_works() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     write(&cluster.members[0], 0..3).await;
@@ -253,6 +257,7 @@ async fn force_new_cluster_is_refused_while_a_majority_works() {
 /// Regression: after a stop of all members, the first one to start removed the others, and with them writes that it
 /// lacked.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn force_new_cluster_is_refused_when_it_was_left_in_the_flags() {
     let program = program_under_test();
     let all_addresses = ["a", "b"].map(MemberAddresses::free);
@@ -303,6 +308,7 @@ async fn file_as_data_directory_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn data_of_another_member_or_cluster_is_refused() {
     let home = Home::used(&[], 3).await;
     let other = MemberAddresses { name: "other".to_owned(), ..MemberAddresses::free("other") };
@@ -317,6 +323,7 @@ async fn data_of_another_member_or_cluster_is_refused() {
 
 /// Regression: a member did not start without the `--initial-*` flags of its first start, nor with its URLs alone.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn member_with_data_needs_no_initial_flags() {
     let home = Home::used(&["--initial-cluster-token=own"], 3).await;
     let urls = format!("--initial-advertise-peer-urls={}", home.launch.addresses.peer_url);
@@ -371,6 +378,7 @@ fn records_end(bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn flipped_bit_in_the_log_is_refused() {
     let home = Home::used(&[], 200).await;
     let segment = home.segments().remove(0);
@@ -626,6 +634,7 @@ async fn full_disk_loses_no_acknowledged_write() {
 /// Regression: purgeable segments of the log stayed on a full disk, so writes were refused until there was space for a
 /// new segment.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn full_disk_reuses_old_segments_of_the_log() {
     let Some(disk) = SmallDisk::mount(96) else {
         skip("this user may not mount a small file system");

@@ -97,6 +97,7 @@ async fn survive_kills(count: usize, clients: Clients) {
 
 /// The central guarantee: an acknowledged write survives the loss of the leader, and later reads see it.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn cluster_loses_nothing_when_leaders_are_killed() {
     let clients = Clients { putters: 6, counters: 3 };
     survive_kills(3, clients).await;

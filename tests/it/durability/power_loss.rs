@@ -299,6 +299,7 @@ fn last_said(said: &str, word: &str) -> Option<u64> {
 /// The storage without a log in front: whatever a power loss discards, the storage opens with an exact prefix of the
 /// commits, at least up to the last checkpoint.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn storage_is_a_prefix_after_power_loss() {
     let seed = seed();
     let cycles = 2 * number("QUORATE_POWER_CYCLES", 8);

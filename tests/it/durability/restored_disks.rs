@@ -137,12 +137,14 @@ async fn first_member_with_an_old_disk_stops() {
 /// A copy from before the first vote has an identity, but an empty log. Regression: while the other members had no
 /// leader, the restored one formed a new, empty cluster.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_a_disk_from_before_its_first_vote_forms_no_cluster() {
     stops_with_disk_from_before_its_first_vote(false).await;
 }
 
 /// Regression: the restored member followed the leader, although it had forgotten which entries it had acknowledged.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_a_disk_from_before_its_first_vote_follows_no_leader() {
     stops_with_disk_from_before_its_first_vote(true).await;
 }

@@ -301,6 +301,7 @@ fn p99(latencies: &Latencies, from: Instant, to: Instant) -> (Duration, usize) {
 /// `QUORATE_LEASES` leases with a key each expire at once: all keys are deleted, with little effect on the latency of
 /// puts.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn many_expiring_leases_do_not_delay_puts() {
     let _busy = BUSY.lock().await;
     let count = number("QUORATE_LEASES", 1000) as i64;

@@ -32,6 +32,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The last running member of three responds as in etcd 3.7.1.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn calls_without_a_majority_fail_like_in_etcd() {
     let cluster = Cluster::start(&program_under_test(), 3);
     // With no other member running, the leader has to detect by itself that it lost its majority.
@@ -256,6 +257,7 @@ async fn member_above_its_quota_refuses_writes() {
 
 /// Members compare their data periodically, which detects corruption by a faulty disk.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn member_with_different_data_raises_the_alarm() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &["--corrupt-check-time=300ms"]);
     let at = (cluster.leader().await + 1) % 3;

@@ -182,6 +182,7 @@ async fn idle_connections_use_little_memory() {
 
 /// Many large concurrent writes are accepted or refused; the member's memory stays bounded.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn memory_for_large_writes_is_bounded() {
     const WRITERS: usize = 150;
     let server = Server::start_alone(&program_under_test());
@@ -262,6 +263,7 @@ async fn canceled_calls_keep_the_connection() {
 
 /// Regression: storage and log need file descriptors, too, and a member that ran out of them exited.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn clients_cannot_use_up_file_descriptors() {
     const DESCRIPTORS: u64 = 800;
     let program = program_under_test();

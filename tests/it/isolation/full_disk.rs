@@ -165,6 +165,7 @@ async fn deleting_frees_a_full_disk(api: Api, members: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn deleting_redis_keys_frees_a_full_disk() {
     deleting_frees_a_full_disk(Api::Redis, 1).await;
 }

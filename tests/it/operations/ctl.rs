@@ -290,6 +290,7 @@ fn top_shows_the_state_of_members() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn checks_measure_performance_and_delete_their_keys() {
     let ctl = Ctl::start();
     // Whether the check passes depends on the load of this machine.

@@ -379,6 +379,7 @@ fn systemd_is_notified_when_the_member_is_ready() {
 /// Checks only the contents; `tests/machines/runbook.sh` installs the package. Any program with `--help` can stand in
 /// for the server.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_package_is_complete() {
     if !has("dpkg-deb") {
         return;
@@ -415,6 +416,7 @@ fn blob(image: &Path, digest: &Value) -> Vec<u8> {
 
 /// The image contains everything its programs need, and its user can run them.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn image_needs_no_other_files() {
     let scratch = tempfile::tempdir().unwrap();
     let image = scratch.path().join("image");

@@ -62,6 +62,7 @@ fn text(output: &Output) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn repeatedly_killed_migration_completes() {
     migrate_despite_kills(&program_under_test()).await;
 }

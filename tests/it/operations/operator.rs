@@ -237,6 +237,7 @@ fn benchmark_deletes_its_keys() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_lost_majority_is_logged_and_explains_a_timeout() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     for member in &mut cluster.members[1..] {
@@ -260,6 +261,7 @@ async fn a_lost_majority_is_logged_and_explains_a_timeout() {
 /// Checking a password needs a majority. Regression: without a majority, no message described the members, and a login
 /// gave up after `--dial-timeout`.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn members_without_a_majority_are_described_and_awaited() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let endpoint = cluster.members[0].endpoint().to_owned();
@@ -300,6 +302,7 @@ async fn members_without_a_majority_are_described_and_awaited() {
 
 /// Regression: the commands for single endpoints said only "context deadline exceeded", and `watch` nothing.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn unreachable_endpoints_are_explained() {
     let server = Server::start_alone(&program_under_test());
     let tls = server.endpoint().replace("http://", "https://");

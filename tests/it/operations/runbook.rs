@@ -279,51 +279,61 @@ fn every_chapter_has_a_test() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn installing() {
     run("Install");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn setting_up_tls() {
     run("Set up three members with TLS");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn turning_on_tls() {
     run("Turn on TLS");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn users_and_roles() {
     run("Users and roles");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn looking_after_a_cluster() {
     run("Look after a cluster");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn replacing_a_machine() {
     run("Replace a machine");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn growing() {
     run("Grow from one to three");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn upgrading() {
     run("Upgrade, one by one");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn restoring() {
     run("Back up, and restore");
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_lost_majority() {
     run("Survive a lost majority");
 }

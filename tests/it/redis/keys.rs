@@ -165,6 +165,7 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
 
 /// Regression: EXEC ran although another client had created and removed a watched key, so two workers took one job.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn exec_notices_a_watched_key_that_came_and_went() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
     let mut watching = Redis::to(&cluster.members[0]).await;

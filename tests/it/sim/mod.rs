@@ -193,6 +193,7 @@ fn sim_seeds_violate_no_invariant() {
 
 /// A seed reproduces a failure only if runs are deterministic.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn sim_is_deterministic() {
     let seed = fresh_seed();
     eprintln!("seed {seed}");

@@ -131,7 +131,9 @@ fn description(
             let append = AppendRequest::decode(message).ok()?;
             let committed = append.committed.map_or(0, |id| id.index);
             let is_new = trace.is_new(route, "is committed", committed);
-            let entries: Vec<_> = append.entries.iter().map(|it| entry(it, trace.before)).collect();
+            let mut entries: Vec<_> =
+                append.entries.iter().map(|it| entry(it, trace.before)).collect();
+            entries.dedup();
             let committed = committed.saturating_sub(trace.before);
             match (entries.is_empty(), is_new) {
                 (false, _) => format!("Append: {}", entries.join(", ")),
@@ -170,6 +172,8 @@ fn description(
             }
         }
         ("PreVote" | "Vote" | "InstallSnapshot", _) => return recovery(name, is_request, message),
+        // Members without a leader keep asking whether they were removed.
+        ("Standing", _) => return None,
         ("Range", false) => {
             let revision = RangeResponse::decode(message).ok()?.header?.revision;
             format!("Range: the value at revision {revision}")
@@ -216,6 +220,9 @@ fn watched(response: &WatchResponse) -> String {
 /// Describes a log entry, numbered from the start of the scenario.
 fn entry(entry: &Entry, before: u64) -> String {
     let index = entry.log_id.as_ref().map_or(0, |id| id.index);
+    if index <= before {
+        return "earlier entries".to_owned();
+    }
     let what = match &entry.body {
         Some(entry::Body::Proposal(payload)) => {
             let known = |_: &_| level::LATEST;
@@ -236,7 +243,7 @@ fn entry(entry: &Entry, before: u64) -> String {
         None => "nothing".to_owned(),
     };
     let what = if what.is_empty() { "the cluster's time" } else { &what };
-    format!("entry {}: {what}", index.saturating_sub(before))
+    format!("entry {}: {what}", index - before)
 }
 
 fn command(body: &Body) -> String {
@@ -357,8 +364,9 @@ async fn trace_of_a_snapshot(cluster: &SimCluster) -> String {
     let scenario = async |[leader, lagging, _]: &[usize; 3]| {
         note(*lagging, "is reachable again");
         cluster.world.net.heal();
-        sleep(Duration::from_secs(5)).await;
+        sleep(Duration::from_secs(10)).await;
         connection(&cluster.world, &cluster.hosts, *leader).call(put(0)).await;
+        sleep(Duration::from_secs(3)).await;
     };
     record(cluster, prepare, scenario).await
 }
@@ -376,9 +384,10 @@ async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
         note(*lost, "starts");
         machine.replace_machine();
         machine.start().await;
-        sleep(Duration::from_secs(5)).await;
+        sleep(Duration::from_secs(10)).await;
     };
-    record(cluster, async |_| {}, scenario).await
+    // A member that lacks only a few entries may vote at once.
+    record(cluster, async |[leader, ..]| _ = cluster.put(*leader, 100, 10).await, scenario).await
 }
 
 #[test]

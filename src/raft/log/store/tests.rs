@@ -128,6 +128,7 @@ async fn openraft_suite_on_real_disk() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn openraft_suite_without_cache() {
     for format in 1..=FORMAT_MAX {
         Suite::test_all(OnSimDisk(format)).await.unwrap();

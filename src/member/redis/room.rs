@@ -1,0 +1,24 @@
+//! The limit that scripts carry into the log, because what they store is unknown before they run.
+
+use super::super::Member;
+use crate::level::V0_4;
+use crate::pb::quorate::command::command::Body;
+
+impl Member {
+    /// Makes `apply` undo an [open-ended](crate::state::Space::is_open_ended) command that adds more than `room_bytes`.
+    /// Returns false if the cluster's feature level cannot do that.
+    ///
+    /// The command carries the resulting size of the data, not the growth, so that concurrent commands share the room.
+    pub(in crate::member) fn limit_growth(&self, command: &mut Body, room_bytes: u64) -> bool {
+        let Body::Redis(redis) = command else { return false };
+        if self.node.peers().version().cluster_version().level < V0_4 {
+            return false;
+        }
+        let state = &self.node.replica().state;
+        let bytes = state.summarize(|summary| summary.redis.bytes, |state| state.redis_bytes().0);
+        // Without room, the limit must not creep up with each command.
+        let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
+        redis.keys_bytes_max = Some(bytes_max);
+        true
+    }
+}
