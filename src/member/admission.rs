@@ -14,7 +14,7 @@ use crate::clock;
 use crate::memory::MemoryReservation;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES, Store};
-use crate::state::{Api, Applied, RequestError, Space, properties, requests_in};
+use crate::state::{Api, Applied, RequestError, Space, has_many_scans, properties, requests_in};
 
 /// A command that was admitted and queued.
 pub(super) struct Admitted {
@@ -31,7 +31,7 @@ struct Reservation {
 }
 
 impl Member {
-    /// Queues `command` if the cluster supports it, there is space for it, and `client` is within its rate limit.
+    /// Queues `command` if the cluster supports it and has time and space for it, and `client` is within its rate limit.
     ///
     /// Most commands are decided at once. The future of the others is boxed, to keep that of every write small.
     pub(super) fn admit<'m>(
@@ -42,14 +42,24 @@ impl Member {
         let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
             && models::counts_for_quota(Api::of_body(&command))
             && properties(&command).adds_data;
-        if !may_exceed_quota && let Some(space) = self.try_space(&command) {
+        let may_take_long = has_many_scans(&command);
+        if !may_exceed_quota
+            && !may_take_long
+            && let Some(space) = self.try_space(&command)
+        {
             return Either::Left(ready(self.admit_with_space(client, command, space)));
         }
         Either::Right(Box::pin(async move {
             if may_exceed_quota {
                 self.check_quota().await?;
             }
-            let space = Space::of(&command, Some(&*self.read_state().await));
+            let space = {
+                let state = self.read_state().await;
+                if may_take_long && state.scans_too_often(&command) {
+                    return Err(Error::TooExpensive);
+                }
+                Space::of(&command, Some(&*state))
+            };
             self.admit_with_space(client, command, space.expect("the state is known"))
         }))
     }

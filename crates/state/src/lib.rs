@@ -55,6 +55,7 @@ pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
 pub use compact::CompactStep;
 pub use compact::pins::Pin;
+pub use cost::scans::has_many_scans;
 pub use cost::space::Space;
 pub use error::RequestError;
 pub use kv::creation::CreatedKey;

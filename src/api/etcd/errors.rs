@@ -38,7 +38,7 @@ impl From<Error> for Status {
             Error::TooManyRequests | Error::TimeoutLeaderTransfer | Error::Password(_) => {
                 Code::Unknown
             }
-            Error::NoMemory | Error::OutOfMemory(_) => Code::ResourceExhausted,
+            Error::TooExpensive | Error::NoMemory | Error::OutOfMemory(_) => Code::ResourceExhausted,
             Error::Storage(_) => Code::Unavailable,
         };
         Status::new(code, error.to_string())

@@ -128,7 +128,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         }
     }
 
-    fn compare(&self, compare: &Compare) -> u64 {
+    pub(super) fn compare(&self, compare: &Compare) -> u64 {
         let range = KeyRange::new(&compare.key, &compare.range_end);
         let compared = if needs_pair(compare) {
             self.pairs(range, &Pairs::ALL)
@@ -138,7 +138,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         compared + self.search_cost(range)
     }
 
-    fn range(&self, request: &RangeRequest) -> u64 {
+    pub(super) fn range(&self, request: &RangeRequest) -> u64 {
         if !self.is_awaited {
             return 1;
         }

@@ -1,9 +1,10 @@
-//! The cost of a command: its time in `apply` here and in `kv`, its disk space and its memory in `space`.
+//! The cost of a command: its time in `apply` here, in `kv` and in `scans`; its disk space and memory in `space`.
 //!
 //! `command::cost` selects the estimate of the time for each command. The estimate selects the commands that share an
 //! entry, and the thread that applies it. It never influences the result.
 
 pub(crate) mod kv;
+pub(crate) mod scans;
 pub(crate) mod space;
 
 use super::command;
