@@ -47,6 +47,9 @@ pub use status::{Code, Status};
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
+/// Longer messages, which quote a request, are truncated. Clients reset a stream whose headers exceed 8 KiB.
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 fn ok_trailers() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
@@ -57,7 +60,9 @@ fn status_headers(status: &Status) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
     headers.insert(GRPC_STATUS, HeaderValue::from(status.code as i32));
     if !status.message.is_empty() {
-        let text = percent_encode(&status.message);
+        let text = percent_encode(
+            &status.message[..status.message.floor_char_boundary(MESSAGE_BYTES_MAX)],
+        );
         let value = HeaderValue::from_str(&text).expect("percent-encoded text is visible ASCII");
         headers.insert(GRPC_MESSAGE, value);
     }

@@ -232,6 +232,8 @@ const SLOW_MAX: usize = 128;
 /// How many arguments of a command SLOWLOG keeps, and how many bytes of each.
 const SLOW_ARGUMENTS_MAX: usize = 32;
 const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
+/// How much of a client's name SLOWLOG keeps.
+const SLOW_NAME_CHARS_MAX: usize = 1024;
 
 /// Minimum time between two warnings about clients that speak HTTP.
 const HTTP_WARNING_PAUSE: Duration = Duration::from_secs(60);
@@ -462,7 +464,10 @@ impl ClientRegistry {
             took,
             arguments: arguments[..kept].iter().map(cut).chain(rest).collect(),
             address: entry.map_or(String::new(), |entry| entry.address.clone()),
-            name: entry.map_or(String::new(), |entry| entry.info.lock().name.clone()),
+            name: entry.map_or(String::new(), |entry| {
+                // The entry outlives the connection, whose account has paid for the name.
+                entry.info.lock().name.chars().take(SLOW_NAME_CHARS_MAX).collect()
+            }),
         };
         let mut all = self.slowlog.lock();
         all.truncate(SLOW_MAX - 1);

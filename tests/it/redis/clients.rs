@@ -348,6 +348,11 @@ async fn slowlog_shows_every_command(client: &mut Redis) {
         rest = found.unwrap_or_else(|| panic!("{command}: {slow}")).1;
     }
     assert!(!slow.contains("exec") && !slow.contains(" get  "), "{slow}");
+    // Regression: each entry kept a copy of the client's name, however long.
+    client.call("config set slowlog-log-slower-than 0").await;
+    client.call(&format!("client setname {}", "x".repeat(10_000))).await;
+    assert!(client.call("slowlog get 1").await.len() < 2000);
+    client.call("client setname \"\"").await;
     client.call("config set slowlog-log-slower-than 10000").await;
 }
 
