@@ -189,7 +189,8 @@ impl View<'_> {
     fn filled_bytes_max(&self, spec: &Spec, args: Args<'_>) -> u64 {
         if self.space.rules >= Rules::Level2 {
             // Each write takes at least two arguments, and fills at most two chunks. Other chunks have no records.
-            return WHOLE_BYTES_MAX as u64 + args.len() as u64 * CHUNK_BYTES;
+            let chunks = args.len().min(STRING_BYTES_MAX / 4096) as u64;
+            return WHOLE_BYTES_MAX as u64 + chunks * CHUNK_BYTES;
         }
         let offset = integer(&args[args.len().min(3) - 1]).map_or(0, i64::unsigned_abs);
         let bytes = match spec.name {

@@ -14,6 +14,9 @@ use crate::state::Api;
 /// default is smaller.
 const EXPENSIVE_BYTES: usize = 2 * 1024 * 1024;
 
+/// Larger ZooKeeper commands are expensive, because they can have thousands of operations.
+const EXPENSIVE_ZOOKEEPER_BYTES: usize = 256 * 1024;
+
 /// Redis commands whose time is known from their arguments are expensive beyond this.
 const EXPENSIVE_MICROS: u64 = 1000;
 
@@ -75,6 +78,9 @@ fn lane_of(command: &Body) -> (Lane, &[u8]) {
     match command {
         Body::Zookeeper(encoded) if quorate_zookeeper::Command::is_renewal(encoded) => {
             (Lane::Renewal, b"")
+        }
+        Body::Zookeeper(encoded) if encoded.len() > EXPENSIVE_ZOOKEEPER_BYTES => {
+            (Lane::Expensive, b"large")
         }
         Body::LeaseRenew(_) => (Lane::Renewal, b""),
         Body::LeaseRevoke(_) => (Lane::Urgent, b""),

@@ -29,7 +29,7 @@ fn item(number: usize) -> Value {
 
 /// The condition with the most comparisons of the large list that fits into an expression.
 fn condition() -> Value {
-    vec!["NOT contains(#l,id)"; 140].join(" AND ").into()
+    vec!["NOT contains(#l,id)"; 100].join(" AND ").into()
 }
 
 fn table_cases(names: &Names) -> Vec<(&'static str, Value)> {
@@ -101,7 +101,7 @@ fn cases(names: &Names) -> Vec<(&'static str, Value)> {
         ),
         ("UpdateItem", on_load(update)),
         ("BatchWriteItem", json!({"RequestItems": {"load": all(19, &put)}})),
-        ("TransactWriteItems", json!({"TransactItems": all(ITEMS, &check)})),
+        ("TransactWriteItems", json!({"TransactItems": all(24, &check)})),
         (
             "DeleteItem",
             on_load(

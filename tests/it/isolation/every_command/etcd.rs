@@ -41,6 +41,9 @@ const SMALL_KEYS: usize = 1600 * TXN_OPS_MAX_DEFAULT;
 const LARGE_KEYS: usize = 32;
 const LEASE: i64 = 7;
 
+/// How often a Txn that writes may scan a large range; see `docs/limits.md`.
+const SCANS_MAX: usize = 8;
+
 struct Case {
     /// The RPC, and optionally what is special about the case.
     name: &'static str,
@@ -90,8 +93,8 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         target: pb::compare::CompareTarget::Value.into(),
         target_union: Some(pb::compare::TargetUnion::Value("none".into())),
     };
-    let compares = TxnRequest {
-        compare: vec![compare; TXN_OPS_MAX_DEFAULT],
+    let compares = |count| TxnRequest {
+        compare: vec![compare.clone(); count],
         ..txn([write.clone()].into_iter())
     };
     let RangeRequest { key, range_end, .. } = all.clone();
@@ -100,11 +103,9 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         Case::new("RangeStream", &all),
         Case::new("Put", &PutRequest { prev_kv: true, ..put("/load/large/0", large()) }),
         Case::new("Txn that reads", &txn(ranges(TXN_OPS_MAX_DEFAULT))),
-        Case::new(
-            "Txn that reads and writes",
-            &txn(ranges(TXN_OPS_MAX_DEFAULT - 1).chain([write])),
-        ),
-        Case::new("Txn that compares", &compares),
+        Case::new("Txn that reads and writes", &txn(ranges(SCANS_MAX).chain([write.clone()]))),
+        Case::new("Txn that compares", &compares(SCANS_MAX)),
+        Case::new("Txn that compares too often", &compares(TXN_OPS_MAX_DEFAULT)),
         Case::new("Txn that keeps values", &txn((0..LARGE_KEYS).map(keep))),
         Case::new("Compact", &pb::CompactionRequest { revision, physical: true }),
         Case::new("DeleteRange", &pb::DeleteRangeRequest { key, range_end, prev_kv: true }),
@@ -128,7 +129,12 @@ fn cases(revision: i64) -> Vec<Case> {
         ..case
     };
     let first_only = |case| Case { responses_max: 1, ..case };
-    let leader = election::LeaderKey { name: "/vote".into(), key: large(), rev: 1, lease: LEASE };
+    let leader = election::LeaderKey {
+        name: "/vote".into(),
+        key: large().slice(..FIELD_BYTES / 4),
+        rev: 1,
+        lease: LEASE,
+    };
     let value = large();
     let perm = Some(authpb::Permission { key: large(), ..Default::default() });
     let tables = CallTablesRequest { operation: "ListTables".into(), parameters: "{}".into() };

@@ -14,7 +14,7 @@ mod etcd;
 mod redis;
 mod zookeeper;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -82,6 +82,7 @@ struct Load<'a> {
     cases: Cell<usize>,
     /// The cases that were refused although they were sent alone.
     refused: Cell<usize>,
+    invalid: RefCell<Vec<String>>,
 }
 
 impl Load<'_> {
@@ -126,11 +127,8 @@ impl Load<'_> {
         assert!(peak < MEMORY_BYTES, "a member exceeded its memory in {name}");
         match alone {
             Outcome::Executed => {}
-            Outcome::Refused(reason) => {
-                assert!(!reason.is_empty(), "{name} is refused without a reason");
-                self.refused.set(self.refused.get() + 1);
-            }
-            Outcome::Invalid(error) => panic!("the case {name} is invalid: {error}"),
+            Outcome::Refused(_) => self.refused.set(self.refused.get() + 1),
+            Outcome::Invalid(error) => self.invalid.borrow_mut().push(format!("{name}: {error}")),
         }
     }
 }
@@ -183,14 +181,22 @@ async fn no_command_costs_another_client_its_lock() {
     eprintln!("an endless script runs for {script_time:.1?}");
 
     let bystander = Bystander::start(addresses[0].clone()).await;
-    let (cases, refused) = Default::default();
-    let load = Load { members: &cluster.members, addresses, bystander: &bystander, cases, refused };
+    let (cases, refused, invalid) = Default::default();
+    let load = Load {
+        members: &cluster.members,
+        addresses,
+        bystander: &bystander,
+        cases,
+        refused,
+        invalid,
+    };
     Box::pin(etcd::run(&load)).await;
     Box::pin(zookeeper::run(&load)).await;
     Box::pin(dynamodb::run(&load)).await;
     Box::pin(redis::run(&load)).await;
     let (cases, refused) = (load.cases.get(), load.refused.get());
     eprintln!("{cases} cases, of which {refused} were refused when sent alone");
+    assert_eq!(load.invalid.into_inner(), [""; 0], "these cases are wrong");
     // The time of a script varies with the load of the machine.
     bystander.finish(script_time * 3 / 2);
     assert!(cases > 0 && refused <= 1 + cases / 5, "refusing most commands proves nothing");

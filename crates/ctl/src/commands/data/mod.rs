@@ -3,7 +3,7 @@
 //! - [`snapshot`]: `snapshot`, `hashkv` and `defrag`
 //! - [`backup`]: snapshots on a schedule
 //! - [`migrate`]: copies a running etcd, Quorate, Redis or ZooKeeper
-//! - [`mirror`]: `make-mirror`
+//! - [`mirror`]: the command `make-mirror`
 //! - [`offline`]: `defrag` and `migrate` with `--data-dir`, as in etcdutl
 
 pub(crate) mod backup;

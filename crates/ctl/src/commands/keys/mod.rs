@@ -3,10 +3,10 @@
 //! - [`kv`]: `get`, `put`, `del` and `compaction`
 //! - [`follow`]: `get --watch`
 //! - [`txn`]: `txn` and its input language
-//! - [`watch`]: `watch`
+//! - [`watch`]: the command `watch`
 //! - [`browse`]: `ls` and `tree`
-//! - [`edit`]: `edit`
-//! - [`diff`]: `diff`
+//! - [`edit`]: the command `edit`
+//! - [`diff`]: the command `diff`
 //! - [`transfer`]: `export` and `import`
 
 pub(crate) mod browse;
