@@ -33,7 +33,7 @@ pub struct AuthStatus {
     pub revision: i64,
 }
 
-/// A user whose password was verified. All fields refer to that same password.
+/// A user whose password was verified. The fields belong to that password, even if it has been changed since.
 struct VerifiedUser {
     /// The key that signs the user's tokens.
     token_key: Bytes,
@@ -221,7 +221,7 @@ impl Member {
             // Hashing is expensive, so check the permission first.
             self.permits(client, Access::Root)?;
             *hash = match (std::mem::take(password), std::mem::take(hash)) {
-                // An empty hash would also prevent logins, but release 0.2.0 would use it as a key that signs tokens.
+                // Store a random hash that matches no password. Release 0.2.0 would sign tokens with an empty one.
                 (password, hash) if password.is_empty() && hash.is_empty() => unusable_hash(),
                 // As in etcd, a request may contain a hash instead of a password.
                 (password, hash) if password.is_empty() => hash,

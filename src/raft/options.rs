@@ -54,13 +54,13 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         enable_pre_vote: Some(true),
         // Enabled once the member has every entry that may be committed, see `recovery/rejoin.rs`.
         enable_elect: false,
-        // Flushes are asynchronous, so a restored leader could use a log id for two different entries.
+        // A restarted leader must not resume its term: it may have lost unflushed entries, and would reuse their ids.
         enable_leader_restore: Some(false),
         quorum_loss_probe_interval: Some(election_timeout_max * 5 / 2),
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         api_channel_size: Some(8192),
-        // openraft stops responding while this queue is full, and it grows during an expensive entry.
+        // Large, because this queue grows during an expensive entry, and openraft stops responding while it is full.
         state_machine_channel_size: Some(65_536),
         snapshot_policy: SnapshotPolicy::Never,
         // `checkpoint_and_purge` decides about purging, based on bytes and entries.

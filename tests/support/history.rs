@@ -141,7 +141,7 @@ pub(crate) struct Call {
     pub(crate) client: usize,
     pub(crate) op: Op,
     pub(crate) called_at: Duration,
-    /// When the client received the outcome. After `Unknown` it says nothing about the effect.
+    /// When the client received the outcome. If that is `Unknown`, the call may still take effect later.
     pub(crate) returned_at: Duration,
     pub(crate) outcome: Outcome,
 }

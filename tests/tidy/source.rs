@@ -73,7 +73,7 @@ fn token_end(bytes: &[u8], at: usize) -> Option<usize> {
             }
             Some((at + end + 1).min(bytes.len()))
         }
-        // A lifetime has no closing quote after its first character.
+        // Character literals, with and without an escape. A quote that is not closed starts a lifetime.
         b'\'' if rest.get(1) == Some(&b'\\') => {
             Some(at + 3 + rest[3..].iter().position(|b| *b == b'\'')? + 1)
         }
@@ -160,7 +160,7 @@ pub(crate) fn paths_in(code: &str) -> Vec<(usize, Vec<String>)> {
             skip_to = end;
             continue;
         }
-        // This path was read from its first segment.
+        // Skip later segments: the whole path was recorded at its first one.
         if code[..at].trim_end().ends_with("::") {
             continue;
         }

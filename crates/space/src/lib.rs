@@ -1,7 +1,7 @@
 //! Accounts for a member's disk space, which commands, the log, the storage and incoming snapshots share.
 //!
-//! The space of a command is accounted from its admission until it is on disk: first by a [`DiskReservation`], then by a
-//! promise that the storage makes when the command is applied, and finally by the claim of the flush that writes it.
+//! The space of a command is accounted from its admission until it is on disk: first by a [`DiskReservation`]. Once
+//! the command is applied, the storage holds the space as a *promise*, and the flush that writes it as a *claim*.
 //!
 //! The last free bytes of a [`Volume`] are its *reserve*. The more urgent a write is, the more of the reserve it may
 //! use:
@@ -9,7 +9,7 @@
 //! | write | leaves free | otherwise |
 //! |---|---|---|
 //! | spare files of the log, snapshots | the reserve | it is given up |
-//! | a command that adds data | 3/4 of it, and starts only while all of it is free | it is refused |
+//! | a command that adds data | 3/4 of the reserve; admitted only while the whole reserve is free | it is refused |
 //! | a small one, such as for a lock | 5/8 | it is refused |
 //! | the storage: flushes, and merges that return space | 1/8 | a flush waits, a merge is postponed |
 //! | the log | 1/64 | it waits |

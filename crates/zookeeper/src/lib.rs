@@ -35,7 +35,7 @@
 //! | [`StartTerm`](Command::StartTerm) | by each leader before its first other command | `Done` |
 //! | [`SetClock`](Command::SetClock) | by the leader when its wall clock has moved against the cluster's | `Done` |
 //! | [`CreateSession`](Command::CreateSession) | for a [`ConnectRequest`] without session | `Connected` |
-//! | [`MoveSession`](Command::MoveSession) | for one with a session | `Connected` or `Refused` |
+//! | [`MoveSession`](Command::MoveSession) | for a [`ConnectRequest`] with a session | `Connected` or `Refused` |
 //! | [`RenewSessions`](Command::RenewSessions) | by each member in bulk, for sessions that sent anything | `Done` |
 //! | [`Write`](Command::Write) | for requests of one connection, in order | `Replies` or `Refused` |
 //! | [`CloseSession`](Command::CloseSession) | for the request of that name | `Done` or `Refused` |
@@ -61,8 +61,8 @@
 //!
 //! - Notices of an entry are reported to the [`Watches`] before its replies are sent.
 //! - A reply to a read is sent after the notices up to its zxid were reported.
-//! - A connection has one [`Write`](Command::Write) in the log at a time. A read waits for the writes before it. If
-//!   more writes follow, the read may be part of their command, so that one command is enough.
+//! - A connection has one [`Write`](Command::Write) in the log at a time. A read waits for the writes before it. A
+//!   read between two writes may be included in their command, which saves a second command.
 //! - `last_zxid_seen` is compared with [`Tree::zxid`] after the session's command was applied. By then, the first
 //!   command of the term has certainly been applied, too, and has raised the zxid.
 //!

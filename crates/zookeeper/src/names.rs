@@ -1,4 +1,4 @@
-//! The names of a node's children, with the number of the node that each belongs to.
+//! The names of a node's children, each with the index of the child's node.
 //!
 //! Names are stored in order in pages of about a kilobyte, without an allocation for each. Pages never change: an
 //! insertion or removal replaces one. A listing therefore only copies the pointers to pages, about one for forty names,

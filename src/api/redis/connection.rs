@@ -24,8 +24,8 @@ use crate::{clock, limits};
 
 /// Largest output buffer that is kept for the next replies.
 const KEPT_BYTES: usize = 16 * 1024;
-/// A client is disconnected if it reads nothing for this long while its unread replies hold up its next command or the
-/// closing of the connection.
+/// A client is disconnected if it reads nothing for this long. This applies only while its unread replies block its
+/// next command, or keep the connection from closing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bytes that this member's clients have sent and received.
@@ -136,7 +136,7 @@ impl Connection {
 
     /// Reads more input, while sending pending replies. Returns false at the end of the connection. Cancel-safe.
     ///
-    /// When the member stops, the connection ends here, where no command is in progress except a blocked one.
+    /// Also returns false on shutdown. This is a safe point to close: only a blocked command can be in progress.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
             // If the socket is not writable, it wakes this task once it is, and sending continues.

@@ -107,7 +107,7 @@ async fn member_that_is_cut_off_sends_redis_clients_elsewhere() {
     others.iter().for_each(|other| other.signal(Signal::STOP));
     let closed = async {
         assert!(subscriber.read().await.is_err());
-        // The command may have failed before it blocked.
+        // Read until the connection closes: BLPOP may first return an error instead of blocking.
         while blocked.read().await.is_ok() {}
     };
     tokio::time::timeout(DEADLINE, closed).await.expect("the connections are closed");

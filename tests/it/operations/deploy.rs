@@ -221,7 +221,7 @@ fn the_backup_job_saves_a_snapshot() {
     assert_eq!(saved.count(), 1);
 }
 
-/// Runs the job's own command with a snapshot of this member. The flags have to be those of the first member.
+/// Runs the job's own command with a snapshot of this member. Its flags must match those in `quorate.yaml`.
 #[test]
 fn the_restore_job_creates_the_data_of_the_first_member() {
     let server = Server::start_alone(&program_under_test());

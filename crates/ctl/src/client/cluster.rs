@@ -256,7 +256,7 @@ impl Client {
     async fn explain_timeout(&self) {
         let pages = self.metrics().await;
         let mut sessions = Vec::new();
-        // A login needs a majority, so it would only time out again.
+        // Skip connecting if a login is required: it needs a majority, so it would time out again.
         if !self.has_password() {
             let connect = |index| timeout(metrics::TIMEOUT, self.session_at(index));
             let connected = join_all((0..self.endpoints.len()).map(connect)).await;

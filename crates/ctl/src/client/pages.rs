@@ -17,7 +17,7 @@ const PAGE_KEYS: i64 = 1000;
 /// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
 const KEYS_PER_TXN: usize = 100;
 
-/// Reads single keys with their values and leases, which pages do not contain. Missing keys are `None`.
+/// Reads the given keys with their values and leases; [`Pages`] returns neither. Missing keys are `None`.
 pub(crate) async fn read_keys(
     client: &Client,
     keys: &[Bytes],

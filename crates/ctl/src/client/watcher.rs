@@ -138,7 +138,7 @@ impl<'a> Watcher<'a> {
             // On a reconnect, retry a login that failed temporarily, just as a watcher without a login would keep
             // trying.
             Err(error) if pause && self.is_temporary(&error) => {
-                // Rotate the endpoint to avoid, because it is unknown which one failed the login.
+                // It is unknown which endpoint failed the login, so avoid a different one on each attempt.
                 let count = self.client.endpoints().count();
                 self.failed = self.failed.map(|failed| (failed + 1) % count);
                 return Ok(());
@@ -215,8 +215,8 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// Whether the session's token has expired and a new login would help. After a failure the session has just logged
-    /// in, so another login would not.
+    /// Whether the session's token has expired and a new login would help. False right after a reconnect, because
+    /// the token is then new.
     fn needs_login(&self, status: &Status) -> bool {
         self.failed.is_none() && self.client.is_token_expired(status)
     }

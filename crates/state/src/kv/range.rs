@@ -610,7 +610,7 @@ mod tests {
             assert_eq!((part.len, part.more), (1, true));
             let part = read(&state, &all, SizeLimit::Truncate(bytes));
             assert_eq!(part, whole);
-            // The parts after the first one, also in an earlier revision.
+            // Later pages are read without counting keys, at the current revision and at an earlier one.
             let revision = state.revision();
             put(&mut state, 5, "e", 1);
             for revision in [0, revision] {

@@ -92,7 +92,7 @@ impl Interval {
             return bad("--from-key and --prefix flags are mutually exclusive");
         }
         let is_open = self.prefix || self.from_key;
-        // Keys are never empty, so the smallest key stands for an empty one. As in etcdctl, the end is then ignored.
+        // Replace an empty key with the smallest valid one, `\0`. As in etcdctl, RANGE_END is then ignored.
         if key.is_empty() {
             return Ok((open.clone(), if is_open { open } else { Bytes::new() }));
         }

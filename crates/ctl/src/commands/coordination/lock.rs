@@ -91,7 +91,7 @@ async fn hold(
         let mut run = std::pin::pin!(program::run(words, &variables));
         return tokio::select! {
             result = &mut run => result,
-            // As in etcdctl, the program keeps running.
+            // As in etcdctl, the program keeps running after the lease has expired.
             () = &mut expired => run.await,
         };
     }

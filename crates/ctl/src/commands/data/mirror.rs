@@ -93,8 +93,8 @@ pub(crate) async fn run(
                     choose one";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    // If --rev is set, etcdctl ignores the prefix and so writes to different keys than without --rev. This command uses
-    // the same keys in both cases.
+    // Choose the destination prefix regardless of --rev. etcdctl differs: with --rev it ignores the prefix, and so
+    // writes to other keys.
     let prefix = match args.no_dest_prefix || !args.dest_prefix.is_empty() {
         true => &args.dest_prefix,
         false => &args.prefix,

@@ -19,8 +19,8 @@ use config::{DIGITS, Invalid};
 
 pub(super) use config::Config;
 
-/// The steps that `cjson.new` is charged. This keeps scripts from creating many libraries, because Lua does not count
-/// the memory of functions in Rust.
+/// The cost of `cjson.new` in steps. It limits how many instances a script can create, because Lua's memory limit does
+/// not cover their Rust closures.
 const LIBRARY_STEPS: u64 = 10_000;
 
 /// The library with these settings. From level 2 on, it has functions that release 0.2.0 lacks.

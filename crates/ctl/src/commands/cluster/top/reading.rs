@@ -120,7 +120,7 @@ pub(super) async fn read(client: &Client) -> Reading {
         }
         let request = RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
         match range(client, &request, false).await {
-            // Permissions are checked after the majority has confirmed the read.
+            // PermissionDenied counts as success: permissions are checked after the majority has confirmed the read.
             Ok(_) => Some(at.elapsed()),
             Err(Error::Rpc(status)) if status.code() == tonic::Code::PermissionDenied => {
                 Some(at.elapsed())

@@ -28,7 +28,7 @@ pub(super) struct Writer {
     user: String,
     writes_per_second: f64,
     bytes_per_second: f64,
-    /// The fraction of the time in which its commands were applied.
+    /// The fraction of wall-clock time that was spent applying its commands.
     apply_share: f64,
 }
 

@@ -41,7 +41,7 @@ impl<'a> Leases<'a> {
         // Renew first: copying many leases can take longer than the TTL of the first ones.
         self.renew_due().await?;
         let lease = self.from.time_to_live(id).await?;
-        // A lease in its last second reports a TTL of 0, and may still be renewed.
+        // Only a negative TTL means that the lease is gone: a live one reports 0 in its last second.
         if lease.ttl < 0 {
             return Ok(0);
         }

@@ -25,7 +25,7 @@ pub(super) type Listing = (Stat, Vec<String>);
 pub(super) struct Side {
     pub(super) connection: Connection,
     pub(super) location: Location,
-    /// Whether versions and sequence numbers can be raised in one request.
+    /// Whether the server accepts `RaiseCounters`, which raises a znode's version and sequence number in one request.
     pub(super) has_raise: bool,
 }
 
