@@ -16,6 +16,9 @@ use crate::pb::quorate::command::command::Body;
 use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES, Store};
 use crate::state::{Api, Applied, RequestError, Space, has_many_scans, properties, requests_in};
 
+/// The maximum size of a pipeline of scripts that is admitted although the member is full.
+const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
+
 /// A command that was admitted and queued.
 pub(super) struct Admitted {
     pub(super) outcome: oneshot::Receiver<Result<Applied, Error>>,
@@ -78,7 +81,6 @@ impl Member {
         mut command: Body,
         space: Space,
     ) -> Result<Admitted, Error> {
-        let reservation = self.reserve(&mut command, space)?;
         if properties(&command).level > self.node.peers().version().cluster_version().level {
             return Err(Error::NotCapable);
         }
@@ -88,6 +90,7 @@ impl Member {
         {
             return Err(Error::TooManyRequests);
         }
+        let reservation = self.reserve(&mut command, space)?;
         let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
         Ok(Admitted { outcome, _reservation: reservation })
     }
@@ -101,8 +104,8 @@ impl Member {
         if space.is_open_ended {
             let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
             let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
-            // A short script needs no space if it may add nothing. So locks can be released on a full member.
-            let is_short = space.stored_bytes <= SMALL_COMMAND_BYTES;
+            // Short scripts need no space if they may add nothing. So locks can be released on a full member.
+            let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
             match reservation {
                 Ok(_) => _ = self.limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
                 Err(_) if is_short && self.limit_growth(command, 0) => return Ok(None),

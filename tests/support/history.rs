@@ -119,7 +119,8 @@ impl Outcome {
         use tonic::Code;
         let is_certain = match code {
             Code::InvalidArgument | Code::OutOfRange | Code::NotFound => true,
-            Code::FailedPrecondition | Code::ResourceExhausted => true,
+            Code::FailedPrecondition => true,
+            Code::ResourceExhausted => !text.contains("was executed"),
             _ => text == "etcdserver: too many requests",
         };
         let text = format!("{code:?}: {text}");

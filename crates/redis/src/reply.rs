@@ -26,6 +26,8 @@ impl Error {
     pub const SYNTAX: Error = Error::new("ERR syntax error");
     /// An argument is not a 64-bit integer.
     pub const NOT_AN_INTEGER: Error = Error::new("ERR value is not an integer or out of range");
+    /// The result of a command does not fit on the disks or into the memory of the members.
+    pub(crate) const NO_ROOM: Error = Error::new("OOM the members have no room for the result");
     /// The keys exceed the memory limit.
     pub const OUT_OF_MEMORY: Error =
         Error::new("OOM command not allowed when used memory > 'maxmemory'.");

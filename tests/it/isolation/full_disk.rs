@@ -213,6 +213,17 @@ async fn scripts_of_locks_work_on_a_full_disk() {
     tokio::time::timeout(TIMEOUT, refused).await.expect("even small writes are refused");
     let reply = redis.call("eval \"return redis.call('set', 'new', 1)\" 0").await;
     assert!(reply.starts_with("-OOM the members have no room"), "{reply}");
+    // A script neither gets other writes past the check, nor leaves a part of its transaction behind.
+    for (first, script) in
+        [("set other 2", "return 1"), ("del lock", "redis.call('set', 'new', 1)")]
+    {
+        redis.send(&format!("multi\r\n{first}\r\neval \"{script}\" 0\r\n")).await;
+        for _ in 0..3 {
+            redis.read().await.unwrap();
+        }
+        let reply = redis.call("exec").await;
+        assert!(reply.starts_with('-') && reply.contains("OOM"), "{first}: {reply}");
+    }
     for call in ["'pexpire', 'lock', 600000", "'del', 'lock'"] {
         let script =
             format!("if redis.call('get', 'lock') == 'me' then return redis.call({call}) end");

@@ -204,7 +204,8 @@ fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         return Err(Error::OUT_OF_MEMORY);
     }
     if bytes > 0 && !work.space.has_room_for(bytes) {
-        return Err(Error::new("OOM the members have no room for the result"));
+        work.space.refuse_transaction(Error::NO_ROOM);
+        return Err(Error::NO_ROOM);
     }
     let owner = work.space.journal.reserve();
     let seed = work.space.metadata.seed;

@@ -272,6 +272,9 @@ fn execute(work: &mut Work<'_>, script: &Script<'_>) -> Answer {
         return Ok(reply);
     };
     work.space.is_torn = work.space.changes() != before;
+    if reached == Reached::Room {
+        work.space.refuse_transaction(Error::NO_ROOM);
+    }
     let text = match reached {
         Reached::Steps => "ERR the script takes too many steps",
         Reached::Memory => "ERR the script needs too much memory",

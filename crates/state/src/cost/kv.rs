@@ -22,10 +22,10 @@ use crate::mvcc::index::Traversal;
 pub(crate) const KEYS_MAX: u64 = 10_000;
 
 /// Reading a pair from the storage takes as long as deleting this number of keys.
-const KEYS_PER_PAIR: u64 = 8;
+pub(super) const KEYS_PER_PAIR: u64 = 8;
 
 /// The number of bytes of pairs that are copied in the time that one key takes.
-const PAIR_BYTES_PER_KEY: u64 = 1024;
+pub(super) const PAIR_BYTES_PER_KEY: u64 = 1024;
 
 /// The number of keys that an index scan visits in the time it takes to delete one key.
 const SCANNED_PER_KEY: u64 = 8;
@@ -128,7 +128,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         }
     }
 
-    pub(super) fn compare(&self, compare: &Compare) -> u64 {
+    fn compare(&self, compare: &Compare) -> u64 {
         let range = KeyRange::new(&compare.key, &compare.range_end);
         let compared = if needs_pair(compare) {
             self.pairs(range, &Pairs::ALL)
@@ -138,7 +138,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         compared + self.search_cost(range)
     }
 
-    pub(super) fn range(&self, request: &RangeRequest) -> u64 {
+    fn range(&self, request: &RangeRequest) -> u64 {
         if !self.is_awaited {
             return 1;
         }

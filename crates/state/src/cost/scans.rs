@@ -3,42 +3,44 @@
 //! A Txn is applied as a whole, and each of its hundreds of compares and ranges may cover the whole store. That would
 //! keep all members busy for minutes. Txns that only read need no limit: they are executed in steps, outside the log.
 
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use quorate_proto::etcdserverpb::TxnRequest;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{Compare, RangeRequest, TxnRequest};
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Backend;
 
-use super::kv::{KEYS_MAX, KvEstimate};
+use super::kv::{KEYS_MAX, KEYS_PER_PAIR, PAIR_BYTES_PER_KEY};
 use crate::State;
 use crate::kv::key_range::KeyRange;
+use crate::kv::range::Query;
+use crate::mvcc::index::Traversal;
 
-/// The maximum number of expensive scans of one Txn that may cover the same key.
-const SCANS_MAX: usize = 8;
+/// A Txn may scan each key this many times, however large the store is.
+const SCANS_MAX: u64 = 8;
 
-/// An operation that reads a range of keys. Deletions do not count, because a key is deleted only once.
-enum Scan<'c> {
-    Compare(&'c Compare),
-    Range(&'c RangeRequest),
-}
+/// The maximum cost of all further scans of a Txn, in keys: about a second.
+const EXCESS_KEYS_MAX: u64 = 100 * KEYS_MAX;
 
-impl<'c> Scan<'c> {
-    fn bounds(&self) -> (&'c [u8], &'c [u8]) {
-        match self {
-            Scan::Compare(compare) => (&compare.key, &compare.range_end),
-            Scan::Range(range) => (&range.key, &range.range_end),
-        }
-    }
-}
+/// A range whose limit ends it within this many keys does not count as a scan.
+const SHORT_RANGE_KEYS: usize = 100;
 
-/// Calls `visit` with the scans in the compares and in both branches of `txn`.
-fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(Scan<'c>)) {
+/// Calls `visit` with the scans in the compares and in both branches of `txn`. Deletions do not count, because a key is
+/// deleted only once.
+fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     for compare in txn.compare.iter().filter(|compare| !compare.range_end.is_empty()) {
-        visit(Scan::Compare(compare));
+        visit(KeyRange::new(&compare.key, &compare.range_end));
     }
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.request {
             Some(Request::RequestRange(range)) if !range.range_end.is_empty() => {
-                visit(Scan::Range(range))
+                let is_short =
+                    range.count_only || Query::new(range).scanned_max() <= SHORT_RANGE_KEYS;
+                // At an earlier revision, even the count needs a scan.
+                if !is_short || range.revision != 0 {
+                    visit(KeyRange::new(&range.key, &range.range_end));
+                }
             }
             Some(Request::RequestTxn(nested)) => visit_scans(nested, visit),
             _ => {}
@@ -56,27 +58,41 @@ pub fn has_many_scans(command: &Body) -> bool {
 }
 
 impl<B: Backend> State<B> {
-    /// Whether `command` has to be refused because it scans the same large range again and again.
+    /// Whether `command` has to be refused because it scans the same keys again and again. Visits each key at most once,
+    /// and stops at the limit.
     pub fn scans_too_often(&self, command: &Body) -> bool {
         let Body::Txn(txn) = command else { return false };
-        let estimate = KvEstimate::new(self);
-        let mut expensive: Vec<(&[u8], KeyRange<'_>)> = Vec::new();
-        let mut is_too_often = false;
-        visit_scans(txn, &mut |scan| {
-            let cost = match scan {
-                _ if is_too_often => 0,
-                Scan::Compare(compare) => estimate.compare(compare),
-                Scan::Range(range) => estimate.range(range),
-            };
-            if cost > KEYS_MAX {
-                let (start, end) = scan.bounds();
-                expensive.push((start, KeyRange::new(start, end)));
-                // If ranges overlap, they do so at the start of one of them.
-                let depth = |key| expensive.iter().filter(|(_, range)| range.contains(key)).count();
-                is_too_often = expensive.iter().any(|(start, _)| depth(start) > SCANS_MAX);
+        // How the number of scans changes at each key.
+        let mut changes: BTreeMap<&[u8], i64> = BTreeMap::new();
+        visit_scans(txn, &mut |range| match range {
+            KeyRange::Span { start, end } if end.is_none_or(|end| start < end) => {
+                *changes.entry(start).or_default() += 1;
+                if let Some(end) = end {
+                    *changes.entry(end).or_default() -= 1;
+                }
             }
+            KeyRange::Span { .. } | KeyRange::Key(_) => {}
         });
-        is_too_often
+        let ends = changes.keys().skip(1).map(|end| Some(*end)).chain([None]);
+        let (mut scans, mut excess) = (0_u64, 0_u64);
+        for ((start, change), end) in changes.iter().zip(ends) {
+            scans = scans.saturating_add_signed(*change);
+            if scans <= SCANS_MAX || excess > EXCESS_KEYS_MAX {
+                continue;
+            }
+            let all = Traversal { backwards: false, live_only: false };
+            self.index.visit(KeyRange::Span { start, end }, all, |entry| {
+                let read = if entry.is_cached() { 1 } else { KEYS_PER_PAIR };
+                excess += (scans - SCANS_MAX)
+                    * (read + u64::from(entry.latest().len) / PAIR_BYTES_PER_KEY);
+                if excess > EXCESS_KEYS_MAX {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            });
+        }
+        excess > EXCESS_KEYS_MAX
     }
 }
 
@@ -84,7 +100,7 @@ impl<B: Backend> State<B> {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_proto::etcdserverpb::{PutRequest, RequestOp};
+    use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
     use quorate_proto::quorate::command::Command;
     use quorate_storage::memory::Memory;
 
@@ -113,12 +129,12 @@ mod tests {
             let txn = Body::Txn(TxnRequest { success, ..TxnRequest::default() });
             has_many_scans(&txn) && state.scans_too_often(&txn)
         };
-        assert!(is_refused(vec!["0/".to_owned(); SCANS_MAX + 1]));
-        assert!(!is_refused(vec!["0/".to_owned(); SCANS_MAX]));
-        assert!(!is_refused(vec!["0/199".to_owned(); 128]), "the range is small");
-        assert!(
-            !is_refused((0..10).map(|prefix| format!("{prefix}/")).collect()),
-            "they do not overlap"
-        );
+        let repeated = |prefix: &str, count| vec![prefix.to_owned(); count];
+        assert!(is_refused(repeated("", 20)) && !is_refused(repeated("", 8)));
+        assert!(is_refused(repeated("0/", 128)) && !is_refused(repeated("0/", 20)));
+        assert!(is_refused(repeated("0/1", 4096)), "each scan alone is cheap");
+        assert!(!is_refused(repeated("0/199", 128)), "the range is small");
+        let disjoint = (0..10).flat_map(|prefix| repeated(&format!("{prefix}/"), 8));
+        assert!(!is_refused(disjoint.collect()));
     }
 }

@@ -25,6 +25,8 @@ pub struct Space {
     /// Whether the command has scripts or patterns, which can store more than their bounds say. Its proposer has to give
     /// it a limit, which `apply` enforces.
     pub is_open_ended: bool,
+    /// Whether that limit covers everything that the command stores.
+    pub is_only_open_ended: bool,
 }
 
 impl Space {
@@ -34,7 +36,7 @@ impl Space {
     /// The space for `command`, given the current data. `None` if it depends on the data and there is no `state`.
     pub fn of<B: Backend>(command: &Body, state: Option<&State<B>>) -> Option<Space> {
         let contained = || command.encoded_len() as u64;
-        let mut has_open_end = false;
+        let (mut has_open_end, mut has_fixed) = (false, false);
         let stored_bytes = match command {
             Body::Put(put) => contained() + kept_bytes(put, state)?,
             Body::Txn(txn) if properties(command).adds_data => {
@@ -48,7 +50,11 @@ impl Space {
                     let bytes =
                         reserved_bytes(view.as_ref(), call.database as usize, &call.arguments)?;
                     sum = sum.saturating_add(bytes);
-                    has_open_end |= bytes > 0 && is_open_ended(&call.arguments);
+                    if bytes > 0 {
+                        let is_open = is_open_ended(&call.arguments);
+                        has_open_end |= is_open;
+                        has_fixed |= !is_open;
+                    }
                 }
                 sum
             }
@@ -73,7 +79,11 @@ impl Space {
             | Body::Alarm(_)
             | Body::Auth(_) => 0,
         };
-        Some(Space { is_open_ended: has_open_end, ..Space::for_storing(command, stored_bytes) })
+        Some(Space {
+            is_open_ended: has_open_end,
+            is_only_open_ended: has_open_end && !has_fixed,
+            ..Space::for_storing(command, stored_bytes)
+        })
     }
 
     /// The space for `command` if it stores only what it contains. An estimate for callers that cannot wait for the state.
@@ -89,7 +99,7 @@ impl Space {
         let stored_bytes = stored_bytes.max(command_bytes);
         let data_bytes = stored_bytes.saturating_mul(Space::DATA_COPIES);
         let memory_bytes = data_bytes.saturating_add(COMMAND_COPIES * command_bytes);
-        Space { stored_bytes, memory_bytes, is_open_ended: false }
+        Space { stored_bytes, memory_bytes, ..Space::default() }
     }
 }
 
