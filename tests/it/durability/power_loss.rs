@@ -266,8 +266,13 @@ fn count_commits(store: &SledBackend) -> u64 {
 #[ignore = "a program that another test starts"]
 fn a_small_store() {
     let Some(root) = std::env::var_os("QUORATE_POWER_ROOT") else { return };
-    let eager =
-        SledOptions { flush_writes_max: 500, reopen_bytes: 200_000, ..SledOptions::default() };
+    let eager = SledOptions {
+        flush_writes_max: 500,
+        reopen_bytes: 200_000,
+        // Punches holes after every flush.
+        low_space_bytes: u64::MAX,
+        ..SledOptions::default()
+    };
     let store = SledBackend::open(PathBuf::from(root).join("store"), eager).unwrap();
     let mut count = count_commits(&store);
     let say = |what: &str, count: u64| {

@@ -227,6 +227,29 @@ static int set_size(int fd, off_t size) {
 int ftruncate(int fd, off_t size) { return set_size(fd, size); }
 int ftruncate64(int fd, off64_t size) { return set_size(fd, size); }
 
+// A punched hole is recorded as a write of zeros.
+int fallocate64(int fd, int mode, off64_t at, off64_t bytes) {
+    char path[PATH_MAX];
+    struct stat about;
+    if (!is_ours(fd, path, &about)) return REAL(fallocate64)(fd, mode, at, bytes);
+    pthread_mutex_lock(&lock);
+    if (mode != (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)) unknown("fallocate");
+    if (fstat(fd, &about)) abort();
+    off64_t zeroed = at + bytes > about.st_size ? about.st_size - at : bytes;
+    if (zeroed > 0) {
+        void *zeros = calloc(zeroed, 1);
+        if (!zeros) abort();
+        note(WRITE, about.st_ino, at, NULL, zeros, zeroed);
+        free(zeros);
+    }
+    int done = REAL(fallocate64)(fd, mode, at, bytes);
+    if (done && zeroed > 0) note(FAILED, 0, 0, NULL, NULL, 0);
+    pthread_mutex_unlock(&lock);
+    return done;
+}
+
+int fallocate(int fd, int mode, off_t at, off_t bytes) { return fallocate64(fd, mode, at, bytes); }
+
 // ---- syncs: when one returns, everything written before it began is durable
 
 static int sync_fd(int fd, int (*call)(int)) {
@@ -321,10 +344,6 @@ int mkdir(const char *name, mode_t mode) { return mkdirat(AT_FDCWD, name, mode);
         if (fd >= 0 && is_ours(fd, path, &about)) unknown(#name);         \
         return call;                                                      \
     }
-REFUSE_FD(int, fallocate64, (int fd, int mode, off64_t at, off64_t bytes), fd,
-          REAL(fallocate64)(fd, mode, at, bytes))
-REFUSE_FD(int, fallocate, (int fd, int mode, off_t at, off_t bytes), fd,
-          REAL(fallocate)(fd, mode, at, bytes))
 REFUSE_FD(int, posix_fallocate64, (int fd, off64_t at, off64_t bytes), fd,
           REAL(posix_fallocate64)(fd, at, bytes))
 REFUSE_FD(ssize_t, pwritev64, (int fd, const struct iovec *parts, int count, off64_t at), fd,

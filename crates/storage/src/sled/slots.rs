@@ -17,7 +17,8 @@ use std::ops::Bound;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, SeekFrom};
+use nix::fcntl::{FallocateFlags, fallocate};
+use rustix::fs::SeekFrom;
 
 use super::layout::SLABS_DIR;
 use super::manifest::{invalid_data, read_metadata};
@@ -105,8 +106,10 @@ impl SlotMap {
                     if let Some(wait) = wait_for_readers.take() {
                         wait();
                     }
-                    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-                    rustix::fs::fallocate(&file, flags, from, bytes)?;
+                    let flags =
+                        FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+                    // Call the C library, where the tests of power loss see it. rustix would bypass it.
+                    fallocate(&file, flags, from.cast_signed(), bytes.cast_signed())?;
                 }
                 begin = end + slot_bytes;
             }
