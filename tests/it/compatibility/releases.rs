@@ -215,7 +215,8 @@ async fn four_apis_survive_a_rolling_upgrade() {
     until_level(&cluster, level::V0_3).await;
     ApiClients::new(&cluster.members[0]).await.fill().await;
     let mut data = change_and_compare(&cluster).await;
-    for (away, release) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
+    let steps = [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)];
+    for (step, (away, release)) in steps.into_iter().enumerate() {
         // The releases of the leader and of the member that needs its snapshot differ, except at the end.
         let leader = if release.name == old.name || away == 2 { 0 } else { 2 };
         cluster.make_leader(leader).await;
@@ -223,7 +224,10 @@ async fn four_apis_survive_a_rolling_upgrade() {
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
         assert_eq!(ApiClients::new(&cluster.members[away]).await.describe().await, data);
-        cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
+        // In the fourth step, the leader may still retain the log for this member, to which it has sent a snapshot.
+        if step != 3 {
+            cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
+        }
         cluster.make_leader(away).await;
         data = change_and_compare(&cluster).await;
     }

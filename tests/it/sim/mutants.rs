@@ -119,6 +119,11 @@ fn mutants_are_all_caught() {
     let first = number("QUORATE_SEED", 1);
     let mut table =
         "| mutant | what is broken | caught by | seeds |\n|---|---|---|---|\n".to_owned();
+    let false_alarm = catch_by_scenarios().map(|caught| (caught.seeds, caught.by));
+    assert_eq!(
+        false_alarm, None,
+        "a scenario fails without a mutant, and would seem to catch each"
+    );
     let mut missed = Vec::new();
     for (name, what) in MUTANTS {
         if only.as_ref().is_some_and(|only| only != name) {

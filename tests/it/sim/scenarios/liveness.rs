@@ -133,7 +133,8 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
         }));
         let holder = async {
             cluster.renew_for((leader + seed as usize) % 3, 3 * TROUBLE_TIME).await;
-            cluster.check_expiry(leader, TTL + 3 * script_time).await;
+            // Leadership may have moved, and followers whose scripts happen to be slower fall behind.
+            cluster.check_expiry(cluster.leader(0..3).await, TTL + 3 * script_time).await;
             is_over.set(true);
         };
         join(scripts, holder).await;

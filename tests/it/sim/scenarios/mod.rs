@@ -32,6 +32,7 @@ use super::run::{check_convergence, connection, in_simulation};
 use crate::sim::clients::redis;
 use crate::sim::machines::host::{CLUSTER_ID, Crash, Host, World, member_id};
 use crate::support::history::{Op, Outcome, Reply};
+use crate::support::number;
 use crate::support::workload::{ClusterClient, WatchStream};
 
 /// Upper bound of a scenario, in simulated time.
@@ -56,7 +57,11 @@ pub(crate) fn run_scenario_in(plan: Plan, scenario: impl AsyncFnOnce(&SimCluster
             cluster
                 .violated("scenarios end (liveness)", format!("not within {SCENARIO_TIME_MAX:?}"));
         }
-        cluster.world.checks.violations()
+        let violations = cluster.world.checks.violations();
+        if !violations.is_empty() && std::env::var_os("QUORATE_SCENARIO").is_some() {
+            eprintln!("{}", cluster.world.log.text());
+        }
+        violations
     })
 }
 
@@ -706,7 +711,7 @@ fn sim_scenarios_pass() {
     let chosen: Vec<_> = SCENARIOS.iter().filter(|(name, _)| name.contains(&*only)).collect();
     assert!(!chosen.is_empty(), "no scenario has a name with {only}");
     for (name, scenario) in chosen {
-        for seed in 1..=2 {
+        for seed in 1..=number("QUORATE_SCENARIO_SEEDS", 2) {
             assert_eq!(scenario(seed), Vec::<String>::new(), "{name}, seed {seed}");
         }
     }
