@@ -260,7 +260,7 @@ impl<P: MemberFiles> Boot<P> {
         let election_timeout = self.options.election_timeout;
         let owner = self.files.owner();
         let FoundCluster { identity, members } = match owner {
-            // The files contain the members.
+            // Leave the members empty: they are read from the files.
             Some(identity) => FoundCluster { identity, members: BTreeMap::new() },
             None => self.find_own_cluster().await?,
         };

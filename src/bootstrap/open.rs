@@ -186,7 +186,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         let backend: Box<dyn Backend> =
             Box::new(SledBackend::open(&path, storage).map_err(failed)?);
         let state = State::open(Arc::new(backend), state_options(config)).map_err(failed)?;
-        // A restored backup can have a higher level than the directory was created with.
+        // Record the state's version: a restored backup can have a higher level than the directory was created with.
         data_dir.record_version(state.cluster_version())?;
         check_no_gap(&data_dir, &log, state.applied().unwrap_or_default())?;
         // Imported data has its own list of members. A member without the data receives it from the leader later.

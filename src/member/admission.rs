@@ -104,7 +104,7 @@ impl Member {
         if space.is_open_ended {
             let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
             let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
-            // Short scripts need no space if they may add nothing. So locks can be released on a full member.
+            // On a full member, admit short scripts but let them add nothing, so that locks can still be released.
             let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
             match reservation {
                 Ok(_) => _ = self.limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),

@@ -154,7 +154,8 @@ impl Batching {
         }
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
-        // With a single member, waiting only for `commands` would split the clients into two alternating groups.
+        // A sole member also waits for queued clients: waiting only for `commands` would split the clients into two
+        // alternating groups.
         self.expected = if is_sole_member { all - all / 8 } else { commands };
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;
         let skips_wait = is_sole_member && self.waits_to_skip > 0;

@@ -225,7 +225,8 @@ impl Observer for MemberObserver {
     }
 
     fn outcome_bytes_max(&self) -> usize {
-        // An outcome is copied into its response, and each of the two buffers may have grown to twice its content.
+        // Allow a quarter of the room: an outcome is copied into its response, and each of the two buffers may have
+        // grown to twice its content.
         usize::try_from(self.memory.room_bytes() / 4).unwrap_or(usize::MAX).max(OUTCOME_BYTES_MIN)
     }
 
@@ -290,7 +291,7 @@ impl Observer for MemberObserver {
         self.resync_watchers(revision);
         // Wake all blocked clients to recheck their keys, because a snapshot contains no notices.
         self.pubsub.wake_all();
-        // Subscribers have missed the messages of scripts, transactions and keyspace events.
+        // Disconnect subscribers, because they have missed the messages of scripts, transactions and keyspace events.
         self.pubsub.disconnect_subscribers();
         self.compactor.wake();
     }

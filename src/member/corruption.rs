@@ -140,7 +140,7 @@ impl Member {
             let state = self.node.replica().state.read_async().await;
             used.retain(|kind| state.level() >= V0_3 && state.uses_model(*kind));
         }
-        // The commands share a log entry.
+        // Propose the commands concurrently, so that they share a log entry.
         drop(
             join_all(used.into_iter().map(|kind| self.propose(client, models::no_op(kind)))).await,
         );

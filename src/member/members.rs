@@ -38,7 +38,7 @@ impl Member {
         let called = tokio::time::timeout(NEW_CLUSTER_WATCH_TIME, foreign_member).await;
         let is_imported = self.node.replica().state.read_async().await.is_imported();
         match called {
-            // A restored backup is not a mistake, although old members may still run.
+            // Exempt imported data: a restored backup is not a mistake, although old members may still run.
             Ok(other)
                 if !log.has_changed_members() && self.members().len() == 1 && !is_imported =>
             {
@@ -105,7 +105,7 @@ impl Member {
                             return Ok(ChangeReply { refusal, added, members });
                         }
                         ChangeOrigin::OtherRequest => return Err(Error::Members(refusal)),
-                        // This member has not applied the change yet.
+                        // Try again: this member has not applied the change yet.
                         ChangeOrigin::Unknown => {}
                     }
                 }

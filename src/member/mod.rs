@@ -340,8 +340,8 @@ impl Member {
                     // Sleep, or an immediate error would make this a busy loop.
                     tokio::time::sleep(PUBLISH_RETRY).await;
                 }
-                // The entry may have been applied as part of a snapshot, which has no outcomes. It is safe to publish
-                // the same data again.
+                // Retry with a longer timeout; publishing the same data again is safe. The entry may have been applied
+                // as part of a snapshot, which has no outcomes.
                 Err(_) => attempt_timeout *= 2,
             }
         }
@@ -353,7 +353,7 @@ impl Member {
     /// [`Error::NotLeader`], [`Error::BadLeaderTransferee`], or [`Error::TimeoutLeaderTransfer`] after the request
     /// timeout. In the last case the target or another member may still become the leader.
     pub async fn move_leader(&self, target: u64) -> Result<(), Error> {
-        // In etcd, a leader steps down when it loses contact with the majority.
+        // A leader that has lost contact with the majority refuses too, because in etcd it would have stepped down.
         if !self.node.is_leader() || !self.node.has_leader() {
             return Err(Error::NotLeader);
         }
@@ -411,8 +411,8 @@ impl Member {
             if self.node.replica().state.is_busy() {
                 busy_at = Some(now);
             }
-            // A script may run for longer than the request timeout. Its outcome, and those of the requests queued
-            // behind it, arrive when it ends.
+            // Keep waiting for outcomes while the state is busy and shortly after. A script may outlast the request
+            // timeout; its outcome, and those of the requests queued behind it, arrive when it ends.
             let awaits_outcomes = busy_at.is_some_and(|at| now < at + OUTCOMES_TIMEOUT);
             let before = std::mem::replace(&mut leader, leadership.borrow().leader);
             if leader.is_some() && leader != before {

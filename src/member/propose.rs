@@ -205,7 +205,7 @@ impl Proposer {
     ) -> oneshot::Receiver<Result<(), WriteError>> {
         let (done, receiver) = oneshot::channel();
         let bytes = group.encoded_len();
-        // From release 0.4.0 on, a follower puts the commands of only one share into such a group.
+        // Take the share of the first command: from release 0.4.0 on, a follower does not mix shares in such a group.
         let share = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
         let forwarded = ForwardedGroup { group, term, bytes, done };
         if let Some(share) = share.filter(|share| share.is_separate()) {
@@ -241,7 +241,7 @@ impl Proposer {
             queue.batching.due_at(now)
         };
         match due_at {
-            // The caller checks the queue in both cases.
+            // Timeout or notification: either way, the caller checks the queue.
             Some(at) => _ = tokio::time::timeout_at(at.into(), self.queued.notified()).await,
             None => self.queued.notified().await,
         }
@@ -306,7 +306,7 @@ impl Proposer {
                 let paused_until = self.queue.lock().separate.paused_until();
                 let queued = self.separate_queued.notified();
                 match paused_until {
-                    // The queue is checked in both cases.
+                    // Timeout or notification: either way, the loop checks the queue.
                     Some(at) => _ = tokio::time::timeout_at(at.into(), queued).await,
                     None => queued.await,
                 }
@@ -365,7 +365,7 @@ impl Proposer {
             let shares = queue.separate.fill(&mut entry, leadership.is_leader, now)?;
             match self.begin_attempt(&mut queue, entry, state) {
                 Some(attempt) => return Some((attempt, shares)),
-                // It had only groups that may no longer be written.
+                // The entry is empty: all of its groups may no longer be written.
                 None => queue.separate.finished(&shares, false, now),
             }
         }
@@ -459,7 +459,8 @@ impl Proposer {
         let mut expired: Vec<(ReplySlot, TimedOut)> = Vec::new();
         {
             let mut pending = self.pending.lock();
-            // The map is not ordered by deadline: requeued commands have an early deadline but are in a later group.
+            // Scan the whole map: it is not ordered by deadline, as requeued commands have an early deadline but are in
+            // a later group.
             let is_expired = |_: &u64, group: &mut PendingGroup| {
                 group.deadline <= now && (group.is_not_appended || !awaits_outcomes)
             };

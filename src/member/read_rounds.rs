@@ -166,7 +166,7 @@ impl ReadRounds {
                 biased;
                 index = first_of(&mut earlier) => return Some(index),
                 index = &mut attempt => Some(index),
-                // The next attempt may reach another leader.
+                // Stop waiting and start the next attempt, which may reach another leader.
                 () = node.wait_leader_change(left.min(READ_ATTEMPT_INTERVAL)) => None,
             };
             if let Some(Some(index)) = answered {

@@ -59,7 +59,7 @@ fn median(mut ahead_ms: Vec<i64>) -> i64 {
 
 /// The time of day of the Redis keys, according to the entries that `node` has applied.
 pub(super) async fn applied_unix_ms(node: &Node) -> u64 {
-    // On the raft thread: it must not block while a long entry is being applied.
+    // Lock asynchronously: this runs on the raft thread, which must not block while a long entry is being applied.
     unix_ms_in(&*node.replica().state.read_async().await, node)
 }
 

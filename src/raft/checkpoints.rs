@@ -26,7 +26,7 @@ impl Node {
         let mut checkpointed = self.replica.applied_index();
         let mut last = clock::now();
         let mut applied = self.replica.applied();
-        // A purge is due or was not completed.
+        // Whether a purge is due or was not completed.
         let mut is_purge_due = false;
         loop {
             tokio::time::sleep(limits::CHECKPOINT_POLL).await;

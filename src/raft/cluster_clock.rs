@@ -120,7 +120,7 @@ impl ClusterClock {
     /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id && self.own_term.load(Ordering::Acquire) != at.term {
-            // Reset: all timestamps of this term follow any suspension, even if the clock was set back.
+            // Reset the suspension's time: all timestamps of this term follow it, even if the clock was set back.
             self.suspension.lock().clock_ms = 0;
             self.own_term.store(at.term, Ordering::Release);
         }

@@ -158,7 +158,8 @@ impl Node {
             if accepts_renewals || !clock.is_limited() {
                 clock.run_until(Some(now + grace), now);
             }
-            // An etcd leader sends no heartbeats while it waits for its disk, and is replaced after an equally long stall.
+            // Hand over if the disk stalls for an election timeout. An etcd leader is replaced after an equally long
+            // stall, because it sends no heartbeats while it waits for its disk.
             if unwritten_for >= timeout && now >= transfer_at {
                 transfer_at = now + timeout;
                 self.hand_over("the disk does not write the log").await;
@@ -173,7 +174,7 @@ impl Node {
     fn sample(&self) -> Sample {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        // A follower also learns of committed entries that it has not received.
+        // Include the cluster's commit index: a follower also learns of committed entries that it has not received.
         let committed = metrics.cluster_committed.max(metrics.local_committed);
         Sample {
             applied: self.applied_index(),

@@ -387,7 +387,7 @@ impl Node {
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(WriteError::NotAppended),
                 Ok(Err(_)) | Err(_) => Err(WriteError::Unknown),
             },
-            // The successor may commit or overwrite the entry.
+            // Once another member leads, the outcome is unknown: it may commit or overwrite the entry.
             () = self.wait_other_leader(self.member_id) => Err(WriteError::Unknown),
         }
     }
@@ -428,7 +428,7 @@ impl Node {
     /// Waits until a write of unknown outcome is either applied here or certainly lost. Returns false if that is still
     /// unknown at `deadline`.
     pub async fn wait_settled(&self, write: SentWrite, deadline: Instant) -> bool {
-        // Below level 2 this cannot be known: the leader may run an earlier release, which appends writes in any term.
+        // Give up below level 2: the leader may run an earlier release, which appends writes in any term.
         if self.peers.version().cluster_version().level < V0_3 {
             return false;
         }

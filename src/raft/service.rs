@@ -392,8 +392,8 @@ impl Peer for PeerService {
     ) -> Result<Response<MembersReply>, Status> {
         let running =
             self.running.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
-        // Without a leader it is unknown whether the newest change is committed, and the caller may need exactly that
-        // one.
+        // Respond only if this member is up to date. Without a leader it is unknown whether the newest change is
+        // committed, and the caller may need exactly that change.
         if !running.node.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {
             return Err(Status::unavailable("the member cannot confirm that it is up to date"));
         }
@@ -454,7 +454,7 @@ impl Peer for PeerService {
         let peers = Arc::clone(&self.peers);
         let (metadata, _, requests) = request.into_parts();
         let replies = requests.map(move |request| {
-            // The caller may have been removed since it opened the stream.
+            // Check each request, because the caller may have been removed since it opened the stream.
             let is_accepted = peers.check(&metadata).is_ok();
             let handler = Arc::clone(&handler);
             async move {
@@ -552,7 +552,7 @@ impl AppendRequests {
         let log = &self.node.replica().log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if !self.has_committed {
-            // openraft keeps the leader's commit index even if it refuses the entries. If the leader's disk is old,
+            // Cap the commit index, which openraft keeps even if it refuses the entries. If the leader's disk is old,
             // this log may end before that index, and entries up to it that are appended later would never be applied.
             request.leader_commit = request.leader_commit.min(log.committed());
         }

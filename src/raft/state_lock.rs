@@ -165,7 +165,7 @@ impl StateLock {
 
     /// Whether this is the raft thread, and would wait for an expensive entry.
     fn would_block_raft(&self) -> bool {
-        // The simulation runs all threads of a member on one.
+        // Always false in the simulation, which runs all threads of a member on one thread.
         self.is_busy()
             && Scope::current().is_none()
             && self.raft_thread.get() == Some(&thread::current().id())
@@ -285,7 +285,7 @@ impl StateLock {
             {
                 return of_summary(summary);
             }
-            // The state may become busy before it is locked.
+            // Lock with a timeout, because the state may become busy before it is locked.
             if let Some(state) = self.state.try_read_for(LOCK_TIMEOUT) {
                 return of_state(&state);
             }

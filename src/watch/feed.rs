@@ -155,7 +155,7 @@ impl Feed {
             }
             window.targets()
         };
-        // Outside the lock, because this may free a lot of memory.
+        // Drop outside the lock, because this may free a lot of memory.
         drop(dropped);
         for hub in targets {
             let update = self.inboxes[hub].lock().admit(&batch, last + 1, self.bytes_max);

@@ -120,7 +120,7 @@ impl Registry {
             let queued = stream.queue.pop_front()?;
             stream.bytes -= queued.bytes;
             if stream.queue.is_empty() {
-                // Idle streams should not keep the queue's memory.
+                // Free the queue's memory, which an idle stream should not keep.
                 stream.queue = VecDeque::new();
             }
             self.unblock(at);

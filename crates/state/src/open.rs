@@ -130,7 +130,7 @@ fn load_index<B: Backend>(
     compact_revision: i64,
     leases: &mut Leases,
 ) -> Result<Index, StorageError> {
-    // Half of the limit, because loading needs memory as well.
+    // Give the cache only half of its limit for now, because loading needs memory as well.
     let mut index = Index::new(options.value_cache_bytes / 2);
     let mut error = None;
     let mut newest = REVISION_FRESH;

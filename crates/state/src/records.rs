@@ -137,7 +137,7 @@ impl PartialRecord {
         }
         let (length, chunk) = rest.split_first_chunk::<4>()?;
         let length = u32::from_be_bytes(*length) as usize;
-        // The length is not trusted until the chunks have been read.
+        // Cap the allocation: the length is not trusted until the chunks have been read.
         let mut value = BytesMut::with_capacity(length.min(RESERVED_BYTES_MAX));
         value.extend_from_slice(&[kind & !IS_CHUNKED]);
         value.extend_from_slice(chunk);
@@ -234,7 +234,7 @@ pub(super) fn get<B: Backend>(
             });
         if is_sound { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    // A compaction may have removed the chunks, or the first of them, since the head was read.
+    // Return `None` if chunks are missing: a compaction may have removed the first or all since the head was read.
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 

@@ -216,7 +216,7 @@ impl SegmentPool {
         self.state.lock().unused.extend(unused);
         self.changed.notify();
         if matches!(self.workers, Workers::OneThread) {
-            // A failure wastes disk space, but loses no data. The next call tries again.
+            // Ignore a failure: it wastes disk space but loses no data, and the next call tries again.
             self.dispose_all().ok();
         }
     }
@@ -258,7 +258,7 @@ impl SegmentPool {
         let mut state = self.state.lock();
         state.wanted_bytes = bytes;
         if matches!(self.workers, Workers::Threads) {
-            // The pool thread finds out whether there is space.
+            // Wait for the pool thread to find out whether there is space.
             while Self::lacks_spare(&state) && !self.space_low() && !state.closing {
                 self.changed.notify();
                 self.changed.wait(&mut state);
@@ -369,8 +369,8 @@ impl SegmentPool {
         state.next_number += 1;
         let keep = state.spares.len() < SPARES_MAX && segment.bytes == self.segment_bytes;
         drop(state);
-        // The queue and this function each hold a reference. Any other reference means that a reader still needs the
-        // old entries.
+        // Reuse the file only if the queue and this function hold the only two references. Any other reference means
+        // that a reader still needs the old entries.
         let disposed = if keep && Arc::strong_count(&segment) == 2 {
             let name = format!("{number}{SUFFIX_READY}");
             fail::fail_point!("spare_before_reuse");

@@ -340,7 +340,7 @@ pub(super) fn first_segment(
 /// The random source for salts. Clients must not be able to guess them.
 pub(super) fn salts(workers: &Workers) -> Rng {
     match workers {
-        // The hash keys are random numbers from the operating system.
+        // Seed from `RandomState`, whose keys are random numbers from the operating system.
         Workers::Threads => Rng::with_seed(RandomState::new().hash_one("salts")),
         // Reproducible in tests.
         Workers::OneThread | Workers::Tasks(_) => Rng::new(),

@@ -20,7 +20,7 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
         // As in etcd: discovery is skipped. The member's identity comes from its data, not from flags, which may be
         // gone or have changed.
         return match saved_cluster(config) {
-            // The member may have been stopped before its cluster started.
+            // Use the saved cluster: the member may have been stopped before its cluster started.
             Some((token, cluster)) => {
                 config.initial_cluster_token = token;
                 adopt(config, cluster)
@@ -42,8 +42,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
             let resolver = Resolver::of_system();
             let cluster = records::members(&resolver, &domain, &service_name, config)?;
             if cluster.all_urls().any(Url::is_secure) && config.tls.peers.trusted_ca.is_none() {
-                // As in etcd: DNS records can be forged, and an attacker can have a valid certificate for the host
-                // they name, but not for the domain.
+                // As in etcd, require certificates for the domain. DNS records can be forged, and an attacker can have
+                // a valid certificate for the host they name, but not for the domain.
                 config.tls.peers.server_name = Some(domain);
             }
             cluster

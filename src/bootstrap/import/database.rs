@@ -172,8 +172,8 @@ impl Backup {
     /// The alarms that were active before the entries in `tail`.
     fn alarms_before(&self, tail: &LogTail) -> Vec<AlarmMember> {
         match self.applied {
-            // etcd 3.4 (recognised by the missing term) stores alarms without the index of their entry. So the database
-            // may already lack an alarm that the log deactivates.
+            // Add the alarms that the log deactivates: the database may already lack them, because etcd 3.4 (recognised
+            // by the missing term) stores alarms without the index of their entry.
             (0, 1..) => tail.alarms_before(&self.alarms),
             // Later releases store an alarm together with the index of its entry. If nothing was applied yet, the log
             // is complete.

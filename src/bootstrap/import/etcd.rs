@@ -114,8 +114,8 @@ impl EtcdFiles {
                 return Err(format!("{} lacks entries of its log", file.display()).into());
             }
         }
-        // etcd does not start with such files either. A crash can leave them, because a leader may apply committed
-        // entries while it is still writing them to its own log.
+        // Refuse a log that ends before the database, as etcd does. A crash can cause this, because a leader may apply
+        // committed entries while it is still writing them to its own log.
         if log.last.1 < backup.applied().1 {
             return Err(format!(
                 "the log in {} ends at entry {}, but {} includes entry {}: after damage or a crash, writes \
@@ -175,11 +175,11 @@ fn running_etcd(url: &str, tls: &Tls) -> Option<String> {
                 let is_healthy = response.windows(HEALTHY.len()).any(|text| text == HEALTHY);
                 is_healthy.then(|| "it responds".to_owned())
             }
-            // The process may be suspended, and continue later.
+            // Count a timeout as running: the process may be suspended, and continue later.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 Some("it accepts connections".to_owned())
             }
-            // The certificates of one side may be wrong.
+            // Count a TLS failure as running: the certificates of one side may be wrong.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 Some(format!("TLS failed: {error}"))
             }
@@ -228,7 +228,7 @@ mod tests {
                 let (mut stream, _) = listener.accept().unwrap();
                 // The alert `unknown_ca`.
                 stream.write_all(&[21, 3, 3, 0, 2, 2, 48]).unwrap();
-                // Closing with unread data would reset the connection.
+                // Read everything first: closing with unread data would reset the connection.
                 stream.read_to_end(&mut Vec::new()).unwrap();
             });
             running_etcd(&url, &tls)

@@ -74,7 +74,7 @@ pub(crate) fn find(data_dir: &Path) -> Result<Option<DataImport>, DataImportErro
     let id = u64::from_be_bytes(*id.first_chunk().expect("it is longer"));
     Ok(Some(DataImport {
         membership,
-        // An id of 0 means that there is no data.
+        // Avoid the id 0, which means that there is no data.
         initial_data: BaseSnapshot { term, index, id: id.max(1) },
         file,
         bump_revision,

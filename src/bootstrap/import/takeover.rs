@@ -95,7 +95,7 @@ impl Paths {
         match exchange(&ours, &self.member) {
             Ok(()) => {}
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                // The file system does not support the atomic swap. If this is interrupted, `complete` finishes it.
+                // No atomic swap on this file system, so rename twice. If this is interrupted, `complete` finishes it.
                 fs::rename(&self.member, &aside)?;
                 fail::fail_point!("switch_between_names");
                 if let Err(error) = fs::rename(&ours, &self.member) {
@@ -269,7 +269,7 @@ pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
     {
         return Ok(());
     }
-    // If the lock is taken, another process is using the directory. Opening it will report that.
+    // Do nothing if the lock is taken: another process is using the directory, which opening it will report.
     match lock(&paths.member.join(LOCK)) {
         Ok(_lock) => paths.finish_moves().map_err(failed),
         Err(_) => Ok(()),

@@ -256,7 +256,7 @@ fn run_check(state: &Mutex<CheckState>, cost: u32) {
     let (digest, password, hash) = {
         let CheckState { pending, queue, .. } = &mut *state.lock();
         let Some(digest) = queue.pop() else { return };
-        // The check may have run already, in the turn of another address.
+        // Skip a check that has already run in the turn of another address.
         let Some(check) = pending.get(&digest) else { return };
         // Skip checks whose clients have given up. Their next attempts would have to wait for a result that is not
         // needed.

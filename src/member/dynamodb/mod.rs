@@ -154,7 +154,7 @@ impl Member {
             return Ok(page.body::<&[u8]>(&[])?);
         }
         memory.reserve(CHANGES_BYTES).await.map_err(Error::from)?;
-        // The records may have to be read from disk.
+        // Use a blocking thread: the records may have to be read from disk.
         let body = move || {
             let records = state::read_changes(&*backend, &page)?;
             Ok::<_, StorageError>(page.body(&records))

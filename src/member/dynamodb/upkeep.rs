@@ -75,7 +75,7 @@ impl Member {
                 let tables = state.dynamodb();
                 let due = || next_command(tables, unix_seconds, self.node.clock_ms());
                 let due = self.node.is_leader().then(due).flatten();
-                // Every command with an envelope trims streams.
+                // To trim streams, any command will do: every command with an envelope trims them.
                 due.or_else(|| self.must_trim_streams(tables).then(Command::work))
             };
             let Some(command) = command else { return };

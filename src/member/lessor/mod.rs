@@ -431,7 +431,7 @@ impl Lessor {
         let before = {
             let mut inner = self.inner.lock();
             inner.term = term;
-            // Reset: a replayed entry of an earlier run may have the sequence number of the next renewal.
+            // Forget the last renewal: a replayed entry of an earlier run may have the sequence number of the next one.
             inner.last_renewal = LastRenewal::default();
             std::mem::replace(&mut inner.table, table)
         };
@@ -481,7 +481,7 @@ impl Lessor {
     async fn wait_for_batch(&self, started_at: Instant) {
         let end = (started_at + LEASE_RENEW_DELAY).into();
         while self.inner.lock().waiting.len() < LEASE_RENEW_FULL {
-            // The notification may be older than the last batch.
+            // Check the length again after a notification, which may be older than the last batch.
             if tokio::time::timeout_at(end, self.batch_full.notified()).await.is_err() {
                 return;
             }
@@ -547,7 +547,7 @@ impl Lessor {
                     TTL_EXPIRING => expired.push(keep_alive),
                     ttl_seconds => answers.add(keep_alive, Ok(ttl_seconds)),
                 },
-                // The other member has to find the new leader.
+                // Fail a keep-alive from another member, which has to find the new leader itself.
                 None if keep_alive.worker.is_none() => {
                     answers.add(keep_alive, Err(Error::LeaderChanged))
                 }

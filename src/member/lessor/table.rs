@@ -85,7 +85,7 @@ impl LeaseTable {
     pub(super) fn renew(&mut self, renewed: &LeaseInfo) {
         if let Some(lease) = self.leases.get_mut(&renewed.id) {
             lease.expires_at_ms = renewed.expires_at_ms;
-            // Never earlier than before: this or an earlier leader may have extended the lease further from memory.
+            // Never move the expiry back: this or an earlier leader may have extended the lease further from memory.
             lease.actual_expiry_ms = lease.actual_expiry_ms.max(renewed.expires_at_ms);
             self.expiries_set += 1;
             lease.order = self.expiries_set;
@@ -112,7 +112,7 @@ impl LeaseTable {
 
     /// Renews a lease from memory if its last renewal in the log is recent enough.
     pub(super) fn keep_alive(&mut self, id: i64, now_ms: u64) -> KeepAliveOutcome {
-        // The lease may have been granted by a leader whose entries are not applied here yet.
+        // An unknown lease needs an entry: it may have been granted by a leader whose entries are not applied here yet.
         let Some(lease) = self.leases.get_mut(&id) else { return KeepAliveOutcome::NeedsEntry };
         if lease.check_at_ms.is_none() || lease.actual_expiry_ms <= now_ms {
             return KeepAliveOutcome::Expired;

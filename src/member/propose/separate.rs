@@ -184,7 +184,7 @@ impl SeparateQueue {
     pub(super) fn finished(&mut self, shares: &[Share], is_leader: bool, now: Instant) {
         self.in_flight.retain(|share| !shares.contains(share));
         for share in shares {
-            // Shares that have arrived meanwhile go first.
+            // End this share's turn, so that shares that have arrived meanwhile go first.
             self.expensive.end_turn(*share);
         }
         if is_leader && !shares.is_empty() && self.longest_apply >= PAUSE_MAX {

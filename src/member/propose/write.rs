@@ -72,8 +72,8 @@ impl Proposer {
     ) -> Result<(), WriteError> {
         let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         if timestamp_ms.is_some() && !node.has_leader() {
-            // Refuse here: openraft would refuse it too, but a timeout before its response would leave the outcome
-            // unknown.
+            // Refuse the write here: openraft would refuse it too, but a timeout before its response would leave the
+            // outcome unknown.
             return Err(WriteError::NotAppended);
         }
         if timestamp_ms.is_some() && self.clocks.prepare(node, &mut attempt.proposal).await {

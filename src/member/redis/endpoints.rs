@@ -53,7 +53,7 @@ impl Member {
             None => None,
         };
         if let Some(named) = &named {
-            // Once a client knows this master, it must be notified of the next one.
+            // Remember the master: once a client knows it, the client must be notified of the next one.
             self.redis.master.lock().announced.get_or_insert_with(|| named.clone());
         }
         named.or_else(|| {

@@ -134,7 +134,7 @@ impl Member {
                     return Ok(found);
                 }
             }
-            // The timestamp of this entry expires the same keys on all members.
+            // Write an empty entry, whose timestamp expires the same keys on all members.
             self.redis_write(client, RedisCommands::default()).await?;
             is_repeated = true;
         }
@@ -330,7 +330,7 @@ impl Member {
             let others = fault_tolerance.members.iter().filter(|it| it.id != own);
             others.filter(|it| committed.saturating_sub(it.entries_behind) >= index).count()
         });
-        // An acknowledged write is on the disks of a majority, even if this member does not know the others' progress.
+        // Report at least a majority: it has every acknowledged write on disk, even if its progress is unknown here.
         known.max(voters / 2)
     }
 
@@ -407,7 +407,7 @@ impl Member {
                 }
             }
             let step = self.node.replica().state.write_async().await.redis_step();
-            // After a storage failure, the next entry stops the member.
+            // Stop on a storage failure too, without reporting it: the next entry stops the member.
             if !matches!(step, Ok(true)) {
                 return;
             }

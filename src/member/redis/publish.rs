@@ -19,7 +19,7 @@ impl Member {
     /// Publishes a message on all members and returns the number of subscribers. Members that miss it disconnect their
     /// subscribers once they can be reached again.
     pub async fn publish_message(&self, channel: &Subscription, payload: &Data) -> usize {
-        // If a client publishes a message right after a write, other members must apply the write first.
+        // Send the index along, so that other members first apply a write that the client made just before publishing.
         let applied = self.acknowledged_index().await;
         let here = self.redis.pubsub.publish(channel, payload);
         let request = PublishRequest {
@@ -77,7 +77,7 @@ impl Member {
         }
         let mut applied = self.node.replica().applied();
         let reached = applied.wait_for(|at| *at >= request.applied);
-        // After the timeout, deliver it anyway.
+        // After the timeout, deliver the message anyway.
         drop(tokio::time::timeout(limits::REDIS_PUBLISH_TIMEOUT / 2, reached).await);
         let name = Data::from(&request.channel[..]);
         let channel = Subscription::in_channel(name, request.is_sharded);

@@ -333,7 +333,7 @@ impl PubSub {
         let mut inner = self.inner.lock();
         for queue in keys.queues() {
             let waiting = inner.waiting.entry(queue).or_default();
-            // The command may contain the same key twice.
+            // Queue the subscriber only once, even if the command contains the same key twice.
             if waiting.back().is_none_or(|last| last.id != subscriber.handle.id) {
                 waiting.push_back(subscriber.handle.clone());
             }
@@ -438,7 +438,7 @@ impl PubSub {
 
     /// Delivers the notices of an applied entry.
     pub fn deliver(&self, notices: Vec<Notice>) {
-        // All connections that are blocked on this key have been woken.
+        // The last key for which all blocked connections have been woken.
         let mut woken_key = None;
         for notice in notices {
             match notice {

@@ -16,7 +16,7 @@ impl Member {
         }
         let state = &self.node.replica().state;
         let bytes = state.summarize(|summary| summary.redis.bytes, |state| state.redis_bytes().0);
-        // Without room, the limit must not creep up with each command.
+        // Without room, use 0 instead of the current size, or the limit would creep up with each command.
         let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
         redis.keys_bytes_max = Some(bytes_max);
         true

@@ -123,7 +123,7 @@ impl Drop for ZooKeeperConnection {
     fn drop(&mut self) {
         let (worker, number) = (self.worker, self.number);
         self.connections().unregister(number);
-        // Without a runtime the process is exiting.
+        // Remove the remaining watches in a task, unless there is no runtime because the process is exiting.
         if !self.connections().remove_watches(number)
             && tokio::runtime::Handle::try_current().is_ok()
         {

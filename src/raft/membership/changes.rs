@@ -111,8 +111,8 @@ impl MembershipView {
                     return Err(ChangeRefusal::Unhealthy);
                 }
             }
-            // A pending voter does not vote yet. Its removal must stay possible, because other changes may be refused
-            // until all pending voters run.
+            // Always allow removing a pending voter: it does not vote yet, and other changes may be refused until all
+            // pending voters run.
             Change::Remove(id) if self.nodes.contains_key(id) && !self.voters.contains(id) => {}
             Change::Remove(id) => {
                 let left: BTreeSet<u64> = voters.iter().copied().filter(|it| it != id).collect();
@@ -194,7 +194,7 @@ impl MembershipView {
         if self.is_url_in_use(peer_urls, *replaces) {
             return Err(ChangeRefusal::UrlInUse);
         }
-        // Otherwise both new members would become voters, and only one would replace the old member.
+        // Refuse a second replacement: both new members would become voters, but only one would replace the old member.
         if self.is_being_replaced(*replaces) {
             return Err(ChangeRefusal::BeingReplaced);
         }
@@ -247,7 +247,7 @@ impl MembershipView {
             .filter(|(id, node)| node.votes_when_ready && !self.voters.contains(id));
         waiting.find_map(|(id, node)| {
             let replaced = Some(node.replaces).filter(|old| self.nodes.contains_key(old));
-            // A sole voter cannot hand over to another one. It is removed after the promotion.
+            // Remove a sole voter only after the promotion, because it has no other voter to hand over to.
             let replaced = replaced.filter(|old| !self.voters.iter().eq([old]));
             let mut voters = self.voters.clone();
             voters.insert(*id);
@@ -357,8 +357,8 @@ impl Node {
         let mut append_rate = self.membership_change.lock().await;
         let started_at = clock::now();
         loop {
-            // A new cluster first has to raise its feature level, and a new leader needs responses from the other
-            // members.
+            // Allow retries for one election timeout: a new cluster first has to raise its feature level, and a new
+            // leader needs responses from the other members.
             let is_early =
                 clock::now().saturating_duration_since(started_at) < self.election_timeout();
             if let Some(reply) = self.try_change(change, &mut append_rate, is_early).await? {
@@ -446,7 +446,7 @@ impl Node {
 
     /// An id that no member has or ever had.
     fn new_id(&self, peer_urls: &[String], view: &MembershipView) -> u64 {
-        // There was no `await` since the view was created, so the state is still idle.
+        // This lock does not block: there was no `await` since the view was created, so the state is still idle.
         let state = self.replica().state.read();
         let seconds = clock::unix_ms() / 1000;
         let mut ids = (seconds..).map(|at| MemberId::of_added_member(peer_urls, at).0);

@@ -179,8 +179,8 @@ pub async fn force_new_cluster(
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
-    // With a log below its minimum log id, the member would never campaign, and no other member is left to send more
-    // entries.
+    // Choose a term above that of the minimum log id too. With a log below that id, the member would never campaign,
+    // and no other member is left to send more entries.
     let logged = last.max(log.min_log_id()).map_or(0, |last| last.leader_id.term);
     let term = voted.max(logged) + 1;
     let leader_id = LeaderId { term, node_id: member };

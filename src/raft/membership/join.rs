@@ -210,7 +210,7 @@ impl Members {
     ///
     /// As in etcd, a host name and its address are equivalent.
     async fn find_member(&self, connector: &dyn Connector, own: &[String]) -> SearchResult {
-        // A new member may have the URLs of the member that it replaces.
+        // Exclude members that are being replaced: a new member may have the URLs of the one that it replaces.
         let replaced: Vec<u64> = self.membership.nodes().map(|(_, node)| node.replaces).collect();
         let is_new = |id: &u64| !self.started.contains(id) && !replaced.contains(id);
         let nodes = self.membership.nodes().filter(|(id, _)| is_new(id));

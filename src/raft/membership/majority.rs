@@ -14,7 +14,7 @@ impl Node {
     /// Runs until the node stops.
     pub(in crate::raft) async fn report_majority(self: Arc<Self>) {
         let mut has_leader = self.watch_has_leader();
-        // A new cluster has no majority to lose.
+        // Wait for a leader first: a new cluster has no majority to lose.
         while has_leader.wait_for(|has_leader| *has_leader).await.is_ok() {
             if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
                 return;

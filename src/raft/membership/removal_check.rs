@@ -23,7 +23,8 @@ impl Node {
             let others = peers.others();
             let asked =
                 others.iter().map(|other| peers.standing(*other, None, election_timeout / 4));
-            // Every response to a removed member reports the removal, see `peers/removed_members.rs`.
+            // Discard the results: every response to a removed member reports the removal, see
+            // `peers/removed_members.rs`.
             drop(join_all(asked).await);
         }
     }

@@ -172,7 +172,7 @@ where
 {
     let state = (input, peers, in_flight, window);
     stream::unfold(state, |(mut input, peers, in_flight, window)| async move {
-        // The acknowledgement returns the permits.
+        // Forget the permits here; the acknowledgement returns them.
         window.messages.acquire().await.ok()?.forget();
         let has_checksums = peers.version().cluster_version().level >= level::V0_2;
         let request = wire::append_request_to_pb(input.next().await?, has_checksums);

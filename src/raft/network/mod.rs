@@ -101,7 +101,7 @@ impl NetworkClient {
         self.channel = None;
         self.failures += 1;
         self.peers.mark_unreachable(self.target, status);
-        // After a `NetworkError`, openraft retries at once. Repeating a refused request is pointless.
+        // Report a refusal as `Unreachable` too: after a `NetworkError`, openraft would pointlessly retry at once.
         if status.code() == tonic::Code::Unavailable || is_refusal(status) {
             Unreachable::new(status).into()
         } else {

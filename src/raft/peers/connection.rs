@@ -124,7 +124,7 @@ pub struct TcpConnector {
 impl Connector for TcpConnector {
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError> {
         let bad = |source| PeerError::BadUrl { member, url: url.to_owned(), source };
-        // For an `https` URL, tonic would perform the TLS handshake itself, or refuse the URL.
+        // Give tonic an `http` URL: for `https`, it would perform the TLS handshake itself, or refuse the URL.
         let (http_url, is_secure) = match url.strip_prefix("https://") {
             Some(rest) => (format!("http://{rest}"), true),
             None => (url.to_owned(), false),

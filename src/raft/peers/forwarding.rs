@@ -154,7 +154,7 @@ impl ForwardStream {
                     tracing::debug!(%status, "the stream of proposals to the leader has ended");
                 },
             }
-            // The outcomes of the remaining groups are unknown.
+            // Drop the remaining groups; their outcomes are unknown.
             *running.pending.lock() = PendingGroups::default();
         });
         stream

@@ -203,7 +203,7 @@ impl Peers {
         let is_stale =
             |(id, urls): &(&u64, &Vec<String>)| members.get(id) != Some(&urls.as_slice());
         let stale: Vec<u64> = known.iter().filter(is_stale).map(|(id, _)| *id).collect();
-        // A joining member has an empty membership at first.
+        // Ignore an empty membership, which a joining member has at first.
         if members.is_empty() || (stale.is_empty() && known.len() == members.len()) {
             return Vec::new();
         }

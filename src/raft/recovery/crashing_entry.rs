@@ -60,7 +60,7 @@ impl EntryStatus {
 /// Logs where the last process crashed, and how to get past that entry. `skip` is the current value of the flag.
 pub(in crate::raft) fn report_crash(crash: Crash, skip: Option<&SkipEntry>) {
     let Crash { entry, command } = crash;
-    // An entry may have several such commands, which are found one after the other.
+    // Keep the commands that are already skipped: an entry may have several that crash, found one after the other.
     let known = skip.filter(|skip| skip.index == entry.index).map(|skip| &skip.commands[..]);
     let mut commands = [known.unwrap_or_default(), &[command]].concat();
     commands.sort_unstable();
@@ -170,7 +170,7 @@ pub(in crate::raft) async fn agree(
             },
             Decision::Apply(committed) => {
                 if log.committed() < Some(committed) {
-                    // Raft starts by applying everything that is committed.
+                    // Mark the entry as committed, so that Raft applies it when it starts.
                     log.save_committed(Some(committed)).await.map_err(failed)?;
                 }
                 return Ok(false);

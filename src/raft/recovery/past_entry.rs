@@ -26,7 +26,7 @@ impl Node {
         let Some((last, current)) = current.filter(|(last, _)| last.index >= index) else {
             return Err(Status::failed_precondition("this member has not applied the entry"));
         };
-        // The header has the form of a leader's. The receiver discards the vote.
+        // Make up a vote, because the header has the same form as a leader's. The receiver discards the vote.
         let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.member_id() };
         let sent =
             snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, false);

@@ -100,7 +100,7 @@ pub(super) fn read_header(
     let last_membership = codec::stored_membership_from_pb(membership).map_err(|_| malformed())?;
     let last_log_id = header.last_log_id.map(wire::log_id_from_pb).transpose();
     let last_log_id = last_log_id.map_err(|_| malformed())?;
-    // openraft panics if an entry belongs to a later leader than the sender.
+    // Refuse an entry of a later leader than the sender: openraft would panic.
     let is_later = last_log_id.is_some_and(|last| last.leader_id > vote.leader_id);
     if is_later || *last_membership.log_id() > last_log_id {
         return Err(malformed());
@@ -201,7 +201,7 @@ impl SnapshotReceiver {
         };
         fail::fail_point!("snapshot_after_flush");
         let state = State::open(Arc::new(backend), options)?;
-        // The checksums do not cover the header.
+        // Compare the header with the state, because the checksums do not cover the header.
         if !meta_of(&state).is_ok_and(|meta| meta == *expected) {
             return Err(damaged("the header"));
         }

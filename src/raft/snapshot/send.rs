@@ -85,7 +85,7 @@ fn header_of(vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader 
 
 /// The files of the current state, with their header. `None` if the state has to be sent as records.
 async fn export_files(replica: &Replica, vote: &Vote) -> Option<(SnapshotHeader, FileExport)> {
-    // No entry is committed to the storage while the state is locked.
+    // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
     if state.cluster_version().level < V0_3 {
         return None;

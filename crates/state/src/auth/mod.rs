@@ -165,7 +165,7 @@ impl Auth {
         if role != ROOT {
             return Ok(found.key_permission.clone());
         }
-        // As in etcd, the permissions of root are not stored.
+        // Return read and write access to all keys. As in etcd, the permissions of root are not stored.
         let perm_type = permission::Type::Readwrite.into();
         let range_end = Bytes::from_static(b"\0");
         Ok(vec![Permission { perm_type, key: Bytes::new(), range_end }])
@@ -249,7 +249,7 @@ impl Auth {
             _ if name == ENABLED => self.is_enabled = value == [1],
             _ if name == REVISION => self.revision = u64::from_be_bytes(value.try_into().ok()?),
             _ if name == ENABLED_AT => self.enabled_at = u64::from_be_bytes(value.try_into().ok()?),
-            // etcd may store other keys in this bucket.
+            // Ignore other keys, which etcd may store in this bucket.
             _ => {}
         }
         Some(())

@@ -129,7 +129,7 @@ fn pattern_of_keys<'a>(command: &str, arguments: &'a [Bytes]) -> Option<&'a [u8]
     if command == "keys" {
         return arguments.get(1).map(|pattern| &pattern[..]);
     }
-    // As in SCAN, the last one applies.
+    // As in SCAN, the last MATCH option applies.
     let options = arguments.get(2..)?.as_chunks::<2>().0.iter();
     let mut patterns = options.filter(|[option, _]| option.eq_ignore_ascii_case(b"MATCH"));
     patterns.next_back().map(|[_, pattern]| &pattern[..])
@@ -203,7 +203,7 @@ impl RequiredAccess {
             {
                 RequiredAccess::root()
             }
-            // These access another database.
+            // Require root, because these commands access another database.
             "move" => RequiredAccess::root(),
             "copy" if has_option(arguments, copy_options_at, "DB") => RequiredAccess::root(),
             "flushdb" => RequiredAccess {
@@ -219,7 +219,7 @@ impl RequiredAccess {
                 let pattern = pattern.filter(|_| rules >= Rules::Level2).unwrap_or_default();
                 RequiredAccess::to_prefixes(vec![own(glob::literal_prefix(pattern))])
             }
-            // BY and GET read keys whose names depend on values.
+            // Require access to the whole database: BY and GET read keys whose names depend on values.
             "sort" | "sort_ro" if option("BY") || option("GET") => {
                 let all = || vec![own(b"")];
                 let writes = if spec.name == "sort" { all() } else { Vec::new() };
@@ -303,7 +303,7 @@ mod tests {
         };
         assert!(is_granted(Rules::Level2, b"a\xff*"));
         assert!(!is_granted(Rules::Level2, b"a*"));
-        // All members must agree during an upgrade, because scripts call SCAN, too.
+        // Level 1 still refuses the pattern: scripts call SCAN too, so all members must agree during an upgrade.
         assert!(!is_granted(Rules::Level1, b"a\xff*"));
     }
 
@@ -315,7 +315,7 @@ mod tests {
             RequiredAccess::of(rules, 0, &words).writes
         };
         assert_eq!(required(Rules::Level2), [b"redis/0/store".to_vec()]);
-        // All members must agree during an upgrade.
+        // Level 1 keeps its old result, because all members must agree during an upgrade.
         assert_eq!(required(Rules::Level1), [b"redis/0/from".to_vec(), b"redis/0/asc".to_vec()]);
     }
 

@@ -75,7 +75,7 @@ impl Compaction {
         if !is_sound {
             return Err(damaged("mcompact is inconsistent with the revision"));
         }
-        // The process may have exited in the middle of a deletion.
+        // Treat the requested compaction as begun: the process may have exited in the middle of a deletion.
         Ok(Compaction { requested, finished, begun: requested, sweep: None })
     }
 }

@@ -87,7 +87,7 @@ fn txn_ops(request: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestDeleteRange(request)) => delete_range(request)?,
             Some(Request::RequestTxn(request)) => txn_ops(request, left)?,
-            // As in etcd, despite the text of this error.
+            // An empty operation gets the same error as in etcd, although the error's text does not fit.
             None => return Err(RequestError::KeyNotFound),
         }
     }

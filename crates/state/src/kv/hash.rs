@@ -51,7 +51,7 @@ impl HashJob {
         if (1..compact_revision).contains(&hash_revision) {
             return Err(RequestError::Compacted);
         }
-        // Releases without feature levels compute a different checksum, and all members must compute the same.
+        // Use etcd's checksum only from level 1 on: all members must agree, and older releases compute another one.
         let is_etcd_hash = state.level() >= V0_2;
         let hash = if is_etcd_hash { crc32c::crc32c(b"key") } else { 0 };
         Ok(HashJob {

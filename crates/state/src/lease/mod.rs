@@ -129,7 +129,7 @@ impl Leases {
     pub(super) fn has_key_in(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         let keys = self.attached.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         let mut keys = keys.take_while(|(key, _)| end.is_none_or(|end| ***key < *end));
-        // Orphaned keys are few.
+        // Skip orphaned keys, whose lease is missing. They are few, so the search is short.
         keys.any(|(_, lease_id)| self.leases.contains_key(lease_id))
     }
 
@@ -157,7 +157,7 @@ impl Leases {
             return Err(damaged("a lease is malformed"));
         }
         leases.renewals = Renewals::read(backend, |id, time_unix_ms| {
-            // Some leases no longer exist.
+            // Ignore the result: some of the renewed leases no longer exist.
             leases.renew(id, time_unix_ms);
         })?;
         Ok(leases)
@@ -221,7 +221,7 @@ impl<B: Backend> State<B> {
         if self.leases.leases.contains_key(&id) {
             return Err(RequestError::LeaseExists);
         }
-        // The minimum TTL is a setting of the proposer. Here the TTL only has to be positive.
+        // Only make the TTL positive. The proposer enforces the minimum TTL, which is one of its settings.
         let ttl_seconds = ttl_seconds.max(1);
         let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);
         let lease = LeaseInfo { id, ttl_seconds, expires_at_ms };

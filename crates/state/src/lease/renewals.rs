@@ -189,7 +189,8 @@ impl Renewals {
                 return;
             };
             fold.after = Some(id);
-            // Any other lease was either written earlier, or has a newer renewal that is kept.
+            // Write only leases last renewed within these bounds. The others were written earlier, or have a newer
+            // renewal that is kept.
             let bounds = [first_ms, last_ms].map(|at_ms| expiry_ms(at_ms, lease.ttl_seconds()));
             if (bounds[0]..=bounds[1]).contains(&lease.expires_at_ms()) {
                 let (key, value) = stored(&lease.info(id));

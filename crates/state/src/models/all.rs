@@ -32,7 +32,7 @@ impl Models {
 
     /// Executes further commands by the rules of `level`.
     pub(crate) fn set_level(&mut self, level: Level) {
-        // The commands of the other models carry their rules.
+        // Only Redis needs the level: the commands of the other models carry their rules.
         let Models { dynamodb: _, redis, zookeeper: _ } = self;
         redis.model.set_rules(redis::rules(level));
     }

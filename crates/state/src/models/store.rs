@@ -275,7 +275,8 @@ impl ModelExport {
         }
         if !std::mem::replace(&mut self.is_finished, true) {
             if self.level > crate::level::V0_2 {
-                // Earlier releases do not know this key, and refuse the file instead of misreading it.
+                // Write the level under a key that earlier releases do not know, so that they refuse the file instead
+                // of misreading it.
                 let clock = self.clock_ms.to_be_bytes();
                 visit(MODELS_LEVEL.to_vec(), &[&self.level.0.to_be_bytes()[..], &clock].concat());
             }

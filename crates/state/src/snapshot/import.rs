@@ -112,7 +112,7 @@ impl<'a, B: Backend> Import<'a, B> {
             ImportError::Malformed(format!("the key {key:02x?} is not a revision"))
         })?;
         self.newest = self.newest.max(revision.main);
-        // `etcdutl snapshot restore --bump-revision` adds a revision with an empty value.
+        // Skip an empty value: `etcdutl snapshot restore --bump-revision` adds a revision with one.
         if value.is_empty() {
             return Ok(());
         }
@@ -195,7 +195,7 @@ impl<'a, B: Backend> Import<'a, B> {
         self.level = self.level.max(level);
         if !clock.is_empty() {
             let clock_ms = u64::from_be_bytes(clock.try_into().map_err(|_| malformed_level())?);
-            // Expiry times saturate at `u64::MAX`, so with a clock near it, leases would expire early.
+            // Refuse a clock near `u64::MAX`: expiry times saturate there, so leases would expire early.
             let is_sound = clock_ms <= CLOCK_MS_MAX;
             self.clock_ms =
                 Some(clock_ms).filter(|_| is_sound).ok_or_else(malformed_level)?.max(CLOCK_MS);

@@ -98,7 +98,7 @@ impl Estimate {
         let puts =
             writes.into_iter().filter_map(|(key, value)| Some((key, estimate.add(key, value)?)));
         let puts: Vec<(&Bytes, &Bytes)> = puts.collect();
-        // A leaf that was just split is half full.
+        // Assume half-full leaves, as they are right after a split.
         for pairs in puts.chunks(LEAF_FANOUT / 2) {
             let parts: Vec<&[u8]> =
                 pairs.iter().flat_map(|(key, value)| [&key[..], value]).collect();

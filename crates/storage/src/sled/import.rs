@@ -85,7 +85,7 @@ impl FileImport {
     }
 
     fn make_durable(&mut self) -> io::Result<()> {
-        // Without a manifest, sled would take the directory for a new store.
+        // Require the manifest: without it, sled would take the directory for a new store.
         if !self.files.contains_key(MANIFEST) {
             return Err(invalid_data(format!("{MANIFEST} is missing")));
         }

@@ -234,7 +234,7 @@ pub(super) fn read_metadata_files(
     loop {
         let listed = MetadataFiles::list(database_dir)?;
         match listed.read(database_dir) {
-            // sled has merged a log into a snapshot in the meantime.
+            // Retry if a file is gone: sled has merged a log into a snapshot since the listing.
             Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < READS_MAX => {
                 attempts += 1;
             }
@@ -407,7 +407,7 @@ fn sync_file(path: &Path) -> io::Result<()> {
         drop_cache().map_err(|_| error)?;
         file.sync_all()?;
     }
-    // If no pages were lost, the eviction is optional: not every file system supports it.
+    // Ignore the error: not every file system supports eviction, and it is optional if no pages were lost.
     drop_cache().ok();
     Ok(())
 }

@@ -46,7 +46,7 @@ impl SmallDisk {
 
     fn open(&self) -> SledBackend {
         let volume = Some(Arc::clone(&self.volume));
-        // Merged files are deleted by the next flush, which no caller has to ask for.
+        // Flush often, so that merged files are deleted without a caller asking for a flush.
         let flush_interval = Duration::from_millis(10);
         let options = SledOptions {
             volume,
@@ -122,7 +122,7 @@ fn removals_return_space_on_a_full_disk() {
         disk.leave(2 * MIB + MIB / 4);
         store.commit(removals(b'k', (0..PAIRS).filter(|number| number % 10 < tenths))).unwrap();
         store.checkpoint().unwrap();
-        // The writer goes on by itself.
+        // Wait for the writer, which keeps freeing space without further calls.
         while disk.used_bytes() > full - full * tenths / 20 {
             thread::yield_now();
         }

@@ -284,7 +284,7 @@ fn open_waits_for_a_briefly_held_lock() {
     let dir = tempfile::tempdir().unwrap();
     build(dir.path(), 1..=10);
     let database = fs::File::open(dir.path().join("sled")).unwrap();
-    // A child process of another test may hold the lock at this moment.
+    // Use the blocking call: a child process of another test may hold the lock at this moment.
     database.lock().unwrap();
     let (sender, opened) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {

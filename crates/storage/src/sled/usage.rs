@@ -77,7 +77,7 @@ pub(super) fn disk_bytes(dir: &Path) -> io::Result<u64> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         sum += match entry.metadata() {
-            // sled removes files in the background.
+            // Count a missing file as empty: sled removes files in the background.
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             Ok(metadata) if metadata.is_dir() => disk_bytes(&entry.path())?,
             metadata => metadata?.blocks() * 512,

@@ -160,7 +160,7 @@ impl Writer {
     /// Runs until the queue is stopped or an operation fails. All later calls of the store then return that error.
     pub(super) fn run(mut self) {
         let worked = panic::catch_unwind(AssertUnwindSafe(|| self.work()));
-        // Where a panic does not abort the process, callers must not wait for a dead writer.
+        // Turn a panic that does not abort the process into an error, so that callers do not wait for a dead writer.
         let panicked = |_| Err(self.failed("write to", io::Error::other("the writer panicked")));
         if let Err(error) = worked.unwrap_or_else(panicked) {
             self.exports.abort("the store has failed");
@@ -412,7 +412,7 @@ impl Writer {
             return Ok(());
         }
         self.removals = 0;
-        // Holes are optional: not every file system supports them. sled reuses free slots.
+        // Ignore errors: not every file system supports holes, and sled reuses free slots anyway.
         let Ok(slots) = SlotMap::read(&self.database_dir) else { return Ok(()) };
         let has_holes = slots.punch(|| self.shared.handles.exclusive(|| ())).is_ok();
         if is_low {

@@ -79,7 +79,7 @@ impl Id {
     /// The first byte of the key.
     pub(super) fn prefix(self) -> u8 {
         let at = PREFIX_CODES.iter().position(|code| *code == self.0 >> PREFIX_SHIFT);
-        // The fourth code occurs only in damaged files, and sorts after the second.
+        // Treat the fourth code like the second, after which it sorts. It occurs only in damaged files.
         APPEND_ONLY_PREFIXES[at.unwrap_or(1)]
     }
 

@@ -38,7 +38,7 @@ impl Segments {
                 let key = id.key();
                 match id {
                     _ if *key >= *end => ControlFlow::Break(false),
-                    // Before the range: the block starts earlier, or was merged with one that was read already.
+                    // Skip pairs before the range: the block starts earlier, or was merged with one already read.
                     _ if id < from || *key < *start => ControlFlow::Continue(()),
                     _ => visit(&key, value).map_break(|()| true),
                 }
