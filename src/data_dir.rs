@@ -149,7 +149,7 @@ impl DataDir {
         if let Some(found) = self.identity {
             return check_owner(&self.member.join(IDENTITY), found, expected);
         }
-        // The log's directory is claimed first: after a crash in between, only the same member can claim the two again.
+        // Claim the log's directory first, so that after a crash in between only the same member can claim both.
         if let Some(home) = &self.wal_home {
             match read_identity_file(&home.join(IDENTITY))? {
                 Some(stored) => {
@@ -419,7 +419,7 @@ fn read_identity_file(path: &Path) -> Result<Option<StoredIdentity>, DataDirErro
     }
     check_level(path, &text)?;
     let stored = StoredIdentity::decode(&text).ok_or_else(|| damaged("it does not parse"))?;
-    // The encoded text ends with the checksum.
+    // Verify the checksum by encoding again: the encoded text ends with it.
     if stored.encode() != text {
         return Err(damaged("its checksum is wrong"));
     }
@@ -446,7 +446,7 @@ fn open_state(state: &Path, claimed: bool) -> Result<u64, DataDirError> {
     let path = state.join(CURRENT);
     let damaged = |reason| DataDirError::Damaged { path: path.clone(), reason };
     match fs::read_to_string(&path) {
-        // Without an identity, the state can only be part of an interrupted restore from a backup.
+        // Use CURRENT only if there is an identity. Otherwise the state is left from an interrupted restore.
         Ok(text) if claimed => {
             let name = text.strip_suffix('\n').unwrap_or_default();
             let generation = field(Some(name), STATE_PREFIX)

@@ -194,7 +194,7 @@ impl Demo {
         }
         let [client, _, redis] = self.members[0].ports;
         let program = quoratectl();
-        // Another demo or member may have the default ports.
+        // Name the ports unless they are the defaults, which another demo or member may have taken.
         let ctl = match client {
             2379 => program,
             _ => format!("{program} --endpoints=127.0.0.1:{client}"),

@@ -152,12 +152,12 @@ where
         LogLevel::Error => (LevelFilter::ERROR, LevelFilter::ERROR),
         LogLevel::Panic | LogLevel::Fatal => (LevelFilter::OFF, LevelFilter::OFF),
     };
-    // openraft warns about every message that is not delivered. Quorate logs once that a member is unreachable.
+    // Hide openraft's warning for each undelivered message: Quorate logs once that a member is unreachable.
     let raft = if level == LogLevel::Debug { foreign } else { foreign.min(LevelFilter::ERROR) };
     let targets = Targets::new().with_default(foreign);
     let targets = targets.with_target("openraft", raft).with_target("quorate", ours);
-    // These parts of openraft log an error for each request that arrives while the member stops. Quorate itself logs
-    // why a member fails.
+    // Silence these parts of openraft, which log an error for each request that arrives while the member stops.
+    // Quorate itself logs why a member fails.
     let requests = if level == LogLevel::Debug { foreign } else { LevelFilter::OFF };
     let targets = targets
         .with_target("openraft::raft::stream_append", requests)

@@ -151,7 +151,7 @@ fn set_thread_name() {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
     let name = name.as_deref().and_then(Path::file_name);
     if let Some(name) = name.and_then(|name| CString::new(name.as_bytes()).ok()) {
-        // The name is only informative.
+        // Ignore errors: the name is only informative.
         rustix::thread::set_name(&name).ok();
     }
 }

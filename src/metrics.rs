@@ -242,7 +242,7 @@ impl Metrics {
 
     /// Adds the release, the name and the data directory of this member to `/metrics`.
     pub fn describe_member(&self, name: &str, data_dir: &Path, wal_dir: Option<&Path>) {
-        // A process has one member, which is described once.
+        // Ignore a second call: a process has one member, which is described once.
         self.description.set(description::Description::new(name, data_dir, wal_dir)).ok();
     }
 

@@ -119,7 +119,7 @@ pub(super) fn read(text: &str) -> Result<Settings, ConfigError> {
             found.unknown.push(name.clone());
         }
     }
-    // As in etcd, which distinguishes an empty section from a missing one.
+    // As in etcd, an empty section is an error, although a missing one is not.
     if all.get("peer-transport-security").is_some_and(Json::is_null) {
         return Err(ConfigError::NoPeerSecurity);
     }

@@ -304,7 +304,7 @@ impl Config {
         let Some(in_cluster) = cluster.peer_urls(&self.name) else {
             return Err(ConfigError::NameNotInCluster(self.name.clone()));
         };
-        // As in etcd: when a member joins, the existing cluster compares its URLs.
+        // As in etcd, check the URLs only for a new cluster: when a member joins, the existing cluster checks them.
         if self.initial_cluster_state == ClusterState::New {
             let advertised = &self.initial_advertise_peer_urls;
             advertised_urls::check(&self.name, advertised, in_cluster, resolve)?;
@@ -531,7 +531,7 @@ fn initial_cluster(
         let listed = values.text("initial-cluster");
         return InitialCluster::parse(&listed).map_err(ConfigError::InitialCluster);
     }
-    // etcd derives the cluster from the flags only if the name is not `default`. Otherwise it uses
+    // Always derive the cluster from the flags. etcd does so only if the name is not `default`; otherwise it uses
     // `default=http://localhost:2380`, which it rejects if the member advertises other URLs.
     let name = if name.is_empty() { "default" } else { name };
     Ok(InitialCluster::single_member(name, advertised))

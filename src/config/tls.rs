@@ -277,7 +277,7 @@ fn cipher(name: &str) -> Option<&str> {
 /// The full name of a suite that Go knows.
 fn known_suite(name: String) -> Result<String, ConfigError> {
     let full = match cipher(&name) {
-        // As in etcd, an older name of the same suite.
+        // As in etcd, accept the older name of this suite, which lacks `_SHA256`.
         Some("CHACHA20_POLY1305") => format!("{name}_SHA256"),
         _ => name.clone(),
     };

@@ -204,11 +204,11 @@ fn number(text: &str) -> Option<Number> {
     if let Ok(values::Value::Uint(number)) = values::parse(Kind::Uint, text) {
         return Some(number.into());
     }
-    // Rust also parses `inf` and `nan`, which are strings here.
+    // Check the characters first: Rust would also parse `inf` and `nan`, which are strings here.
     let is_number = text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c))
         && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     let number = text.parse::<f64>().ok().filter(|_| is_number)?;
-    // As in etcd, which drops the fraction of whole numbers.
+    // As in etcd, convert a whole number such as `1.0` to an integer.
     if number.fract() == 0.0 && number.abs() < 1e18 {
         return Some((number as i64).into());
     }

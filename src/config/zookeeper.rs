@@ -173,7 +173,7 @@ impl ZooKeeperSettings {
                 (Some((name, value)), _) => {
                     pairs.push((name.strip_prefix("zookeeper.").unwrap_or(name), value.to_owned()));
                 }
-                // This value is itself a list with commas.
+                // Append a part without `=` to `enforce.auth.schemes`, whose value is itself a comma-separated list.
                 (None, Some(("enforce.auth.schemes", schemes))) => schemes.extend([",", part]),
                 (None, _) => return Err(part.to_owned()),
             }

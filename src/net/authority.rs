@@ -79,7 +79,7 @@ impl AuthorityFilter {
         self.buffered.drain(..count);
         self.ready -= count;
         if self.buffered.is_empty() {
-            // An idle connection holds no memory.
+            // Free the buffer, so that an idle connection holds no memory.
             self.buffered = Vec::new();
         }
         Poll::Ready(Ok(()))
@@ -122,7 +122,7 @@ impl AuthorityFilter {
                 if !self.is_protocol_known {
                     return at;
                 }
-                // HTTP/1 has no frames.
+                // Skip the HTTP/2 preface, or the whole stream if it is HTTP/1, which has no frames.
                 self.skip = if rest.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
                 continue;
             }

@@ -60,7 +60,7 @@ impl Bound {
     pub(crate) fn listen(&self) -> io::Result<()> {
         match self {
             Bound::Tcp(listener) => {
-                // Connections of an earlier process may still be in TIME_WAIT.
+                // Set SO_REUSEADDR, because connections of an earlier process may still be in TIME_WAIT.
                 sockopt::set_socket_reuseaddr(listener, true)?;
                 rustix::net::listen(listener, BACKLOG)?;
             }
@@ -104,7 +104,7 @@ impl Bound {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // A leftover file is removed at the next start.
+        // Ignore errors: a leftover file is removed at the next start.
         drop(fs::remove_file(&self.0));
     }
 }
@@ -190,7 +190,7 @@ fn bind_address(address: &SocketAddr, reuses_port: bool) -> io::Result<StdTcpLis
 /// Binds a Unix socket at `path`. Replaces the socket of a process that has exited, but no other file.
 pub(crate) fn bind_unix(path: &Path) -> io::Result<Bound> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
-    // Other errors, such as a missing permission, do not prove that the process has exited.
+    // Remove the socket only on ECONNREFUSED: other errors, such as EACCES, do not prove that the process has exited.
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     if is_socket && UnixStream::connect(path).is_err_and(is_refused) {
         fs::remove_file(path)?;

@@ -264,12 +264,12 @@ pub(crate) async fn serve_all(
     // Closes the connections that are still queued. Once all connections have dropped `stopped`, the server knows that
     // they have ended.
     drop((connections, stop, stopped));
-    // Responses in progress are sent until the server drops the runtime.
+    // Never return, so that responses in progress are sent until the server drops the runtime.
     std::future::pending().await
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
-    // The sender lives as long as the process.
+    // Cannot fail: the sender lives as long as the process.
     drop(stopped.wait_for(|stopped| *stopped).await);
 }
 
@@ -304,7 +304,7 @@ async fn sends_protocol(stream: &TcpStream) -> bool {
 /// Whether the client sends its first bytes in time. Otherwise, a connection without any request would occupy a file
 /// descriptor forever.
 pub(crate) async fn sends_in_time(socket: &mut Socket) -> bool {
-    // TLS connections get here after their first bytes.
+    // Do not wait for a TLS connection: it gets here only after its first bytes.
     let Socket::Plain(stream) = socket else { return true };
     let begun = tokio::time::timeout(limits::HTTP_IDLE_TIMEOUT, sends_protocol(stream));
     matches!(silent::wait(begun).await, Some(Ok(true)))

@@ -181,7 +181,7 @@ async fn accept(
     });
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
     let (established, holder) = handshake.await.map_err(late)??;
-    // From here on an idle client costs only a file descriptor.
+    // Release the permit: from here on, an idle client costs only a file descriptor.
     drop(permit);
     let begun = established.wait_for_preface(policy.preface);
     let begun = silent::wait(tokio::time::timeout(limits::HTTP_IDLE_TIMEOUT, begun)).await;
@@ -285,7 +285,7 @@ mod tests {
         accepts.recv().await.expect("peers have a limit of their own");
 
         drop(silent);
-        // The acceptor may free a permit a moment later.
+        // Retry, because the acceptor may free a permit a moment later.
         let repeat = async |policy: &ListenerPolicy| loop {
             if let Ok(client) = handshake(connect(&acceptor, policy, &accepted).await).await {
                 break client;

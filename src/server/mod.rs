@@ -236,7 +236,7 @@ fn fatal_errors() -> (impl Fn(&str) + Send + Sync, watch::Receiver<Option<String
 /// Completes the writes in progress, and stops the member. Slow reads may be cut off; see [`CONNECTIONS_PAUSE`].
 async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout: Duration) {
     stop.send_replace(true);
-    // Writes are not refused yet, because clients may have sent some before they noticed the shutdown.
+    // Wait before refusing writes: clients may have sent some before they noticed the shutdown.
     connections_ended(stop).await;
     member.stop(transfer_timeout).await;
     connections_ended(stop).await;
@@ -245,7 +245,7 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
 /// Waits until all client connections have closed, at most for [`CONNECTIONS_PAUSE`]. A connection closes once its last
 /// response is sent.
 async fn connections_ended(stop: &watch::Sender<bool>) {
-    // Connections that are still open after the timeout have calls that never end, or clients that do not read.
+    // Give up after the timeout: the remaining connections have endless calls, or clients that do not read.
     drop(tokio::time::timeout(CONNECTIONS_PAUSE, stop.closed()).await);
 }
 
@@ -332,7 +332,7 @@ fn initial_membership(config: &Config) -> InitialMembership {
     let joins = config.initial_cluster_state == ClusterState::Existing;
     match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
         Some(membership) => InitialMembership { joins, ..membership },
-        // The member either has data, which determines its identity, or it will be refused.
+        // Use a placeholder: the member either has data, which determines its identity, or will be refused.
         None => InitialMembership {
             identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
             members: BTreeMap::new(),
@@ -496,7 +496,7 @@ pub(crate) fn single_threaded() -> Result<Runtime, ServerError> {
     Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
-        // Entries with scripts are applied on these threads.
+        // Size the stacks for scripts, because entries with scripts are applied on these threads.
         .thread_stack_size(quorate_redis::SCRIPT_STACK_BYTES)
         .thread_keep_alive(Duration::from_secs(10))
         .build()

@@ -230,7 +230,7 @@ impl Ciphers {
             .with_protocol_versions(&self.versions)?
             .dangerous();
         let builder = if side.insecure_skip_verify {
-            // Members cannot know the self-signed certificates of the others.
+            // Skip verification: members cannot know each other's self-signed certificates.
             builder.with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
         } else {
             let verifier = trust::PeerVerifier::read(side, "peer-trusted-ca-file", files)?;

@@ -120,7 +120,7 @@ impl Resolver {
 fn over_udp(server: &SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any)?;
-    // Once the socket is connected, the kernel drops packets from other addresses.
+    // Connect the socket, so that the kernel drops packets from other addresses.
     socket.connect(server)?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(query)?;

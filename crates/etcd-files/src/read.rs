@@ -235,7 +235,7 @@ fn read_meta(source: &impl Source, at: u64) -> Option<Meta> {
         transaction: word(48, 8)?,
     };
     let has_size = PAGE_BYTES.contains(&meta.page_bytes) && meta.page_bytes.is_power_of_two();
-    // The limit prevents overflows in later calculations.
+    // Limit the number of pages, so that later calculations cannot overflow.
     (is_sound && has_size && meta.pages < 1 << 40).then_some(meta)
 }
 

@@ -56,7 +56,7 @@ fn split_digits(text: &str) -> (&str, &str) {
 /// Multiplies the number `whole.fraction` by `unit`; `None` if the result is too large. Either part may be empty.
 fn multiplied(whole: &str, fraction: &str, unit: u64) -> Option<u64> {
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    // Further digits are less than a nanosecond.
+    // Keep 18 digits of the fraction: the rest amount to less than a nanosecond.
     let fraction = &fraction[..fraction.len().min(18)];
     let scale: f64 = fraction.bytes().fold(1.0, |scale, _| scale * 10.0);
     let fraction = fraction.parse::<u64>().unwrap_or(0) as f64 * (unit as f64 / scale);

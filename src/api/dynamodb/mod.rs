@@ -195,7 +195,7 @@ impl DynamoDbApi {
         let key = self.member.access_key(&self.client, signature.access_key()).await;
         let key = key.map_err(|error| from_member(&error))?;
         let key = key.ok_or_else(Error::unknown_access_key)?;
-        // Access keys are deleted with their user, and stay valid if the user's password changes.
+        // Identify the caller by access key: it survives a password change, and is deleted with its user.
         let id = signature.access_key().as_bytes().try_into();
         let credential = Credential::AccessKey(id.map_err(|_| Error::unknown_access_key())?);
         let caller = Caller::User { name: key.user.into(), credential };

@@ -88,7 +88,7 @@ impl Api {
         else {
             return Ok(());
         };
-        // The version is 0 while authentication is disabled.
+        // Skip the comparison while authentication is disabled, in which case the version is 0.
         let own = self.member.permissions_version();
         match own == 0 || own == *revision {
             true => Ok(()),
@@ -153,7 +153,7 @@ impl Api {
             let (mut result, _) =
                 self.member.range_local(&self.client, &request, part, &mut memory).await?;
             sent += i64::try_from(result.len).unwrap_or(i64::MAX);
-            // The first part counts all keys.
+            // Reuse the count of the first part, which covers all keys.
             result.count = *total.get_or_insert(result.count);
             let last = request.count_only || !result.more || limit == Some(sent);
             responses.send_reserved(&encode::range_part(last.then_some(&header), &result), memory);

@@ -60,7 +60,7 @@ impl Observer {
                     self.follow(revision, leader).await
                 }
                 Ok(CurrentLeader { revision, leader: None }) => self.first_put(revision).await,
-                // There is no quorum, or the user lacks the permission.
+                // End the stream with OK if there is no quorum, or if the user lacks the permission.
                 Err(_) => return Status::ok(),
             };
             match next {

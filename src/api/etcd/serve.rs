@@ -42,7 +42,7 @@ impl Api {
         };
         let api = self.at_address(&head.extensions);
         let uri = head.uri;
-        // An `async fn` would store its arguments twice.
+        // Return an async block, because an `async fn` would store its arguments twice.
         async move { api.serve(&call, uri.path(), body).await }.right_future()
     }
 

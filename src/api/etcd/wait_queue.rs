@@ -255,7 +255,7 @@ impl Api {
         let stream = self.member.watch(self.client.worker());
         let request = WatchRequest::new(Keys::new(key, b""), revision + 1).without(true, false);
         if stream.create(request, self.member.revisions()).is_ok() {
-            // Either a deletion, or the cancellation by a compaction. The caller reads the queue again.
+            // Wait for the deletion, or for a compaction to cancel the watcher. The caller then rereads the queue.
             stream.next().await;
         }
     }

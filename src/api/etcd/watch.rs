@@ -102,7 +102,7 @@ impl WatchHandler {
                 never = self.stream.charge_while_paused(&mut self.memory) => match never {},
             }
             if self.send_waiting()? {
-                // The client reads slowly. Its requests are still handled.
+                // Handle a pending request here too, so that a client that reads slowly is still served.
                 if is_open && let Some(request) = requests.next().now_or_never() {
                     is_open = self.handle_request(request).await?;
                 }
@@ -182,7 +182,7 @@ impl WatchHandler {
     /// Checks that the client can read the requested keys.
     async fn authorize(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
         self.api.client = self.api.current_client().await?;
-        // An empty range is refused later, with a more specific error.
+        // Let an empty range pass: it is refused later, with a more specific error.
         let Some(keys) = Keys::new(&request.key, &request.range_end) else { return Ok(()) };
         self.api.member.wait_apply_idle().await;
         Ok(self.api.member.permits(&self.api.client, Access::Read(keys.range()))?)

@@ -214,7 +214,7 @@ fn decode_message<M: Message + Default + Described>(message: Bytes) -> Result<M,
 fn decode_like_go<M: Message + Default + Described>(message: &[u8]) -> Result<M, DecodeFailure> {
     let message = mask_unknown_fields(M::TABLE.ok_or(DecodeFailure::Malformed)?, message)?;
     M::decode(message).map_err(|error| {
-        // prost reports this case only in the text.
+        // Match on the error text: prost reports invalid UTF-8 in no other way.
         let is_text = error.to_string().contains("not UTF-8");
         if is_text { DecodeFailure::NotUtf8 } else { DecodeFailure::Malformed }
     })

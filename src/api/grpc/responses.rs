@@ -287,7 +287,7 @@ impl Buffer {
     /// Called after each complete message.
     fn sent(&mut self) {
         if self.is_closed {
-            // Nothing will be sent any more.
+            // Discard the buffered output, because it will never be sent.
             self.chunks.clear();
             self.tail.clear();
             self.bytes = 0;

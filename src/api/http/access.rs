@@ -57,8 +57,8 @@ impl AccessControl {
                 return Err(Box::new(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(host))));
             }
         }
-        // As in etcd: the gateway ignores the certificate's user, although gRPC accepts it. An error is clearer than
-        // running the request without permissions.
+        // As in etcd, refuse a gateway request with a certificate user, whom only gRPC accepts: the gateway would
+        // ignore that user, and an error is clearer than running the request without permissions.
         let has_certificate = request.extensions().get::<CommonName>().is_some();
         if needs_auth && has_certificate && request.uri().path().starts_with("/v3/") {
             return Err(Box::new(error(StatusCode::BAD_REQUEST, NAME_IGNORED)));
@@ -101,12 +101,12 @@ impl CorsHeaders {
 /// Whether the request comes from a page of another origin.
 fn is_cross_origin<B>(request: &Request<B>) -> bool {
     let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-    // `Sec-Fetch-Site` is correct even if a proxy has changed `Host`, but older browsers do not send it.
+    // Check `Sec-Fetch-Site` first: it is correct even if a proxy has changed `Host`. Older browsers do not send it.
     if !request.headers().contains_key(header::ORIGIN) || field(FETCH_SITE) == Some("same-origin") {
         return false;
     }
     let named = request.uri().authority().map(Authority::as_str).or(field(header::HOST));
-    // `null` is the origin of sandboxed pages and local files.
+    // An origin without `://` is cross-origin: sandboxed pages and local files send `null`.
     let host = field(header::ORIGIN).and_then(|origin| origin.split_once("://"));
     host.is_none_or(|(_, host)| Some(host) != named)
 }

@@ -67,7 +67,7 @@ impl Pages {
         } else if self.member.node().replica().is_damaged() {
             Some("DATA DAMAGED".to_owned())
         } else if is_disk_full && !has("exclude=NOSPACE") {
-            // etcd has no such reason, because it exits.
+            // etcd has no such reason, because it exits when its disk is full.
             Some("DISK FULL".to_owned())
         } else if has("serializable=true") {
             None

@@ -235,7 +235,7 @@ impl Session {
     ) -> Vec<Reply> {
         let first_write = calls.iter().position(|(call, _)| writes(call)).unwrap_or(calls.len());
         if self.api.registry.is_paused() {
-            // `is_paused_write` locks the state to read the flags of stored scripts.
+            // Wait until the state is free: `is_paused_write` locks it to read the flags of stored scripts.
             self.api.member.wait_apply_idle().await;
         }
         let writes = || calls.iter().any(|(call, _)| self.is_paused_write(call));
@@ -331,7 +331,7 @@ impl Session {
             }
             let written = match self.write_part(part).await {
                 Ok(written) => written,
-                // The remaining commands are not executed, so that their order is kept.
+                // Fail the remaining commands too: executing them would break the order.
                 Err(error) => return replies.extend(results_or_errors(Err(error), left)),
             };
             left -= written.replies.len();
@@ -397,7 +397,7 @@ impl Session {
             return;
         }
         let set = |view: &View<'_>| view.trace_scripts(is_on);
-        // If this fails, the script fails as well.
+        // Ignore an error: the script then fails as well.
         drop(self.api.member.redis_read(&self.client, 0, true, set).await);
     }
 

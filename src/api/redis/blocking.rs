@@ -41,7 +41,7 @@ fn keys_and_timeout(call: &Call) -> Result<Option<(Vec<Data>, f64)>, Refusal> {
             return Ok(block_seconds(arguments)?.map(|seconds| (keys.collect(), seconds)));
         }
         "blmpop" | "bzmpop" => (call.spec.keys_of(arguments), &arguments[1]),
-        // The second key is the destination.
+        // Wait only for the first key: the second is the destination.
         "blmove" | "brpoplpush" => (vec![&arguments[1]], &arguments[last]),
         _ => (arguments[1..last].iter().collect(), &arguments[last]),
     };

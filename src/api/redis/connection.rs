@@ -139,7 +139,7 @@ impl Connection {
     /// Also returns false on shutdown. This is a safe point to close: only a blocked command can be in progress.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
-            // If the socket is not writable, it wakes this task once it is, and sending continues.
+            // Do not wait for the send: the socket wakes this task when it becomes writable, and sending continues.
             let sent = self.poll_send(context)?;
             if self.shutdown.poll(context) {
                 return sent.map(|()| Ok(false));
@@ -264,7 +264,7 @@ impl Connection {
         self.traffic.received.fetch_add((self.input.len() - before) as u64, Relaxed);
         self.last_active = clock::now();
         self.charge_input();
-        // Input accumulates only while a command is executing; otherwise it is parsed as it arrives.
+        // Limit the unparsed input, which accumulates only while a command is executing.
         if self.input.len() > limits::REDIS_REQUEST_BYTES_MAX {
             return Poll::Ready(Err(io::Error::other("the client has sent too many commands")));
         }

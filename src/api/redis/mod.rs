@@ -146,7 +146,7 @@ impl Session {
             connection.charge_input();
             self.charge_requests(reader.pending_bytes() + received_bytes(&commands));
             if self.is_protected && !self.api.member.is_auth_enabled() {
-                // Authentication was disabled after the client had connected.
+                // Deny the client: authentication was disabled after it had connected.
                 connection.output.extend_from_slice(DENIED);
                 return connection.send().await;
             }
@@ -198,7 +198,7 @@ impl Session {
     /// Executes commands in the order of their arrival.
     async fn execute_pipeline(&mut self, commands: Vec<Received>, connection: &mut Connection) {
         let mut batch = Batch::default();
-        // While a script runs, the state is locked. Waiting here does not block other clients of this thread.
+        // Wait asynchronously while a script has the state locked, so that this thread's other clients can run.
         self.api.member.wait_apply_idle().await;
         for received in commands {
             if self.is_closing {
@@ -231,7 +231,7 @@ impl Session {
                 let reply = self.enqueue(call);
                 batch.push_reply(reply, is_wanted);
             } else if dispatch::is_on_keys(&call) {
-                // MONITOR shows the commands of a script before the command that follows the script.
+                // While MONITOR is active, end the batch after a script, so that its commands show before the next one.
                 let is_monitored = self.api.registry.monitor_count.load(Relaxed) > 0;
                 if !batch.fits(&call)
                     || batch.has_writes() && self.has_waiters(&call)
@@ -273,7 +273,7 @@ impl Session {
         if is_exec {
             self.show_to_monitors(self.database, call);
         }
-        // The command may have been CLIENT REPLY, which applies to its own reply. Pushes are always sent.
+        // Check the reply mode only now, because CLIENT REPLY applies to its own reply. Pushes are always sent.
         replies.retain(|reply| self.reply_mode == ReplyMode::On || matches!(reply, Reply::Push(_)));
         self.write_replies(replies, connection).await;
         self.wait_sent(connection).await;

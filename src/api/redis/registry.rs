@@ -465,7 +465,7 @@ impl ClientRegistry {
             arguments: arguments[..kept].iter().map(cut).chain(rest).collect(),
             address: entry.map_or(String::new(), |entry| entry.address.clone()),
             name: entry.map_or(String::new(), |entry| {
-                // The entry outlives the connection, whose account has paid for the name.
+                // Truncate the name: the SLOWLOG entry outlives the connection that is charged for its memory.
                 entry.info.lock().name.chars().take(SLOW_NAME_CHARS_MAX).collect()
             }),
         };

@@ -46,7 +46,7 @@ impl ServerFields {
         fields.add("link-pending-commands", 0);
         fields.add("link-refcount", 1);
         fields.add("last-ping-sent", 0);
-        // Only members that have just replied are listed.
+        // Report 0 as the time since the last reply: only members that have just replied are listed.
         fields.add("last-ok-ping-reply", 0);
         fields.add("last-ping-reply", 0);
         // Sentinel's default.

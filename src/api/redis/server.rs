@@ -212,7 +212,7 @@ impl Session {
             }
             "cat" => catalog::category(arguments.get(2))?,
             "genpass" => password(arguments.get(2))?,
-            // Refused requests are in the member's log instead.
+            // ACL LOG is always empty: refused requests go to the member's log instead.
             "log" if arguments.get(2).is_some_and(|word| is(word, "reset")) => Reply::OK,
             "log" => Reply::Array(Vec::new()),
             _ => Reply::Array(vec![Reply::Status("WHOAMI; users are managed with etcdctl".into())]),

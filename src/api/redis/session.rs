@@ -457,7 +457,7 @@ impl Session {
                 .flat_map(Subscriptions::iter)
                 .for_each(|it| pubsub.unsubscribe(&subscriber, it));
         };
-        // Without a runtime the process is exiting.
+        // Unsubscribe inline if there is no runtime, which means that the process is exiting.
         if is_long && tokio::runtime::Handle::try_current().is_ok() {
             tasks::spawn_blocking(unsubscribe);
         } else {

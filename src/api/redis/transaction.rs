@@ -52,7 +52,7 @@ impl Session {
         }
         if let Some(transaction) = &mut self.transaction {
             transaction.count(&call.arguments);
-            // The commands and the watched keys become one log entry.
+            // Count the watched keys too: they share one log entry with the commands.
             if transaction.bytes + self.watched.bytes > limits::REDIS_REQUEST_BYTES_MAX {
                 transaction.abort();
                 return Reply::Error(Error::new("ERR the transaction is too large"));

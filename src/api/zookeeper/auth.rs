@@ -59,7 +59,7 @@ impl Session {
                 }
                 self.add_id(id)
             }
-            // Every client has the identities of its address and certificate from the start.
+            // Nothing to add: every client has the identities of its address and certificate from the start.
             "ip" => Ok(()),
             "x509" if self.caller.ids.iter().any(|id| id.scheme == "x509") => Ok(()),
             _ => Err(Code::AuthFailed),

@@ -108,7 +108,7 @@ impl Connection {
         self.input.advance(4);
         let frame = self.input.split_to(len).freeze();
         if self.input.is_empty() {
-            // An idle connection holds no memory.
+            // Free the buffer, so that an idle connection holds no memory.
             self.input = BytesMut::new();
         }
         Ok(Some(frame))
@@ -138,7 +138,7 @@ impl Connection {
     /// Reads more input, while sending pending output. Returns false at the end of the connection. Cancel-safe.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
-            // If the socket is not writable, it wakes this task once it is, and sending continues.
+            // Do not wait for the send: the socket wakes this task when it becomes writable, and sending continues.
             let _sent = self.poll_send(context);
             self.poll_receive(context)
         })
@@ -238,7 +238,7 @@ impl Connection {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.input.len() >= 4 + self.frame_bytes_max {
-            // Frames are taken before the next call, so this is only reached while a request is being executed.
+            // Stop reading. This happens only while a request executes: otherwise frames are taken between calls.
             return Poll::Pending;
         }
         let received = self.socket.poll_receive(context, &mut self.input);

@@ -101,7 +101,7 @@ fn new_statistics(connection: &Connection, from: SocketAddr) -> Arc<ConnectionSt
 /// Waits until the member has had no leader for `time`, after which the client should try another member.
 async fn without_leader(api: &ZooKeeperApi, time: Duration) {
     let mut has_leader = api.member.node().watch_has_leader();
-    // A wait fails when the member stops.
+    // Also return if `wait_for` fails, which happens when the member stops.
     while has_leader.wait_for(|has_leader| !has_leader).await.is_ok() {
         let back = has_leader.wait_for(|has_leader| *has_leader);
         if !matches!(tokio::time::timeout(time, back).await, Ok(Ok(_))) {

@@ -134,7 +134,7 @@ impl Session {
         loop {
             self.take_frames(connection)?;
             connection.charge(self.memory_bytes());
-            // While the client does not read, its events stay in their queue, which has a limit.
+            // Send events only while the client keeps reading. Otherwise they stay in their queue, which is bounded.
             if self.frames.is_empty() && connection.unsent() <= OUTPUT_BYTES_MAX {
                 self.send_events(connection)?;
                 tokio::select! {

@@ -511,7 +511,7 @@ fn is_unavailable(status: &Status) -> bool {
     let broken = status.code() == Code::Unknown
         && std::error::Error::source(status)
             .is_some_and(|source| source.is::<tonic::transport::Error>());
-    // The server closed the connection after the TLS handshake, as it does without a client certificate.
+    // Also count a connection closed after the TLS handshake, as happens without a client certificate.
     let closed = status.code() == Code::Cancelled && std::error::Error::source(status).is_some();
     status.code() == Code::Unavailable || broken || closed
 }

@@ -184,7 +184,7 @@ impl Dialer {
     /// Reads a page such as `/metrics`. The caller sets the deadline.
     pub(crate) async fn page(&self, path: &str) -> io::Result<String> {
         let mut socket = self.connect(Some(b"http/1.1")).await?;
-        // A response to HTTP/1.0 is never chunked, and ends with the connection.
+        // Use HTTP/1.0, whose responses are never chunked and end with the connection.
         let host = self.address.authority();
         let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).await?;

@@ -176,7 +176,7 @@ impl<'a> Watcher<'a> {
     async fn take(&mut self, response: WatchResponse) -> Result<Option<WatchResponse>, End> {
         let revision = response.header.map_or(0, |header| header.revision);
         if response.created && response.canceled {
-            // The reason is an error in Go's format, `rpc error: code = … desc = …`.
+            // Extract the description: the reason has Go's error format, `rpc error: code = … desc = …`.
             let refusal = response.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
             if self.needs_login(&Status::unauthenticated(refusal)) {
                 self.lose();
@@ -207,7 +207,7 @@ impl<'a> Watcher<'a> {
     /// Whether a login that failed may succeed later.
     fn is_temporary(&self, error: &Error) -> bool {
         match error {
-            // Logins wait for a leader.
+            // A login waits for a leader, so its timeout is temporary unless the watcher requires a leader.
             Error::Deadline => self.leader == Leader::Optional,
             Error::Connection(error) => self.is_temporary(error),
             Error::Rpc(status) => !self.is_final(status),

@@ -212,7 +212,7 @@ fn parse(mut command: Command, words: &[String]) -> Line {
             continue;
         }
         if word.starts_with('-') && word.len() > 1 {
-            // `--rev=1` and `-wjson` contain their values.
+            // The next word is the flag's value, unless this word includes the value, as `--rev=1` and `-wjson` do.
             let is_bare = !word.contains('=') && (word.starts_with("--") || word.len() == 2);
             flag = flag_with_value(&command, word).filter(|_| is_bare);
         } else if let Some(inner) = command.find_subcommand(word).cloned() {

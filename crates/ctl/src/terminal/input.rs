@@ -18,7 +18,7 @@ pub(crate) fn ask_hidden(prompt: &str, out: &mut dyn Write) -> io::Result<String
     out.flush()?;
     let stdin = io::stdin();
     let answer = read_hidden(&stdin, &mut stdin.lock());
-    // The user's newline was not echoed either.
+    // Print a newline, because the one that the user typed was not echoed.
     out.write_all(b"\n")?;
     out.flush()?;
     let Some(line) = answer? else {
@@ -78,7 +78,7 @@ fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Opt
     let interrupt = shown.special_codes[SpecialCodeIndex::VINTR];
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
-    // The terminal passes on only complete lines, so Ctrl-C has to end the line.
+    // Make Ctrl-C end the line, because the terminal delivers only complete lines.
     hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
     let signals = BlockedSignals::new()?;
     tcsetattr(terminal, OptionalActions::Flush, &hidden)?;
@@ -123,7 +123,7 @@ impl Keys {
         if let Some(before) = &before {
             let mut changed = before.clone();
             changed.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON);
-            // If that fails, keys arrive only after Enter.
+            // Ignore a failure: keys then arrive only after Enter.
             tcsetattr(&stdin, OptionalActions::Now, &changed).ok();
         }
         Keys { before, reading: None, has_ended: false }
@@ -154,7 +154,7 @@ impl Keys {
 impl Drop for Keys {
     fn drop(&mut self) {
         if let Some(before) = &self.before {
-            // A terminal that is gone does not need to be restored.
+            // Ignore errors: a terminal that is gone does not need to be restored.
             tcsetattr(io::stdin(), OptionalActions::Now, before).ok();
         }
     }

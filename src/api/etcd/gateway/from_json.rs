@@ -139,7 +139,7 @@ impl<'j> Reader<'j> {
             encode_key(field.number, WireType::LengthDelimited, out);
             let begin = out.len();
             self.message(inner, out, depth + 1)?;
-            // The length prefix can only be inserted afterwards.
+            // Insert the length prefix now: the length was unknown until the message was encoded.
             let mut length = Vec::with_capacity(5);
             encode_varint((out.len() - begin) as u64, &mut length);
             out.splice(begin..begin, length);

@@ -76,7 +76,7 @@ fn take<'w>(wire: &mut &'w [u8], wire_type: WireType) -> Result<Wire<'w>, Decode
 }
 
 fn malformed() -> DecodeError {
-    // prost has no public constructor for this error.
+    // Provoke the error by decoding empty input: prost has no public constructor for it.
     decode_varint(&mut &[0_u8; 0][..]).expect_err("an empty input is no varint")
 }
 

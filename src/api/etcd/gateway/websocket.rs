@@ -80,7 +80,7 @@ pub(super) fn upgrade<B>(gateway: &Gateway, mut request: Request<B>) -> Response
     if let Some(from) = request.extensions().get::<SocketAddr>() {
         call.extensions_mut().insert(*from);
     }
-    // Browsers differ in the whitespace after the comma.
+    // Trim the token: browsers differ in the whitespace after the comma.
     if let Some((_, token)) = protocol.split_once("Bearer,")
         && let Ok(token) = HeaderValue::from_str(&format!("{BEARER} {}", token.trim()))
     {
@@ -237,7 +237,7 @@ async fn receive(
                 Ok((Opcode::Ping, payload, _)) => pongs.send((Opcode::Pong, payload)).await.is_ok(),
                 Ok((Opcode::Pong, ..)) => true,
                 Ok((Opcode::Close, payload, _)) => {
-                    // Browsers report an error unless their Close frame is echoed. `serve` ends once it is sent.
+                    // Echo the Close frame, or browsers report an error. `serve` ends once the echo is sent.
                     let closed = async {
                         pongs.send((Opcode::Close, payload)).await.ok();
                         std::future::pending::<()>().await
@@ -274,7 +274,7 @@ fn take_frame(
         127 => (rest.first_chunk().map(|length| u64::from_be_bytes(*length)), 8),
         length => (Some(u64::from(length)), 0),
     };
-    // Clients have to mask their frames, so that proxies cannot mistake their contents for HTTP.
+    // Reject reserved bits and unmasked frames. Masking keeps proxies from mistaking the contents for HTTP.
     if first & 0x70 != 0 || second & 0x80 == 0 {
         return Err(ProtocolError);
     }

@@ -44,7 +44,7 @@ pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     if let Some(site) = field(FETCH_SITE) {
         return matches!(site, "same-origin" | "none");
     }
-    // Older browsers do not send `Sec-Fetch-Site`, and newer ones send it only over TLS or to the local machine.
+    // Fall back to `Origin`: older browsers never send `Sec-Fetch-Site`, newer ones only over TLS or to localhost.
     let Some(origin) = field(ORIGIN) else { return true };
     let host = request.uri().authority().map(http::uri::Authority::as_str).or(field(HOST));
     origin.split_once("://").is_some_and(|(_, own)| Some(own) == host)
@@ -194,7 +194,7 @@ mod tests {
         let sent = [basic, ("cookie", "quorate-2b=y.8")];
         let found = call(request(&sent), ClusterId(0x2b), "/console/api".len());
         assert_eq!(found.headers()[AUTHORIZATION], "y.8");
-        // Programs without cookies send their token there.
+        // Programs without cookies send their token in the `Authorization` header.
         let sent = [("authorization", "z.9"), ("cookie", "quorate-2b=")];
         let found = call(request(&sent), ClusterId(0x2b), "/console/api".len());
         assert_eq!(found.headers()[AUTHORIZATION], "z.9");

@@ -290,7 +290,7 @@ fn host(text: &str) -> Result<String, Error> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
     };
-    // A name whose last part is a number is a mistyped IP address.
+    // Also reject a name whose last label is a number: it is a mistyped IP address.
     let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
     if !labels.clone().all(is_label) || labels.next_back().is_none_or(is_number) {
         return invalid();

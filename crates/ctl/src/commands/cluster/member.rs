@@ -256,7 +256,7 @@ async fn replace(
     let id = member.id;
     let header = response.header;
     let members = response.members;
-    // The settings of the new member do not contain the old one.
+    // Omit the old member from the settings that are printed for the new one.
     let members: Vec<Member> = members.into_iter().filter(|member| member.id != old).collect();
     warn_of_local_urls(&members, &member);
     let added = Some((name.unwrap_or_default(), member));

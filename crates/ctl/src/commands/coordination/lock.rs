@@ -56,7 +56,7 @@ pub(crate) async fn lock(
     let (client, format) = client_and_format(flags)?;
     let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
     let candidate = Candidate::new(&client, name, ttl).await.map_err(plain)?;
-    // etcdctl's locks have no value.
+    // Leave the value empty, as etcdctl does, unless --owner is set.
     let value = if args.owner { locks::signature(calendar::now()).into() } else { Bytes::new() };
     let result = hold(&candidate, value, words, &mut printer(format, flags, out)).await;
     let left = candidate.leave().await;

@@ -81,7 +81,7 @@ pub(crate) async fn run(
     }
     let mut has_failed = false;
     loop {
-        // If the directory cannot be read, the attempt fails and is retried.
+        // Ignore an unreadable directory here: the backup attempt then fails and is retried.
         let newest = snapshots(&args.dir).ok().and_then(|mut all| all.pop());
         let age = newest.map(|(written, _)| written.elapsed().unwrap_or_default());
         let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));

@@ -131,8 +131,8 @@ fn parse(line: &str) -> Result<Value, String> {
     if object.contains_key("NewImage") && object.contains_key("Keys") {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
-    // A bare item may itself have an attribute named `Item`. If that is its only attribute, it must be the key, whose
-    // value has no nested objects.
+    // Unwrap `{"Item": …}` only if the inner values are all objects. A bare item may have a single attribute named
+    // `Item` too, but that attribute must then be its key, whose value has no nested objects.
     let is_item =
         |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
     let is_alone = object.len() == 1;

@@ -153,7 +153,7 @@ fn long(
         }
     } else {
         for mut row in rows {
-            // Scripts expect the columns of release 0.2.0, which had no size.
+            // Drop the size column: scripts expect the columns of release 0.2.0.
             row.remove(4);
             writeln!(out, "{}", row.join("\t"))?;
         }

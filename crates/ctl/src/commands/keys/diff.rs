@@ -84,7 +84,7 @@ pub(crate) async fn run(
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
     let mut after = Side::new(&client, prefix, new);
-    // The first page determines the current revision.
+    // Read the first page now, because it determines the current revision.
     after.peek().await?;
     let mut before = Side::new(&client, prefix, old);
     let mut list = Vec::new();
@@ -209,7 +209,7 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
         writeln!(out, "The values are not text: {} before, {new} after", counted(old, "byte"))?;
         return Ok(());
     };
-    // Most values have no final newline. A missing one is mentioned only if the other side has one.
+    // Mention a missing final newline only if the other side has one: most values have none.
     let tells_end =
         !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
     let lines = TextDiff::from_lines(old, new);

@@ -147,7 +147,7 @@ fn parse_request(line: &str) -> Result<RequestOp, Error> {
     let matches = command.try_get_matches_from(words).map_err(invalid)?;
     let operation = match Line::from_arg_matches(&matches).map_err(invalid)?.request {
         LineRequest::Get(args) => Operation::RequestRange(kv::range_request(&args)?),
-        // The value cannot be read from standard input, which contains the lines.
+        // Pass an empty input for the value: standard input holds the lines of the transaction.
         LineRequest::Put(args) => Operation::RequestPut(kv::put_request(&args, &mut io::empty())?),
         LineRequest::Del(args) => Operation::RequestDeleteRange(kv::delete_request(&args)?),
     };
@@ -252,7 +252,7 @@ fn parse_compare(line: &str) -> Result<Compare, Error> {
         "val" | "value" => {
             (CompareTarget::Value, TargetUnion::Value(Bytes::from(parts.value.clone())))
         }
-        // etcdctl 3.7 panics here; lease IDs are hexadecimal everywhere else on the command line.
+        // Parse the lease ID as hexadecimal, as everywhere else on the command line. etcdctl 3.7 panics here.
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
         _ => {
             return Err(Error::InvalidInput(format!(

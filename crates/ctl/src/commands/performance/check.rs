@@ -323,7 +323,7 @@ async fn write(
     let reached: Vec<usize> = reached.map(|session| session.endpoint).collect();
     let mut sessions = Vec::with_capacity(load.clients);
     for number in 0..load.clients {
-        // If no endpoint was reached, connecting again reports the reason.
+        // If no endpoint was reached, connect anyway, to get an error that gives the reason.
         let endpoint = reached.get(number % reached.len().max(1)).copied().unwrap_or(number);
         let session = timeout(flags.command_timeout, client.session_at(endpoint)).await;
         sessions.push(session.unwrap_or(Err(Error::Deadline))?);

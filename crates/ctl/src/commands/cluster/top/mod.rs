@@ -168,7 +168,7 @@ impl<'a> Top<'a> {
         self.members.retain(|id, _| list.members.iter().any(|member| member.id == *id));
         for member in list.members {
             let announced = member.client_ur_ls.first();
-            // A member that has not started yet has no URLs.
+            // Skip a member that has not started yet: it has no URLs.
             let Some(endpoint) = self.endpoints.get(&member.id).or(announced).cloned() else {
                 continue;
             };

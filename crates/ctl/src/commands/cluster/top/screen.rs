@@ -77,7 +77,7 @@ impl Row {
         let status = answer.ok().map(|answer| &answer.status);
         let metrics = answer.ok().map(|answer| &answer.metrics);
         let latency = answer.ok().and_then(|answer| answer.latency);
-        // Without a login there is no list of members, and only `/metrics` has the name.
+        // Fall back to the name in `/metrics`: without a login there is no list of members.
         let name = Some(member.name.clone()).filter(|name| !name.is_empty());
         let name = name.or_else(|| metrics?.name.clone());
         let name = name.unwrap_or_else(|| endpoint.trim_start_matches("http://").to_owned());

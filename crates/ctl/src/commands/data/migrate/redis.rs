@@ -288,7 +288,7 @@ impl Copy {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
                 continue;
             }
-            // Without the permission for MEMORY, the size is unknown.
+            // Count the size as 0 if it is unknown because the user may not run MEMORY.
             let usage = usize::try_from(usage.integer()).unwrap_or(0);
             if bytes + usage > BYTES_MAX {
                 written.extend(self.copy_together(std::mem::take(&mut together)).await?);
@@ -299,7 +299,7 @@ impl Copy {
         }
         written.extend(self.copy_together(together).await?);
         for (key, reason) in self.to.finish().await? {
-            // A key that is not in `written` has already failed for another reason.
+            // Report only keys in `written`: the others have already failed for another reason.
             if written.remove(&key) {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
             }
@@ -445,7 +445,7 @@ fn first_piece(key: &[u8], kind: &str) -> Command {
         "set" => command(&[b"SSCAN", key, b"0", b"COUNT", ELEMENTS]),
         "zset" => command(&[b"ZSCAN", key, b"0", b"COUNT", ELEMENTS]),
         "stream" => command(&[b"XRANGE", key, b"-", b"+", b"COUNT", ELEMENTS]),
-        // Types of modules: the reply is an error, so the key is reported as not copied.
+        // Any other type belongs to a module. GET fails for it, so the key is reported as not copied.
         _ => command(&[b"GET", key]),
     }
 }

@@ -146,7 +146,7 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
         let is_last = endpoints.peek().is_none();
         client.explains = is_last;
         match save_current(&client, path).await {
-            // A local failure, such as a full disk, is the same for all endpoints.
+            // Try the next endpoint, unless the failure is local, such as a full disk, and would recur.
             Err(error) if !is_last && !matches!(error, Error::Io(_)) => {
                 eprintln!("Warning: no backup from {endpoint}: {error}");
             }
@@ -180,7 +180,7 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
         )));
     }
     fs::rename(&part.0, path).map_err(at(path))?;
-    // The parent of a bare file name is the empty path, which cannot be opened.
+    // Use `.` for a bare file name: its parent is the empty path, which cannot be opened.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir)?.sync_all()?;
     Ok(status)
@@ -227,7 +227,7 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
         }
         file.write_all(&part.blob)?;
         progress.inc(part.blob.len() as u64);
-        // The last bytes are the checksum of everything before them.
+        // Keep the last `SUM_BYTES` out of the hash: the stream ends with the checksum of everything before.
         last.extend_from_slice(&part.blob);
         let sure = last.len().saturating_sub(SUM_BYTES);
         sum.update(last.drain(..sure).as_slice());

@@ -56,7 +56,7 @@ impl Plan {
         while let Some(page) = pages.next().await? {
             let keys = page.into_iter().map(|kv| kv.key).filter(|key| !wanted.contains_key(key));
             let found = read_keys(client, &keys.collect::<Vec<_>>()).await?.into_iter().flatten();
-            // Keys with a lease belong to running clients, and are never exported.
+            // Do not prune keys with a lease: they belong to running clients, and are never exported.
             let extra = found.filter(|kv| kv.lease == 0);
             plan.changes.extend(extra.map(|old| Difference { old: Some(old), new: None }));
         }

@@ -24,7 +24,7 @@ impl Changes {
         if is_root && missing <= 0 {
             return Changes { sets_data: !has_data, sets_acl: !has_acl, ..Changes::default() };
         }
-        // The node was deleted and created again since it was copied.
+        // Recreate the copy: the source node was deleted and created again since it was copied.
         if missing < 0 || (missing == 0 && !has_data) {
             return Changes { deletes: true, ..Changes::creation(source) };
         }
@@ -32,7 +32,7 @@ impl Changes {
     }
 
     fn creation(source: &Node) -> Changes {
-        // A version that has wrapped around is negative, and cannot be reached. The copy starts at 0.
+        // If the version has wrapped around to a negative number, it cannot be reached, so the copy starts at 0.
         Changes { creates: true, ..Changes::setting(source.version.into()) }
     }
 

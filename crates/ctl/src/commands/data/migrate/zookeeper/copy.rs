@@ -94,7 +94,7 @@ impl Copy {
             let start = pending.len() - wanted.count();
             let directories = pending.split_off(start).into_iter().map(|(path, _)| path);
             let mut directories: Vec<String> = directories.collect();
-            // A directory that is empty in the source, but not at the target, may be pending twice.
+            // Deduplicate: a directory that is empty in the source, but not at the target, may be pending twice.
             directories.sort_unstable();
             directories.dedup();
             self.directories(&directories, &mut pending).await?;
@@ -191,7 +191,7 @@ impl Copy {
                 }
             };
             self.report.nodes += 1;
-            // Children that the source does not have are found when the node is compared as a directory.
+            // If only the target has children, queue the node as a directory, so that the comparison finds them.
             if target.as_ref().is_some_and(|target| target.has_children) && !source.has_children {
                 pending.push((path.clone(), 0));
             }
@@ -257,7 +257,7 @@ impl Copy {
         for ((path, (source, names)), target) in listed.iter().zip(stats) {
             let Ok(target) = target else { continue };
             let key = (self.from.location.absolute(path), source.czxid);
-            // Servers delete containers that have become empty, so the sequence of an empty one does not matter.
+            // Skip the sequence of an empty container: servers delete containers that have become empty.
             let is_container = self.kinds.get(&key) == Some(&IdleKind::Container);
             let missing = sequence(source) - sequence(&target);
             if missing <= 0 || (is_container && target.num_children == 0) {

@@ -131,7 +131,7 @@ fn node(data: Response<'_>, acl: Response<'_>) -> Result<Node, Code> {
         return Err(Code::MarshallingError);
     };
     acl.sort_unstable();
-    // Without the permission ADMIN, servers hide the hashes of passwords.
+    // Fail if the ACL is incomplete: without the ADMIN permission, servers hide password hashes.
     let is_hidden = |acl: &Acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x");
     if acl.iter().any(is_hidden) {
         return Err(Code::NoAuth);
