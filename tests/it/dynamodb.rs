@@ -80,7 +80,7 @@ impl Workers {
             "ExpressionAttributeNames": {"#owner": "owner"},
             "ExpressionAttributeValues": {":owner": {"S": owner}},
         });
-        // An earlier attempt, whose response was lost, may have released the lock.
+        // Accept a refusal: an earlier attempt, whose response was lost, may have released the lock.
         let released = self.call("DeleteItem", &delete).await;
         released.map_or_else(|error| assert_eq!(error, REFUSED), drop);
     }

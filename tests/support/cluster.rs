@@ -87,7 +87,7 @@ impl Cluster {
             let Some(status) = status(self.members[at].endpoint()).await else { continue };
             let target_id = status.header.expect("a status has a header").member_id;
             let leader = client::channel(self.members[leader].endpoint(), LEADER_TIMEOUT);
-            // A refusal means that another member has become leader.
+            // Ignore a refusal, which means that another member has become leader.
             client::maintenance(leader).move_leader(MoveLeaderRequest { target_id }).await.ok();
         }
     }

@@ -109,7 +109,7 @@ async fn outcome(mut server: Server, signal: Signal) -> Vec<String> {
         return vec!["exit 0".to_owned()];
     }
     let code = status.code().map_or("signal".to_owned(), |code| format!("exit {code}"));
-    // All lines have been read once the pipe is closed.
+    // Wait until the pipe is closed, so that all lines have been read.
     server.until_silent().await;
     vec![code, reason(&server.recent_log())]
 }

@@ -12,7 +12,7 @@ pub(crate) fn skip(reason: &str) {
     let thread = thread::current();
     let test = thread.name().unwrap_or("a test");
     let line = format!("skipped: {test}: {}\n", reason.replace('\n', " "));
-    // The test harness would hide the output of `eprintln!`.
+    // Write to stderr directly, because the test harness would hide the output of `eprintln!`.
     io::stderr().write_all(line.as_bytes()).expect("standard error is open");
     if let Some(path) = env::var_os("QUORATE_REPORT") {
         let report = File::options().create(true).append(true).open(path);

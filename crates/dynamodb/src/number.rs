@@ -110,7 +110,7 @@ impl Number {
     /// # Errors
     /// As [`Number::checked_add`].
     pub(crate) fn checked_sub(self, other: Number) -> Result<Number, NumberError> {
-        // Zero is never negative.
+        // Negate `other`, unless it is zero, which is never negative.
         let is_negative = !other.is_negative && other.digits != 0;
         self.checked_add(Number { is_negative, ..other })
     }
@@ -179,7 +179,7 @@ impl Number {
         for (at, pair) in encoded[..pairs as usize].iter_mut().enumerate().rev() {
             let base: u8 = if at as i32 == pairs - 1 && padding == 1 { 10 } else { 100 };
             let digit;
-            // Most numbers fit into 64 bits, and division is much faster there.
+            // Divide in 64 bits if possible: most numbers fit, and it is much faster.
             (rest, digit) = match u64::try_from(rest) {
                 Ok(short) => ((short / u64::from(base)).into(), short % u64::from(base)),
                 Err(_) => (rest / u128::from(base), (rest % u128::from(base)) as u64),

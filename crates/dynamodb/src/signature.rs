@@ -264,7 +264,7 @@ fn canonical_request(request: &SignedRequest<'_>, signed_headers: &str) -> Resul
                 "The payload must be signed; x-amz-content-sha256 '{hash}' is not supported"
             )));
         }
-        // The client's own hash is not used. If it is wrong, the signature does not match.
+        // Hash the body and ignore the client's hash. If the client signed a wrong one, the signature does not match.
         _ => put_hex(&mut canonical, &Sha256::digest(request.body)),
     }
     Ok(canonical)
@@ -446,7 +446,7 @@ mod tests {
         let headers = with(UNSIGNED);
         let mut encrypted = request(&headers, BODY);
         encrypted.is_encrypted = true;
-        // This one was signed with the hash.
+        // The request was signed with the body's hash, so its signature does not match.
         let error = verify(&encrypted, SECRET, NOW).unwrap_err();
         assert!(error.message.starts_with("The request signature we calculated does not match"));
         // The hash in the header is ignored.

@@ -84,7 +84,7 @@ impl Cell {
             longitude: edge(column, LONGITUDE_MAX),
             latitude: edge(row, LATITUDE_MAX),
         };
-        // ZADD can set scores that are not valid geohashes. Their cells are outside the grid.
+        // Wrap on overflow: ZADD can set scores that are not valid geohashes, whose cells are outside the grid.
         let next = |at: u32| at.wrapping_add(1);
         (corner(self.column, self.row), corner(next(self.column), next(self.row)))
     }
@@ -119,7 +119,7 @@ impl Point {
         let number = Cell::of(self, 90.0, STEPS).number();
         let letter =
             |at: u32| char::from(LETTERS[(number >> (2 * STEPS - 5 * (at + 1)) & 31) as usize]);
-        // The hash has no bits left for the last character.
+        // The last character is always `0`, because the hash has no bits left for it.
         (0..10).map(letter).chain(['0']).collect()
     }
 
@@ -133,7 +133,7 @@ impl Point {
         let there = other.latitude.to_radians();
         let up = sin((there - here) / 2.0);
         let chord = up * up + cos(here) * cos(there) * across * across;
-        // Rounding can give antipodal positions a value just above 1, which has no arc sine.
+        // From level 2 on, clamp to 1: rounding can push antipodal positions just above 1, which has no arc sine.
         let sine_max = if rules >= Rules::Level2 { 1.0 } else { f64::INFINITY };
         2.0 * EARTH_RADIUS_METERS * asin(chord.sqrt().min(sine_max))
     }
@@ -214,7 +214,7 @@ impl Shape {
     fn bounds(self, center: Point) -> (Point, Point) {
         let (across, up) = self.halves();
         let north = (up / EARTH_RADIUS_METERS).to_degrees();
-        // Towards the poles, the same distance spans more degrees of longitude.
+        // Use the edge that is nearer to the pole, where the same distance spans more degrees of longitude.
         let edge = center.latitude + if center.latitude < 0.0 { -north } else { north };
         let east = (across / EARTH_RADIUS_METERS / cos(edge.to_radians())).to_degrees();
         let corner = |side: f64| Point {

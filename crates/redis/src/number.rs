@@ -21,7 +21,7 @@ pub fn integer(text: &[u8]) -> Result<i64, Error> {
 /// Parses a 64-bit floating-point number. Infinity is accepted, NaN is not.
 pub fn float(text: &[u8]) -> Result<f64, Error> {
     let parsed = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    // For a number that is out of range, `strtod` returns infinity, and Redis refuses it.
+    // Accept infinity only if it is spelled out: Redis refuses numbers that overflow to infinity in `strtod`.
     let is_written_out =
         |number: &f64| number.is_finite() || text.iter().any(|byte| matches!(byte, b'i' | b'I'));
     parsed.filter(|number| !number.is_nan()).filter(is_written_out).ok_or(Error::NOT_A_FLOAT)

@@ -144,7 +144,7 @@ impl Split {
 
     /// Adds the reply to a part. After an error or null, the remaining parts are not executed.
     pub fn add(&mut self, mut reply: Reply) {
-        // Drop the recorded part, because SLOWLOG gets the whole command.
+        // Drop the calls recorded for this part, because SLOWLOG gets the whole command.
         reply.take_calls();
         self.bytes += reply.bytes();
         let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);

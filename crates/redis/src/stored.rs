@@ -177,7 +177,7 @@ impl View<'_> {
                 let count = counts.max().map_or(100, i64::unsigned_abs);
                 count.saturating_mul(ELEMENT_BYTES).min(view.entry(&args[1]).map_or(0, memory))
             }
-            // The last command of a script may begin just below the limit, and store as much again.
+            // Double the room: a script's last command may begin just below the limit, and store as much again.
             Growth::Script => {
                 room().saturating_mul(2).saturating_add(self.space.script_limits().memory as u64)
             }

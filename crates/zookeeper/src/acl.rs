@@ -81,7 +81,7 @@ impl Id {
     fn is_valid(&self) -> bool {
         match self.scheme.as_str() {
             "world" => self.id == "anyone",
-            // ZooKeeper splits it with Java's `split`: a user and a hash, separated by the only colon.
+            // A user and a hash, separated by the only colon. ZooKeeper parses the id with Java's `split`.
             "digest" => self.id.matches(':').count() == 1 && !self.id.ends_with(':'),
             "ip" => network(&self.id).is_some(),
             "sasl" => is_principal(&self.id),
@@ -125,7 +125,7 @@ fn prefix(address: IpAddr, bits: u32) -> u128 {
         IpAddr::V4(address) => (u128::from(address.to_bits()), 32),
         IpAddr::V6(address) => (address.to_bits(), 128),
     };
-    // A prefix of 0 bits is always 0, although the shift by all 128 bits overflows.
+    // For a prefix of 0 bits, the shift by all 128 bits overflows, so return 0.
     number.checked_shr(width - bits.min(width)).unwrap_or(0)
 }
 

@@ -108,7 +108,7 @@ impl Jute<'_> for String {
 impl<'a, T: Jute<'a>> Jute<'a> for Vec<T> {
     fn read(from: &mut &'a [u8]) -> Option<Self> {
         let count = usize::try_from(i32::read(from)?).unwrap_or(0);
-        // The count is not trusted: every item takes at least four bytes.
+        // Cap the capacity, because the count is untrusted. Every item takes at least four bytes.
         let mut items = Vec::with_capacity(count.min(from.len() / 4));
         for _ in 0..count {
             items.push(T::read(from)?);

@@ -215,7 +215,7 @@ impl Watches {
             let missed = match tree.read(caller, &Read::Exists { path, watch: false }) {
                 Ok(Response::Stat(stat)) => watch.missed(Some(&stat), request.relative_zxid),
                 Err(Code::NoNode) => watch.missed(None, request.relative_zxid),
-                // The client must not learn what happened to this node.
+                // Report no event: the client must not learn what happened to this node.
                 _ => None,
             };
             match missed {

@@ -173,7 +173,7 @@ impl FaultTest {
                     words()
                 );
                 client.connection.sleep(Duration::from_millis(50)).await;
-                // A member whose disk was full may notice a failed write of its state only now, and exit.
+                // Wait again: a member whose disk was full may notice a failed write of its state only now, and exit.
                 self.fleet.until_ready().await;
             }
         }
@@ -197,7 +197,7 @@ impl FaultTest {
                     );
                     problem = format!("{hashes:?}");
                 }
-                // For example because the revision has been compacted.
+                // Retry after an error, such as a revision that has been compacted.
                 Err(status) => problem = status.to_string(),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -370,7 +370,7 @@ async fn injected_faults_take_effect() {
         assert_eq!(more.expect_err("it is full").kind(), ErrorKind::StorageFull);
     }
     fleet.heal().await;
-    // The members still have to reconnect, and possibly to elect a leader.
+    // Retry, because the members still have to reconnect, and possibly to elect a leader.
     let deadline = clock::now() + RECOVERY_MAX;
     while let (_, Err(status)) = put_at(&fleet.endpoints()[0]).await {
         assert!(clock::now() < deadline, "no recovery: {status}\n{}", fleet.recent_log());
@@ -390,7 +390,7 @@ async fn the_network_breaks(fleet: &mut Fleet) {
     fleet.network().repair(leader);
     for how in [Cut::Silent, Cut::Refused] {
         others.iter().for_each(|&to| fleet.network().cut(leader, to, how));
-        // Requests already in flight may still arrive.
+        // Ignore the first result: requests already in flight may still arrive.
         put_at(&endpoint).await.1.ok();
         put_at(&endpoint).await.1.expect_err("the member is cut off");
         fleet.heal().await;

@@ -76,7 +76,7 @@ async fn serves_without(server: &Server, other: &Server, from: usize) {
     server.signal(Signal::STOP);
     let mut kv = kv(channel(other.endpoint(), TIMEOUT));
     let deadline = clock::now() + TIMEOUT;
-    // Requests in flight to the paused leader are lost.
+    // Retry, because requests in flight to the paused leader are lost.
     while let Err(status) = kv.put(put(format!("k/{from:06}"), "v")).await {
         assert!(clock::now() < deadline, "there is no majority: {status}");
     }

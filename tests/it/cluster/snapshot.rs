@@ -68,7 +68,7 @@ async fn fill(endpoint: &str, seed: u64) {
 fn log_bytes(member: &Server) -> u64 {
     let dir = member.launched().data_dir.join("member/wal");
     let files = std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("list {dir:?}: {error}"));
-    // A segment may be renamed after the directory was listed.
+    // Ignore errors: a segment may be renamed after the directory was listed.
     let sizes = files.filter_map(|file| file.ok()?.metadata().ok());
     sizes.map(|metadata| metadata.len()).sum()
 }

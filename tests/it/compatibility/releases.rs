@@ -198,7 +198,7 @@ async fn members_of_two_releases_exchange_snapshots() {
         stop(&mut cluster.members[away]).await;
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
-        // The member may serve before it has received the snapshot.
+        // Wait for the log line as well: the member may serve before it has received the snapshot.
         assert_same_data(&cluster.endpoints()).await;
         cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
     }
@@ -224,7 +224,7 @@ async fn four_apis_survive_a_rolling_upgrade() {
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
         assert_eq!(ApiClients::new(&cluster.members[away]).await.describe().await, data);
-        // In the fourth step, the leader may still retain the log for this member, to which it has sent a snapshot.
+        // Expect no snapshot in the fourth step: after sending this member one, the leader may retain the log for it.
         if step != 3 {
             cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
         }

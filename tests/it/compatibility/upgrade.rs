@@ -351,7 +351,7 @@ async fn write_more(endpoint: &str, from: usize, count: usize) {
     let mut kv = kv(channel(endpoint, TIMEOUT));
     for number in from..from + count {
         let request = put(format!("more/{}", number % 7), format!("number {number}"));
-        // The leader may just have been killed.
+        // Retry, because the leader may just have been killed.
         while kv.put(request.clone()).await.is_err() {}
     }
 }
@@ -444,7 +444,7 @@ async fn check(name: &str, names: &[&str]) {
             writeln!(on_disk, "{}:\n{}", addresses.name, stored(&copy).await.unwrap()).unwrap();
         }
         let members = start(&all, scratch.path()).await;
-        // The history hashes of the first format change once the cluster reaches feature level 1.
+        // Ignore the history hashes of the first format: they change once the cluster reaches feature level 1.
         let is_first = format.ends_with("format-1");
         let comparable = |text: &str| -> String {
             let lines = text.split_inclusive('\n');

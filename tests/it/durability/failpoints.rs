@@ -380,7 +380,7 @@ mod crashes {
         let endpoints: Vec<String> =
             others.iter().map(|&at| cluster.members[at].endpoint()).collect();
         let deadline = clock::now() + TIMEOUT;
-        // The member that crashes may be one of these.
+        // Stop waiting for a leader if one of these members exits: it may be the one that crashes.
         while !others.iter().any(|&at| cluster.members[at].running().ended().is_some())
             && self::leader(&endpoints).await.is_none()
         {

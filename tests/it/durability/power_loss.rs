@@ -157,7 +157,7 @@ fn damaged(intact: &Image, rng: &mut Rng) -> Option<Image> {
     let (_, closed) = segments.split_last()?;
     let segment = rng.choice(closed)?;
     let bytes = damaged.get_mut(*segment)?.as_mut()?;
-    // A segment is more than half full before the next one begins.
+    // Flip a bit in the first quarter, which holds records: a closed segment is more than half full.
     let at = rng.usize(..bytes.len() / 4);
     bytes[at] ^= 1 << rng.u8(..8);
     Some(damaged)
@@ -340,8 +340,8 @@ fn storage_is_a_prefix_after_power_loss() {
         checkpoint = last_said(&said, "checkpoint").unwrap_or(checkpoint);
         disk.cut(Loss::draw(&mut rng), &mut rng);
     }
-    // On a busy machine, every earlier run may have been killed before the store was open. This run is given enough
-    // time.
+    // Run once more, until a checkpoint: on a busy machine, every earlier run may have been killed before the store was
+    // open.
     let said = run_small_store(&root, 1);
     let last = last_said(&said, "opened");
     assert!(last >= Some(checkpoint), "{last:?} after checkpoint {checkpoint}: {said}");
@@ -435,7 +435,7 @@ fn a_small_program() {
             fs::File::open(&root).unwrap().sync_all().unwrap();
         }
     }
-    // Without an atomic rename, there is a moment at which neither text exists. Here it is the program's last.
+    // Without an atomic rename, there is a moment at which neither text exists. The program ends at that moment.
     if is(Forgets::Rename) {
         let mut file = fs::File::create(root.join("text")).unwrap();
         file.write_all(&small_text(SMALL_TEXTS + 1)).unwrap();

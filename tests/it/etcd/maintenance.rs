@@ -225,7 +225,7 @@ async fn member_above_its_quota_refuses_writes() {
     let refused = loop {
         match kv.put(put(format!("k/{number}"), value())).await {
             Ok(_) => number += 1,
-            // The first refusal can be temporary: the size is measured exactly before the alarm is raised.
+            // Write on until the alarm is logged: a refusal can be temporary while the size is measured exactly.
             Err(status) if server.line("the quota is used up").is_some() => break status,
             Err(_) => {}
         }

@@ -112,7 +112,7 @@ async fn recovery_from_an_exhausted_quota_survives_a_restart() {
     let mut keys = kv(channel(server.endpoint(), DEADLINE));
     let mut operator = maintenance(channel(server.endpoint(), DEADLINE));
     for number in 0..200 {
-        // Writes may be refused for a moment, until the free space is known.
+        // Ignore errors: writes may be refused for a moment, until the free space is known.
         keys.put(next(number % 10)).await.ok();
         let status = operator.status(StatusRequest {}).await.unwrap().into_inner();
         assert!(status.errors.is_empty(), "10 of 24 MB are in use: {:?}", status.errors);

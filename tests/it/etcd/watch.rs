@@ -381,7 +381,7 @@ impl Run {
                 match next.await {
                     Err(_) => watch.request_progress(),
                     Ok(Err(_)) => {
-                        // The member may be down.
+                        // Pause before reconnecting, because the member may be down.
                         tokio::time::sleep(Duration::from_millis(50)).await;
                         break;
                     }

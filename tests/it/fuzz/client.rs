@@ -64,7 +64,7 @@ impl Victim {
         let served = self.runtime.block_on(async {
             kv(channel(endpoint, SERVED_WITHIN)).put(put("honest", "client")).await
         });
-        // A mutated Alarm request may have activated an alarm.
+        // Allow the errors of alarms, because a mutated Alarm request may have activated one.
         let alarms = ["etcdserver: mvcc: database space exceeded", "etcdserver: corrupt cluster"];
         if let Err(status) = served {
             assert!(alarms.contains(&status.message()), "an honest client is refused: {status}");

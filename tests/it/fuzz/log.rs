@@ -238,7 +238,7 @@ fn fuzz_log(target: &str, test: &str, pristine: &Files) {
                 .is_some_and(|digits| digits.len() == 16 && u64::from_str_radix(digits, 16).is_ok())
         });
         if no_segment {
-            // This looks like the directory of a new member; a separate check detects that it is not.
+            // Expect an empty log, as for a new member. A separate check detects that the member is not new.
             return assert_eq!(found, Held::default());
         }
         let at = held.iter().rposition(|held| *held == found);

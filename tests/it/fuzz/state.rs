@@ -200,7 +200,7 @@ fn apply_all(state: &mut State<Memory>, log: &Log) -> Result<String, String> {
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
         let applied = state.apply(at, proposal.time_unix_ms, commands);
         let mut applied = applied.map_err(|error| error.to_string())?;
-        // `prev_kv` is set only if the previous pair was in memory, which depends on the cache.
+        // Clear `prev_kv`: it is set only if the previous pair was in memory, which depends on the cache.
         applied
             .iter_mut()
             .for_each(|one| one.events.iter_mut().for_each(|event| event.prev_kv = None));

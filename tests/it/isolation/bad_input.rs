@@ -96,7 +96,7 @@ fn open_call() -> Vec<u8> {
 /// Sends `bytes` and waits until the member closes the connection.
 async fn assert_dropped(server: &Server, what: &str, bytes: &[u8]) {
     let mut stream = connect(server).await;
-    // The member may close the connection before it has read everything.
+    // Ignore errors: the member may close the connection before it has read everything.
     stream.write_all(bytes).await.ok();
     let mut answer = Vec::new();
     let closed = tokio::time::timeout(DROPPED_WITHIN, stream.read_to_end(&mut answer)).await;

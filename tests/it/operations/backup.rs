@@ -280,7 +280,7 @@ async fn backups_are_current() {
     };
     let endpoints = cluster.endpoints();
     cluster.members[0].kill().await;
-    // An election may take longer than the client waits.
+    // Wait for a leader first: an election may take longer than the client waits.
     cluster.leader().await;
     let saved = run(&endpoints);
     assert!(saved.status.success(), "{saved:?}");

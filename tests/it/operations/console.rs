@@ -58,7 +58,7 @@ async fn page_has_a_strict_policy_and_is_cached() {
 
     let (head, _) = http_request(at, "GET", "/console", "").await;
     assert_eq!(field(&head, "location"), "/console/");
-    // Some clients match this text.
+    // The text of a 404 must not change, because some clients match it.
     assert_eq!(http_get(at, "/").await, "404 page not found\n");
     assert_eq!(http_get(at, "/console/other").await, "404 page not found\n");
 }

@@ -293,7 +293,7 @@ fn top_shows_the_state_of_members() {
 #[ignore = "slow: .ci/run runs it"]
 fn checks_measure_performance_and_delete_their_keys() {
     let ctl = Ctl::start();
-    // Whether the check passes depends on the load of this machine.
+    // Ignore the exit status: whether the check passes depends on the load of this machine.
     let perf = ["check", "perf", "--duration=1s", "--auto-compact"];
     // An endpoint that cannot be reached does not matter.
     let endpoints = format!("--endpoints=unix:///missing.sock,{}", ctl.server.endpoint());

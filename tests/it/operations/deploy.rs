@@ -74,7 +74,7 @@ async fn rules_and_dashboards_use_existing_metrics() {
     let is_for_people = |line: &str| line.starts_with('#') || line.contains("summary:");
     let rules: Vec<&str> = rules.lines().filter(|line| !is_for_people(line)).collect();
     let mut asked = metrics_in(&(expressions.join("\n") + &rules.join("\n")));
-    // The first two need TLS, the third is written by `quoratectl backup run`.
+    // Do not expect these metrics: the first two need TLS, and `quoratectl backup run` writes the third.
     for name in [
         "quorate_certificate_seconds_left",
         "quorate_certificate_reload_failures_total",
@@ -82,7 +82,7 @@ async fn rules_and_dashboards_use_existing_metrics() {
     ] {
         assert!(asked.remove(name), "{name}");
     }
-    // A newly elected leader has not yet received responses from the other members.
+    // Poll, because a newly elected leader has not yet received responses from the other members.
     let deadline = clock::now() + TIMEOUT;
     let missing = loop {
         let served = http_get(leader, "/metrics").await;
@@ -356,7 +356,7 @@ fn systemd_accepts_the_unit() {
     let verified =
         output(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit)).stderr;
     let output = String::from_utf8(verified).unwrap();
-    // The output also covers the other units of this machine.
+    // Keep only the lines about our unit: the output also covers the other units of this machine.
     let ours: Vec<&str> = output.lines().filter(|line| line.contains("quorate.service")).collect();
     assert_eq!(ours, [""; 0]);
 }

@@ -147,7 +147,7 @@ async fn migrate_znodes(source: String, is_raised: bool) {
         client.call(zookeeper::set_data("/queue/b", data)).await.unwrap();
     }
     if is_raised {
-        // Creating the nodes one by one would take minutes.
+        // Raise the counters directly, because creating the nodes one by one would take minutes.
         let raise = Write::RaiseCounters { path: "/queue", version: 5_000_000, creates: 9_000_000 };
         client.call(Request::Write(raise)).await.unwrap();
     }

@@ -144,7 +144,7 @@ fn members_and_clients_use_the_certificates_of_cert_init() {
     let short = ["--command-timeout=5s", "get", "a"];
     let (_, error) = ctl(first.trim_start_matches("https://"), &short);
     assert!(error.contains("uses TLS: use https://"), "{error}");
-    // The connection may break before the alert arrives that names the missing client certificate.
+    // Repeat, because the connection may break before the TLS alert about the missing client certificate arrives.
     for _ in 0..10 {
         let (put, error) = ctl(first, &[&tls[..2], &["put", "a", "b"]].concat());
         assert!(

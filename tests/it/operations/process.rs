@@ -41,7 +41,7 @@ async fn signals_cause_a_graceful_shutdown_or_are_ignored() {
         server.signal(signal);
     }
     kv(channel(server.endpoint(), DEADLINE)).put(put("k", "v")).await.expect("it goes on");
-    // Under `nohup` the member ignores this signal as well.
+    // Stop the member with SIGHUP, or with SIGTERM under `nohup`, where it ignores SIGHUP as well.
     let (signal, name) =
         if ignores_hang_up() { (Signal::TERM, "SIGTERM") } else { (Signal::HUP, "SIGHUP") };
     server.signal(signal);

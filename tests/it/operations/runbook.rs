@@ -74,7 +74,7 @@ impl Lab {
                 fs::create_dir_all(dir.path().join(machine).join(folder)).unwrap();
             }
         }
-        // As Debian's etcd package does.
+        // Give etcd's data directory to its user, as Debian's etcd package does.
         if geteuid().is_root() {
             let id = USERS[1].1.parse().ok();
             for machine in MACHINES {
@@ -111,7 +111,7 @@ impl Lab {
     /// `code`, adapted to run on `machine`, or on the operator's machine.
     fn adapt(&self, code: &str, machine: Option<&str>) -> String {
         let dir = self.dir.path().display();
-        // All simulated machines share one loopback interface.
+        // Drop the URLs with 127.0.0.1, because all simulated machines share one loopback interface.
         let code =
             code.replace(",http://127.0.0.1:2379", "").replace(",https://127.0.0.1:2379", "");
         let mut code = code.replace("10.0.0.", &self.net);

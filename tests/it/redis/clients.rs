@@ -252,7 +252,7 @@ async fn reads_count_unless_a_client_does_not_touch(member: &Server) {
     assert!(
         client.call("object idletime used").await.starts_with("-ERR An LFU maxmemory policy is")
     );
-    // Reads are counted shortly after the policy was set.
+    // Poll, because counting reads begins only shortly after the policy is set.
     let deadline = clock::now() + TIMEOUT;
     while client.call("object freq used").await != ":6" {
         assert!(clock::now() < deadline, "reads are counted");
@@ -450,7 +450,7 @@ async fn clients_of_sentinel_find_a_live_member() {
     let mut client = Redis::to(&cluster.members[other]).await;
     let mut listener = Redis::to(&cluster.members[third]).await;
     assert_eq!(listener.call("subscribe +switch-master").await, "subscribe +switch-master :1");
-    // On a busy machine a member may respond too late to be reported or counted.
+    // Retry: on a busy machine a member may respond too late to be reported or counted.
     let deadline = clock::now() + TIMEOUT;
     let mut at_third = Redis::to(&cluster.members[third]).await;
     while master(&mut client).await != old || master(&mut at_third).await != old {

@@ -122,7 +122,7 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
     assert_eq!(one.call("exists key").await, ":0");
 
     assert_eq!(one.call("subscribe news").await, "subscribe news :1");
-    // A member that does not respond within a second misses a message, as may happen on a busy machine.
+    // Retry: a member misses a message if it does not respond within a second, as may happen on a busy machine.
     while third.call("publish news hello").await != ":1" {
         assert!(clock::now() < deadline, "members reach each other");
     }

@@ -328,7 +328,7 @@ impl<'w> Nemesis<'w> {
         self.heal().await;
         self.hosts[victim].crash(Crash::Kill).await;
         if self.wait_for(|hosts| hosts.iter().any(|host| host.leads())).await {
-            // A new leader knows the commit index only after it has committed an entry of its own term.
+            // Wait, because a new leader knows the commit index only after it has committed an entry of its own term.
             tokio::time::sleep(self.world.plan.election_timeout).await;
             self.hosts[victim].allow_error(DAMAGED);
             change(&self.hosts[victim]);
@@ -370,7 +370,7 @@ impl<'w> Nemesis<'w> {
     }
 
     async fn lose_segment(&mut self, victim: usize) {
-        // The first log format cannot detect a missing segment, and the second one can only after its next record.
+        // Require `.newest`: log format 1 cannot detect a missing segment, and format 2 only after its next record.
         let disk = self.hosts[victim].disk();
         let has_note = disk.files().keys().any(|name| name.ends_with(".newest"));
         if !has_note || !self.may_damage(victim) {
@@ -456,7 +456,7 @@ impl<'w> Nemesis<'w> {
                 && let Some(outcome) = self.hosts[contact].change_members(change.clone()).await
             {
                 self.world.log.record("operator", format_args!("{change:?}: {outcome:?}"));
-                // An earlier attempt with an unknown outcome may have succeeded.
+                // `NotFound` counts as success: an earlier attempt with an unknown outcome may have removed the member.
                 let is_gone = matches!(change, Change::Remove(_))
                     && matches!(outcome, Err(Error::Members(ChangeRefusal::NotFound)));
                 if outcome.is_ok() || is_gone {

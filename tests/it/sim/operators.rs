@@ -241,7 +241,7 @@ impl<'w> Operators<'w> {
                 return Some(format!("{} starts", host.name()));
             }
             if self.is_removed(host) {
-                // A member that lists only removed members cannot learn that it was removed itself.
+                // Retire a member that lists only removed members: it cannot learn that it was removed itself.
                 let known = host.with(|member, _| member.members()).unwrap_or_default();
                 if !known.iter().any(|it| ids.contains(&it.id)) {
                     host.crash(Crash::Kill).await;
@@ -272,7 +272,7 @@ impl<'w> Operators<'w> {
             }
         }
         let voters = leader.with(|member, log| {
-            // The log may have been purged since the last change.
+            // Read the membership from the state, because the log may have been purged since the last change.
             let applied = decode_stored_membership(member.state().membership()).ok()?;
             (!is_joint(log)).then(|| applied.voter_ids().count())
         });

@@ -135,7 +135,7 @@ impl Plan {
             restoration,
         };
         if operators || restoration {
-            // A disk that an operator treats as the last intact copy must be intact.
+            // Turn these faults off: a disk that an operator treats as the last intact copy must be intact.
             faults.bad_disks = false;
             faults.restored_disks = false;
             faults.releases = false;
@@ -174,7 +174,7 @@ impl Plan {
             zookeeper: if faults.releases { 0 } else { zookeeper },
             call_timeout: Duration::from_millis(rng.u64(1_000..8_000)),
         };
-        // The other members must be able to reach the restored first member as soon as it listens.
+        // Use a healthy link for a restoration: the others must reach the restored first member as soon as it listens.
         if restoration { Plan { link: healthy_link(seed), ..plan } } else { plan }
     }
 }

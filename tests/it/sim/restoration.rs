@@ -43,8 +43,8 @@ impl<'w> Restoration<'w> {
         }
         self.hosts.iter().for_each(|host| host.allow_error(NOT_ADDED));
         sleep(self.world.plan.election_timeout * 2).await;
-        // If the machine was killed during its first start, the disk may be empty. Nothing would distinguish that copy
-        // from the disk of a new cluster.
+        // Wait until the disk is claimed before copying it. After a kill during the first start, it may be empty, and
+        // the copy would look like the disk of a new cluster.
         let is_claimed = async {
             while !self.hosts[0].copy().is_claimed() {
                 sleep(self.world.plan.heartbeat_interval).await;
@@ -102,7 +102,7 @@ impl<'w> Restoration<'w> {
         let add = AddMember { peer_urls: peer_urls(at), is_learner: false, replaces };
         while self.hosts[at].is_lost() {
             let contact = self.hosts.iter().find(|host| host.leads());
-            // An earlier attempt with an unknown outcome may have succeeded.
+            // Check the member list, because an earlier attempt with an unknown outcome may have succeeded.
             let is_listed = |host: &Arc<Host>| {
                 let listed = host.with(|member, _| member.members()).unwrap_or_default();
                 listed.iter().any(|it| it.id != replaces && it.peer_ur_ls == add.peer_urls)

@@ -220,7 +220,7 @@ async fn check_log(checks: &Checks, member: usize, mut log: LogStore, seen: &mut
     let from = log.first_index().unwrap_or(0).max(seen.min(&mut last.clone()).saturating_sub(20));
     let entries = log.try_get_log_entries(from..=last).now_or_never();
     *seen = last;
-    // Old entries are read by a blocking task, which is not awaited here.
+    // Skip the check if the read is not ready: old entries are read by a blocking task, which is not awaited here.
     let Some(Ok(entries)) = entries else { return };
     let entries = entries.iter().map(|entry| LoggedEntry {
         index: entry.log_id.index,
@@ -310,7 +310,7 @@ fn same_data<'h>(world: &World, hosts: impl Iterator<Item = &'h Arc<Host>>) {
 
 /// The data that must be equal on all members, each with its rule.
 fn data(host: &Host) -> [(&'static str, String); 5] {
-    // As etcd's HashKV does it.
+    // Hash the keys as etcd's HashKV does.
     let hash = host.with(|member, _| {
         let state = member.state();
         let mut job = quorate::state::HashJob::new(&state, 0).ok()?;

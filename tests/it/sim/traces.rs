@@ -172,7 +172,7 @@ fn description(
             }
         }
         ("PreVote" | "Vote" | "InstallSnapshot", _) => return recovery(name, is_request, message),
-        // Members without a leader keep asking whether they were removed.
+        // Leave these out: members without a leader keep asking whether they were removed.
         ("Standing", _) => return None,
         ("Range", false) => {
             let revision = RangeResponse::decode(message).ok()?.header?.revision;
@@ -262,7 +262,7 @@ async fn record(
 ) -> String {
     let leader = cluster.leader(0..3).await;
     let members = [leader, (leader + 1) % 3, (leader + 2) % 3];
-    // Startup activity is over by then.
+    // Wait until startup activity is over.
     sleep(Duration::from_secs(10)).await;
     prepare(&members).await;
     let applied = |member: &quorate::member::Member| member.state().applied();
@@ -272,7 +272,7 @@ async fn record(
     let trace = Trace { text: String::new(), names, before, sent: BTreeMap::new() };
     TRACE.set(Some(trace));
     scenario(&members).await;
-    // By then the followers know that the last entry is committed.
+    // Wait until the followers know that the last entry is committed.
     sleep(Duration::from_millis(300)).await;
     TRACE.take().expect("it is only taken here").text
 }
@@ -358,7 +358,7 @@ async fn trace_of_a_snapshot(cluster: &SimCluster) -> String {
     let prepare = async |[leader, lagging, other]: &[usize; 3]| {
         [leader, other].into_iter().for_each(|at| cluster.block(*lagging, *at, true));
         cluster.put(*leader, 200, 10).await;
-        // The log is purged periodically.
+        // Wait for the periodic purge of the log.
         sleep(Duration::from_secs(60)).await;
     };
     let scenario = async |[leader, lagging, _]: &[usize; 3]| {
@@ -386,7 +386,7 @@ async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
         machine.start().await;
         sleep(Duration::from_secs(10)).await;
     };
-    // A member that lacks only a few entries may vote at once.
+    // Write 100 entries first, because a member that lacks only a few may vote at once.
     record(cluster, async |[leader, ..]| _ = cluster.put(*leader, 100, 10).await, scenario).await
 }
 

@@ -620,7 +620,7 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     }
     finish_compaction(&mut one);
     finish_compaction(&mut two);
-    // Lease renewals may be stored in different places; a snapshot stores them with their leases.
+    // Compare snapshots, which store renewals with their leases: the states may store them in different places.
     let [copy_of_one, copy_of_two] =
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
     assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());

@@ -46,7 +46,7 @@ pub(crate) fn check_history(history: &History) -> Verdict {
             Taken::Nothing => {}
             Taken::Txn(txn) => txns.push(txn),
             Taken::Doubtful(txn) => {
-                // A write of unknown outcome that was never observed may not have happened.
+                // Keep a write of unknown outcome only if it was observed. Otherwise it may not have happened.
                 let seen = |(key, list): &(&Bytes, &[u8])| observed.contains(&(*key, last(list)));
                 if txn.writes.iter().any(seen) {
                     txns.push(txn);
@@ -198,7 +198,7 @@ fn observed(history: &History) -> HashSet<(&Bytes, &[u8])> {
     for (key, list) in &longest {
         observed.extend(groups(list).map(|group| (*key, group)));
     }
-    // Nearly all lists are prefixes of the longest one, whose groups were added above.
+    // Skip prefixes of the longest list, which nearly all lists are: their groups were added above.
     for (key, list) in lists {
         if !longest[key].starts_with(list) {
             observed.extend(groups(list).map(|group| (key, group)));

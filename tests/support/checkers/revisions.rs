@@ -331,7 +331,7 @@ impl<'h, 't> Search<'h, 't> {
             self.check_revokes(&store, revision);
         }
         self.assign_writers();
-        // `Timeline::of` reports revisions that no watcher of all keys received as undecided.
+        // Skip revisions that no watcher of all keys received: `Timeline::of` reports them as undecided.
         let last = self.timeline.last();
         for (revision, calls) in std::mem::take(&mut self.claims) {
             if revision <= last {

@@ -151,7 +151,7 @@ impl Checker<'_> {
             inside(parts(event).0, &request.key, &request.range_end)
                 && !request.filters.contains(&event.r#type)
         };
-        // `Timeline::of` reports revisions that no watcher of all keys received as undecided.
+        // Skip revisions that no watcher of all keys received: `Timeline::of` reports them as undecided.
         let known = *span.start()..=(*span.end()).min(self.timeline.last());
         let happened: Vec<&Event> = match known.is_empty() {
             true => Vec::new(),

@@ -380,7 +380,7 @@ impl<'a> Session<'a> {
         if self.leases {
             for id in self.scope.all_leases() {
                 let body = LeaseRevokeRequest { id }.encode_to_vec().into();
-                // Most of these leases are gone, or were never granted.
+                // Ignore errors: most of these leases are gone, or were never granted.
                 let answer = self.client.call("/etcdserverpb.Lease/LeaseRevoke", body, &[]).await;
                 drop::<Result<_, Status>>(answer);
             }

@@ -175,7 +175,7 @@ impl Fleet {
         if !member.is_down {
             return;
         }
-        // The process may be paused and about to terminate.
+        // Resume the process and wait for its exit: it may be paused and about to terminate.
         if member.server.ended().is_none() {
             member.server.signal(Signal::CONT);
             let deadline = clock::now() + STOP_TIMEOUT;

@@ -80,7 +80,7 @@ fn sweep_namespaces() {
         if !is_orphan(name) {
             continue;
         }
-        // Only members that such a run left behind can be in its namespace.
+        // Kill all processes in the namespace: they can only be members that the orphaned run left behind.
         for pid in run(&["ip", "netns", "pids", name]).unwrap_or_default().lines() {
             if let Some(pid) = pid.parse().ok().and_then(Pid::from_raw) {
                 kill_process(pid, Signal::KILL).ok();
@@ -134,6 +134,6 @@ fn is_gone(process: &str) -> bool {
     let Ok(stat) = fs::read_to_string(Path::new("/proc").join(process).join("stat")) else {
         return true;
     };
-    // The process name before the state may contain anything but a newline.
+    // Find the state after the last `)`: the process name before it may contain anything but a newline.
     stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with(['Z', 'X']))
 }

@@ -285,7 +285,7 @@ impl Disk {
             }
         }
         for (path, content) in &found {
-            // The creation of a file is recorded after it happened.
+            // Allow an unknown empty file: the creation of a file is recorded only after it happened.
             let is_empty = content.as_ref().is_some_and(Vec::is_empty);
             let is_known = expected.contains_key(path) || is_last(path) || is_empty;
             assert!(is_known, "the layer has missed the making of {path:?}");

@@ -206,7 +206,7 @@ impl Churn {
                     if number.is_multiple_of(5) {
                         let physical = rng.bool();
                         let compact = CompactionRequest { revision: at_revision - 2, physical };
-                        // Another client may have compacted further, or no member may respond.
+                        // Ignore errors: another client may have compacted further, or no member may respond.
                         members[at].compact(compact).await.ok();
                     }
                 }

@@ -130,7 +130,7 @@ fn layer() -> &'static Path {
     LAYER.get_or_init(|| {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let path = dir.join("file_layer.so");
-        // Another test process may be building it, too.
+        // Build under a name of our own, because another test process may be building the library, too.
         let unfinished = dir.join(format!("file_layer.{}.so", std::process::id()));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/power_loss/file_layer.c");
         let mut compiler = Command::new("cc");

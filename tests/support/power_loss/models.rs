@@ -95,7 +95,7 @@ impl ModelChurn {
 
     async fn write_items(&self, address: &str) -> Option<()> {
         let mut client = DynamoDb::at(address);
-        // It is refused if the table exists.
+        // Ignore the response: the request is refused if the table exists.
         client
             .send("CreateTable", dynamodb::table("items").to_string().as_bytes(), "")
             .await

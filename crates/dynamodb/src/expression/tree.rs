@@ -244,7 +244,7 @@ impl Update {
 
     /// Whether applying the update twice may differ from applying it once.
     pub(crate) fn accumulates(&self) -> bool {
-        // Applied again, the update would append another element, or remove the element that followed the removed one.
+        // Paths to list elements count: a repeat would append another element, or remove the one after the removed one.
         let is_element = |path: &Path| matches!(path.steps.last(), Some(Step::Index(_)));
         let is_counter = |value: &Value| matches!(value.view().kind, Kind::N | Kind::L);
         self.adds.iter().any(|(_, value)| is_counter(value))

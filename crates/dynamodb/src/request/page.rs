@@ -119,7 +119,7 @@ impl Search {
         if let Some(key) = last {
             page.range.resume(key, self.is_forward);
         }
-        // Only a Query on the table itself can tell that its range has ended.
+        // Assume that more items follow, except in a Query on the table itself: only there is the range's end known.
         let is_open = self.keys.is_none() || source.index.is_some();
         page.goes_on = is_open || !source.has_single_items() && page.range.bounds().is_some();
     }

@@ -94,7 +94,7 @@ impl Search {
             filter.visit_paths(&mut |_| paths += 1);
             (paths, filter.operand_count())
         });
-        // `AttributesToGet` can have more than 100,000 names, which are looked up in each item.
+        // Count the projected paths too: each is looked up in each item, and `AttributesToGet` can have over 100,000.
         filter_size.1 += selection.paths.len();
         Ok(Search {
             table,

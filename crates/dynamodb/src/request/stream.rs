@@ -76,7 +76,7 @@ impl StreamQuestion {
     pub(crate) fn describe(mut fields: Fields<'_>) -> Result<StreamQuestion, Error> {
         let arn = stream_arn_field(&mut fields)?;
         fields.number("Limit", 1)?;
-        // Both parameters ask for later shards, and there is only one.
+        // Return no shard if either parameter is set: both ask for later shards, and a stream has only one.
         let others = ["ExclusiveStartShardId", "ShardFilter"];
         let skips_shard = others.iter().any(|name| fields.get(name).is_some());
         fields.check()?;

@@ -237,7 +237,7 @@ impl Tables {
         if let Some(index) = &update.added {
             let rule = Rule::Secondary(index.clone());
             table.indexes.push(Index::new(rule, &table.definition.keys));
-            // A small table is covered completely by this first step.
+            // Run the first step of building the index now, which is enough for a small table.
             table.cover_some(step_bytes);
         }
         update_warm(table, update);
@@ -363,7 +363,7 @@ impl Tables {
         /// For changes in streams, the delay makes steps rarer and larger.
         const IDLE_MS: u64 = 60_000;
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
-        // Each step also frees some memory of removed indexes.
+        // Garbage counts as work, because each step also frees some memory of removed indexes.
         !self.garbage.is_empty()
             || self.tables.values().any(|table| table.has_work(overdue_ms))
             || self.transactions.has_old(overdue_ms)

@@ -198,7 +198,7 @@ const WORK: u8 = 9;
 const SET_ACCESS_KEY: u8 = 10;
 const REMOVE_ACCESS_KEY: u8 = 11;
 const BATCH: u8 = 12;
-// 13 starts an envelope.
+// 13 is taken: it is the first byte of an envelope.
 const DROP_STREAMS: u8 = 14;
 
 const PUT: u8 = 1;

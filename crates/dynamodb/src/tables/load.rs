@@ -167,7 +167,7 @@ impl Table {
         let keys = &self.definition.keys;
         let mut entries: Vec<Vec<Key>> =
             self.indexes.iter().map(|_| Vec::with_capacity(current.len())).collect();
-        // Rows are visited in the order of their allocation. In sorted order, each would miss the CPU cache.
+        // Visit rows in the order of their allocation. In sorted order, each would miss the CPU cache.
         for (row, _) in rows.iter().zip(is_current).filter(|(_, is_current)| *is_current) {
             let item = row.item(keys);
             self.size += item.size() as u64;

@@ -21,7 +21,7 @@ impl Tables {
     /// # Errors
     /// When the command is refused. All members return the same error, and no table has changed.
     pub fn apply(&mut self, command: &Command) -> Result<Outcome, Error> {
-        // Release 0.3.0 limits a step only by the number of its items.
+        // Without an envelope, set no byte limit: release 0.3.0 limits a step only by the number of its items.
         let Some(envelope) = command.envelope else { return self.execute(command, usize::MAX) };
         self.writer.skip_to(first_slot_at(envelope.unix_ms));
         let before = self.stream_bytes;

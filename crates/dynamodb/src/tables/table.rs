@@ -87,7 +87,7 @@ impl Table {
     pub(crate) fn memory(&self) -> usize {
         let indexes: usize = self.indexes.iter().map(|index| index.memory).sum();
         let streams: usize = self.streams.iter().map(Stream::memory).sum();
-        // The record of the table contains its definition, such as tags and the names that indexes project.
+        // Count the table's record too: it contains the definition, such as tags and the names that indexes project.
         self.stored.1 as usize + self.items_memory + indexes + streams
     }
 

@@ -81,7 +81,7 @@ fn a_stream_has_the_images_of_its_view() {
         let one = json!({"pk": "a", "n": 1});
         let two = json!({"pk": "a", "n": 2});
         put(&mut cluster, one.clone());
-        // Nothing changes.
+        // The next two writes change nothing.
         put(&mut cluster, one.clone());
         delete(&mut cluster, "b");
         put(&mut cluster, two.clone());
@@ -263,7 +263,7 @@ fn disabled_streams_and_those_of_deleted_tables_stay_readable_for_a_day() {
     assert_eq!(arns(&cluster.call("ListStreams", json!({})).unwrap()), [third]);
     let refusal = cluster.refuse("DescribeStream", json!({"StreamArn": first}));
     assert_eq!(refusal.0, ErrorKind::ResourceNotFound);
-    // The new table.
+    // Only the record of the new table is left.
     assert_eq!(cluster.leader.records.len(), 1);
 }
 

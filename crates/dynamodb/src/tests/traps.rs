@@ -454,7 +454,7 @@ fn verifying_signatures_takes_the_secret_itself() {
     let key = |secret: &str| AccessKey { user: "user".to_owned(), secret: secret.to_owned() };
     let set = |id: &str, secret| Command::set_access_key(id.to_owned(), key(secret));
     assert!(cluster.log(&[set("one", "1"), set("two", "2")]).iter().all(Result::is_ok));
-    // Two for each user, so that they can be rotated.
+    // A third key is refused. Each user may have two, so that keys can be rotated.
     let third = cluster.log(&[set("three", "3")]).remove(0).unwrap_err();
     assert_eq!(third.kind, ErrorKind::LimitExceeded);
     cluster.log(&[
@@ -484,7 +484,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(count(&mut cluster, Some(("two", "attempt=2; max=4"))), "2");
     assert_eq!(count(&mut cluster, Some(("three", "0/0/500"))), "3");
     let entries = cluster.entries;
-    // The response is that of the other attempt, so two clients never get the same number.
+    // A repeated attempt gets the response of the one that was executed, so two clients never get the same number.
     assert_eq!(count(&mut cluster, Some(("one", "attempt=2; max=4"))), "1");
     assert_eq!(count(&mut cluster, Some(("two", "attempt=1; max=4"))), "2");
     assert_eq!(count(&mut cluster, Some(("three", "1/100/500"))), "3");

@@ -57,7 +57,7 @@ impl Until<'_> {
         let given = given.and_then(|amount| amount.checked_mul(factor));
         let at = match is_relative {
             true => given.and_then(|given| given.checked_add(work.now_ms().cast_signed())),
-            // 0 would mean no expiry.
+            // Clamp to 1, because 0 would mean no expiry.
             false => given.map(|given| work.space.clock_of(given).max(1)),
         };
         at.map(i64::cast_unsigned).ok_or_else(|| invalid_expire(command))

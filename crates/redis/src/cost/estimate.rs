@@ -80,7 +80,7 @@ pub(super) enum Unit {
 pub(super) const UNITS: &[(Unit, &str)] = &[
     (Unit::Script, "eval evalsha eval_ro evalsha_ro"),
     (Unit::Key(100), "keys"),
-    // The keys are freed on another thread.
+    // Cheap per key, because the keys are freed on another thread.
     (Unit::Key(3), "flushdb flushall"),
     (Unit::Payload, "restore"),
     (Unit::CopiedKibiByte(3000), "append setrange setbit bitfield"),

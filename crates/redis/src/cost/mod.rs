@@ -167,7 +167,7 @@ mod tests {
             let least = if line.starts_with("keys") { 50 } else { 700 };
             assert!(steps(line) >= least, "{line}: {}", steps(line));
         }
-        // Only patterns make it slower.
+        // Of SORT's options, only BY and GET patterns add steps.
         assert_eq!(steps("sort list alpha desc limit 0 2"), steps("sort list"));
         assert_eq!(steps("sort list by a_* get b_* desc"), 2 * steps("sort list"));
         for line in [

@@ -59,7 +59,7 @@ impl Part for f64 {
         let (bytes, rest) = from.split_first_chunk::<8>()?;
         *from = rest;
         let number = f64::from_be_bytes(*bytes);
-        // In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance. It now stores 0 instead.
+        // Read NaN as 0. In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance; it now stores 0.
         Some(if number.is_nan() { 0.0 } else { number })
     }
 
@@ -297,7 +297,7 @@ impl<V: Part> Dict<V> {
             dict.form = Form::Small(row);
             return Some(dict);
         }
-        // Records with higher numbers than the last bucket mark deleted buckets.
+        // Skip records with higher numbers than the last bucket: they mark deleted buckets.
         let parts = || parts.iter().filter(|(number, ..)| *number < buckets as u64);
         let mut table = (parts().count() == buckets).then(|| Table::with_buckets(buckets))?;
         for (number, location, items) in parts() {

@@ -75,7 +75,7 @@ impl Journal {
         if slot < begun {
             return self.replaced(RecordLocation { slot, len });
         }
-        // Until the log entry is finished, `added` contains only short strings, in the order of their slots.
+        // Binary search works: until the log entry is finished, `added` holds only short strings, sorted by slot.
         if let Ok(at) = self.added.binary_search_by_key(&slot, |(slot, _)| slot.main) {
             self.added[at].1 = Vec::new();
             self.has_gaps = true;
@@ -139,7 +139,7 @@ pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     }
     let head = &record[..record.len() - rest.len()];
     take_number(&mut rest)?;
-    // Consumer groups contain owner numbers, too.
+    // Leave out the rest of a stream with consumer groups, because the groups contain owner numbers, too.
     Some([head, if kind == kind::GROUPED_STREAM { &[] } else { rest }])
 }
 

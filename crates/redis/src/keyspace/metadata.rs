@@ -77,8 +77,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Store this value under the empty name, which no setting has. Release 0.2.0 cannot read that, but the value
-        // stays 0 at feature level 1.
+        // Store this value under the empty name, which no setting has. Release 0.2.0 cannot read such an entry, but
+        // none is written at feature level 1, where the value stays 0.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);

@@ -42,7 +42,7 @@ impl Sorted {
 
     /// The approximate memory that the set takes.
     pub(crate) fn bytes(&self) -> usize {
-        // A second pointer to the member, and a second copy of the score.
+        // Add 24 bytes per member, for a second pointer to it and a second copy of its score.
         self.scores.bytes() + self.len() * 24
     }
 

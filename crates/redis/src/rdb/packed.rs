@@ -171,7 +171,7 @@ impl Listpack {
             let more = if place + 1 == back_length_bytes(len) { 0 } else { 0x80 };
             self.out.push((len >> (7 * place)) as u8 & 0x7F | more);
         }
-        // A count of `u16::MAX` means that the listpack has to be traversed to count its elements.
+        // Saturate: a count of `u16::MAX` tells readers to traverse the listpack to count its elements.
         self.count = self.count.saturating_add(1);
     }
 

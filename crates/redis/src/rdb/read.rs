@@ -168,7 +168,7 @@ impl<'a> Reader<'a, '_> {
             | kind::SORTED
             | kind::SORTED_TEXT => 0,
             kind::QUICKLIST | kind::QUICKLIST_2 => self.number()?,
-            // Each listpack is preceded by the id of its first entry.
+            // Two strings per listpack: each is preceded by the id of its first entry.
             kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.number()?.checked_mul(2)?,
             _ => 1,
         };
@@ -373,7 +373,7 @@ fn stream_entries(first: Id, piece: &[u8], stream: &mut Stream) -> Option<()> {
             let values = some(&mut rest, shared.len() as i64)?;
             shared.iter().zip(values).flat_map(|(field, value)| [&**field, &**value]).collect()
         };
-        // The number of elements in the entry, which Redis uses to read entries from the end.
+        // Skip the number of elements in the entry, which Redis uses to read entries from the end.
         number(&mut rest)?;
         if flags & IS_DELETED == 0 {
             (id > stream.last).then_some(())?;

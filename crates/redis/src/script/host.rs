@@ -120,7 +120,7 @@ impl<'a, 'w> Host<'a, 'w> {
             let libraries = Libraries::of(script.source);
             limited_setup(machine::add_libraries(lua, &table, &self.context, libraries))?;
             self.set_arguments(lua, script)?;
-            // Returns the error value itself, which may be a table.
+            // Call the script through `pcall`, which returns the error value itself, even if it is a table.
             let protected: Function = lua.globals().raw_get("pcall")?;
             limited_setup(lua.load(&**PRELUDE_BYTECODE).set_name("@prelude").call(table))?;
             self.context.budget.begin(lua.used_memory());
@@ -167,7 +167,7 @@ impl<'a, 'w> Host<'a, 'w> {
 
     /// Executes a command. An error is returned as text, after nil.
     fn call(&self, lua: &Lua, args: MultiValue) -> mlua::Result<(Value, Option<LuaString>)> {
-        // On the stack, the prelude's function lies between this function and the script.
+        // Take the line from stack level 2: the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
         // Check the memory first: Lua shares strings, but the arguments of a command are copies.

@@ -236,7 +236,7 @@ impl Database {
         let removed =
             journal.removed.iter().map(|(_, len)| u64::from(*len) + RECORD_OVERHEAD_BYTES);
         let growth = added.sum::<u64>().saturating_sub(removed.sum());
-        // A removal from a list may write tombstones.
+        // Allow a little growth even if the bound is 0: a removal from a list may write tombstones.
         let allowed = if bound == 0 { 256 } else { bound };
         assert!(growth <= allowed, "{:?} stores {growth} bytes, above {bound}", words[0]);
         (bound, growth)

@@ -307,8 +307,8 @@ impl Shapes {
                 _ => command.push(self.word(word)),
             }
         }
-        // The last argument of these commands is a count that covers all members. Without it, the reply would be
-        // random.
+        // Never drop the last argument of these commands: it is a count that covers all members, and without it the
+        // reply would be random.
         let is_left_to_chance = command[0].contains("pop") || command[0].contains("rand");
         if self.random.u8(..50) == 0 && command.len() > 1 && !is_left_to_chance {
             command.pop();
@@ -328,11 +328,11 @@ fn settled(name: &str, tree: Tree) -> Tree {
             }
             Tree::Many(kind, parts)
         }
-        // The limits of LCS differ, but both are far below the longest strings here.
+        // Unify the errors: the two sides' limits for LCS differ, but both are far below the longest strings here.
         Tree::Line('-', text) if name == "lcs" && text.contains("LCS") => {
             Tree::Line('-', "the strings are too long".to_owned())
         }
-        // The last digit of a sine depends on the library.
+        // Round scores, because the last digit of a sine depends on the math library.
         Tree::Bytes(text) | Tree::Line(',', text) if name == "zrange" && text.len() > 15 => {
             let number = text.parse::<f64>();
             Tree::Bytes(number.map_or(text, |number| format!("{number:.12e}")))

@@ -137,7 +137,7 @@ fn fuzz() {
         // Printed for each script, because a crash leaves no other trace.
         eprintln!("seed {seed}");
         let script = Generator(Rng::with_seed(seed)).script();
-        // At level 1, an insertion far before the start of a table takes a minute.
+        // Do not run `table.insert` at level 1, where an insertion far before the start of a table takes a minute.
         let is_slow_at_level_1 = script.contains("table.insert");
         let rules = match seed % 3 {
             0 if !is_slow_at_level_1 => Rules::Level1,

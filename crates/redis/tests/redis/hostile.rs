@@ -97,7 +97,7 @@ fn text_that_a_reply_repeats_counts_each_time() {
             space.work(0).call(&words)
         };
         assert!(matches!(reply(100), Reply::Array(all) if all.len() == 100), "{table}");
-        // 300 MB.
+        // This reply would take 300 MB.
         let Reply::Error(Error(text)) = reply(3000) else { panic!("{table} has no limit") };
         assert!(text.starts_with("ERR the script needs too much memory"), "{table}: {text}");
     }

@@ -114,7 +114,7 @@ fn script_that_reaches_a_limit_is_undone_completely() {
             "ERR the script needs too much memory",
         ),
     ] {
-        // Filling the memory takes more steps.
+        // Allow more steps in the memory case, which needs them to fill the memory.
         member.space.set_script_steps(if message.contains("memory") {
             100_000_000
         } else {

@@ -141,7 +141,7 @@ impl Tree {
         self.acls.add_node(node.acl);
         let Node { owner, czxid, .. } = node;
         if owner.ttl_ms().is_some() {
-            // The leader needs the path of a TTL node when the node is due.
+            // Give a TTL node a directory, because the leader needs its path when it is due.
             packed.open_directory(|| Directory::new(edge.clone(), czxid));
         }
         if let Some(session) = owner.session() {

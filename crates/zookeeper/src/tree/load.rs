@@ -87,7 +87,7 @@ impl Tree {
                 order.push((child, index));
             }
             self.make_directory(index).names = names;
-            // A node has two parents or is its own descendant.
+            // More visits than nodes means that a node has two parents or is its own descendant.
             if order.len() > self.nodes.len() {
                 return None;
             }

@@ -83,7 +83,7 @@ impl Tree {
                     let has_room = excess <= reserve || self.ephemerals <= GUARANTEED_LOCKS;
                     has_room && own <= SESSION_LOCKS_MAX
                 }
-                // Nodes that outlive their session leave half of the reserve to the others.
+                // Containers outlive their session, so they may use only half of the reserve.
                 flag::CONTAINER => excess <= reserve / 2,
                 _ => false,
             },

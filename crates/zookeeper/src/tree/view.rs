@@ -56,7 +56,7 @@ impl Tree {
             nodes: nodes + 1,
             ephemerals: self.ephemerals as u64,
             sessions,
-            // The root has a path, too.
+            // Add 1 for the path of the root.
             data_bytes: data_bytes + self.path_bytes.unsigned_abs() + 1,
             memory_bytes: data_bytes + self.name_bytes + nodes * NODE_BYTES + others_bytes,
             size_bytes: self.size_bytes(),

@@ -40,7 +40,7 @@ impl Member {
         let outcomes = outcomes.collect();
         let (journal, notices) = self.tree.finish();
         self.notices = notices;
-        // Every test checks the bound. Tombstones do not count.
+        // Check the bound on stored bytes here, so that every test covers it. Tombstones do not count.
         let added = journal.added.iter().filter(|(slot, _)| slot.sub == 0);
         let stored: u64 = added.map(|(_, record)| (KEY_BYTES + record.len()) as u64).sum();
         assert!(bounds.contains(&0) || stored <= bounds.iter().sum(), "{stored} bytes, {bounds:?}");

@@ -280,7 +280,7 @@ impl Random {
             12 => Request::Read(Read::GetChildren { path, watch, has_stat: self.0.bool() }),
             13 => Request::Read(Read::GetAcl { path }),
             14 => Request::Read(Read::GetEphemerals { prefix: path }),
-            // ZooKeeper counts the root below "", which no client sends.
+            // Skip the empty path, which no client sends: ZooKeeper counts the root as a node below it.
             15 if !path.is_empty() => Request::Read(Read::GetAllChildrenNumber { path }),
             16 => {
                 let reads = paths.iter().map(|path| {
@@ -339,7 +339,7 @@ impl Comparison {
     /// Sends a request of client `at` to both.
     fn step(&mut self, at: usize, mut own: Request<'_>) {
         if let Request::SetWatches(watches) = &mut own {
-            // ZooKeeper reports events here without a check of permissions.
+            // Drop the paths that the client may not read: ZooKeeper reports their events without checking permissions.
             let tree = &self.local.member.tree;
             let caller = &self.clients[at].caller;
             let exists = |path| tree.read(caller, &Read::Exists { path, watch: false });
@@ -359,7 +359,7 @@ impl Comparison {
             result.iter_mut().for_each(normalize);
         }
         assert_eq!(expected, reply, "{own:?}");
-        // Events for another connection's watches arrive before that connection's next reply.
+        // Ping on each connection to collect its events, which arrive before its next reply.
         for (client, expected) in self.clients.iter_mut().zip(&mut self.local.events) {
             client.call(&Request::Ping);
             let mut events = std::mem::take(&mut client.events);
@@ -387,7 +387,7 @@ impl Comparison {
         self.local.member.entry(&[Command::CloseSession { session, epoch: 1 }]);
         self.local.report(&self.clients);
         self.clients[1].call(&Request::Ping);
-        // ZooKeeper deletes ephemeral nodes in no particular order.
+        // Compare sorted events, because ZooKeeper deletes ephemeral nodes in no particular order.
         let sorted = |events: &Events| {
             let mut events: Vec<_> =
                 events.iter().map(|(kind, path, _)| (*kind, path.clone())).collect();
@@ -415,7 +415,7 @@ fn a_real_zookeeper_answers_the_same() {
             comparison.set_quota();
         }
         match random.request(&paths, &data, zxid) {
-            // ZooKeeper checks quotas as if the operations before had not happened.
+            // Send no `multi` once there is a quota: ZooKeeper's check ignores the earlier operations in it.
             Request::Write(Write::Multi(_)) if round > QUOTA_ROUND => {
                 comparison.step(at, Request::Read(Read::GetData { path: STATS, watch: false }));
             }

@@ -256,7 +256,7 @@ fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
     assert_eq!(created(next(&mut member, "/q/m-")), "/q/m-0000000003");
     let mut member = member.restarted();
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-0000000004");
-    // ZooKeeper's counter stops at 2^31 - 1.
+    // The counter continues past 2^31 - 1, where ZooKeeper's stops.
     let raise = |version, creates| Write::RaiseCounters { path: "/q", version, creates };
     assert_eq!(member.write(&caller, raise(0, (1 << 31) - 1)), Ok(Response::Empty));
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-2147483647");
@@ -579,7 +579,7 @@ fn t24_requests_above_the_limit_are_refused_and_listings_are_whole() {
     }
     let read = Read::GetChildren { path: "/q", watch: false, has_stat: true };
     let listing = member.tree.read(&caller, &read).unwrap().into_owned();
-    // Changes while it is being sent do not affect it.
+    // Changes made while the listing is being sent do not affect it.
     member.write(&caller, delete("/q/item-0000000000")).unwrap();
     let mut out = Vec::new();
     Reply { zxid: 1, result: Ok(listing) }.encode(1, &mut out);

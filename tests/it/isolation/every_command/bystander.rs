@@ -145,7 +145,7 @@ async fn hold_locks(member: &Addresses, record: &Mutex<Record>, ready: oneshot::
     let writer = ZooKeeper::connect(&member.zookeeper, &zookeeper::new_session(40_000)).await;
     let mut writer = writer.unwrap();
 
-    // The cases flush database 0.
+    // Use database 15, because the cases flush database 0.
     let mut redis = Redis::at(&member.redis).await.unwrap();
     assert_eq!(redis.call("select 15").await, "+OK");
     assert_eq!(redis.call("set lock me nx px 30000").await, "+OK");

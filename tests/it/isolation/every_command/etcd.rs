@@ -59,7 +59,7 @@ impl Case {
 
     fn path(&self) -> String {
         let name = self.name.split(' ').next().unwrap();
-        // Only the health service has the name of another RPC.
+        // A name may be `service/method`. Only the health service needs this: it shares a name with another RPC.
         let (service, name) = name.split_once('/').unwrap_or(("", name));
         let method = METHODS.iter().find(|it| it.name == name && it.service.ends_with(service));
         format!("/{}/{name}", method.unwrap_or_else(|| panic!("there is no RPC {name}")).service)
@@ -243,7 +243,7 @@ async fn prepare(member: &Addresses) -> i64 {
     let mut kv = kv(channel.clone());
     let first = kv.range(get("/load/small/0")).await.unwrap().into_inner();
     if first.count == 0 {
-        // It may exist already.
+        // Ignore errors: the lease may exist already.
         drop(
             LeaseClient::new(channel)
                 .lease_grant(pb::LeaseGrantRequest { id: LEASE, ttl: 36_000 })

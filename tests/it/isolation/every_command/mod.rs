@@ -140,7 +140,7 @@ async fn exchange(address: &str, parts: &[&[u8]]) -> Vec<u8> {
     let (mut reader, mut writer) = stream.split();
     let write = async {
         for part in parts {
-            // The member may close the connection to protect itself.
+            // Ignore errors: the member may close the connection to protect itself.
             drop(writer.write_all(part).await);
         }
     };
@@ -197,7 +197,7 @@ async fn no_command_costs_another_client_its_lock() {
     let (cases, refused) = (load.cases.get(), load.refused.get());
     eprintln!("{cases} cases, of which {refused} were refused when sent alone");
     assert_eq!(load.invalid.into_inner(), [""; 0], "these cases are wrong");
-    // The time of a script varies with the load of the machine.
+    // Allow half as much again, because the time of a script varies with the load of the machine.
     bystander.finish(script_time * 3 / 2);
     assert!(cases > 0 && refused <= 1 + cases / 5, "refusing most commands proves nothing");
 }

@@ -143,7 +143,7 @@ async fn prepare(member: &Addresses, keys: &[&str]) {
     send(member, b"select 1\r\nflushdb\r\nselect 0\r\nflushdb\r\n", 1).await;
     for request in keys.iter().filter_map(|key| creation(key)) {
         let deadline = clock::now() + TIMEOUT;
-        // The space of the last case is returned in the background.
+        // Retry, because the space of the last case is freed in the background.
         while let Outcome::Refused(reason) = send(member, &request, 1).await {
             assert!(clock::now() < deadline, "the members do not recover: {reason}");
         }

@@ -177,7 +177,7 @@ impl<'w> Clients<'w> {
             "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
             "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
         });
-        // An earlier attempt may have created it.
+        // Accept `ResourceInUse`: an earlier attempt may have created the table.
         while !matches!(
             self.call(&mut rng, "CreateTable", &table).await,
             Some(Ok(_) | Err(Error { kind: ErrorKind::ResourceInUse, .. }))
@@ -260,7 +260,7 @@ impl<'w> Clients<'w> {
             sleep(Duration::from_millis(rng.u64(..HELD_MS_MAX))).await;
             self.observed.borrow_mut().held.push((from, self.now()));
         }
-        // A delayed attempt of an earlier call may have taken the lock after that call had ended.
+        // Release any lock of this client: a delayed attempt may have taken it after an earlier call had ended.
         if holder.starts_with(&format!("client{client}/")) {
             self.release(rng, &holder).await;
         }
@@ -275,7 +275,7 @@ impl<'w> Clients<'w> {
             "ExpressionAttributeNames": {"#owner": "owner"},
             "ExpressionAttributeValues": {":owner": {"S": holder}},
         });
-        // It is refused if an earlier attempt has deleted the lock.
+        // Accept a failed condition: an earlier attempt may have deleted the lock.
         if let Some(Err(error)) = self.call(rng, "DeleteItem", &delete).await
             && error.kind != ErrorKind::ConditionalCheckFailed
         {

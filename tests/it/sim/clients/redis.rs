@@ -265,7 +265,7 @@ impl<'w> Clients<'w> {
         let sums = observed.sums.violations("sum", number(&sum));
         counts.into_iter().chain(sums).for_each(|text| self.violated(text));
         self.check_queue(&observed, left.iter().filter_map(text).collect());
-        // The lock's expiry depends on wall clocks, which are unreliable with these faults.
+        // Skip the overlap check under clock faults, because the lock's expiry depends on wall clocks.
         if !self.world.plan.faults.clocks {
             overlaps(&observed.held).into_iter().for_each(|text| self.violated(text));
         }

@@ -283,7 +283,7 @@ impl Host {
     /// Crashes the member.
     pub(crate) async fn crash(&self, crash: Crash) {
         if self.is_starting() {
-            // The member is waiting to join, and has no data to lose.
+            // Do nothing: the member is waiting to join, and has no data to lose.
             return;
         }
         if !self.is_up() {
@@ -324,7 +324,7 @@ impl Host {
         let scope = process.scope.clone();
         scope.enter(|| drop(process));
         scope.gone().await;
-        // The member may have exited by itself, which the disk's state does not reflect yet.
+        // Apply a crash to the disk: the member may have exited by itself, which the disk does not reflect yet.
         if self.is_used() {
             self.apply_crash(Crash::Kill);
         }
@@ -645,7 +645,7 @@ impl bootstrap::MemberFiles for MemberFiles {
             open_log(&world.plan, identity, &machine, disk, cluster_version).map_err(Refusal)?;
         let state =
             open_state(&world.plan, &state_dir).map_err(|error| Refusal(error.to_string()))?;
-        // The last entry of restored data was written by no leader, and has term 0.
+        // Ignore term 0, which marks the last entry of restored data: no leader wrote it.
         let applied = state.applied().filter(|at| at.term > 0).map(|at| at.index);
         check_together(&log, applied).map_err(Refusal)?;
         world.checks.opened(machine.number, state.applied().map(|at| at.index));

@@ -196,7 +196,7 @@ fn calls_end_at_their_deadline() {
             assert_eq!(error(election.campaign(with_deadline(SOON, campaign)).await), late());
             let took = cluster.world.log.now() - begun;
             assert!((2 * SOON..2 * SOON + Duration::from_millis(500)).contains(&took), "{took:?}");
-            // Both leave the lock's queue.
+            // Wait until both calls that timed out have left the lock's queue.
             while kv.range(all()).await.unwrap().into_inner().count > 1 {
                 sleep(cluster.world.plan.heartbeat_interval).await;
             }
@@ -263,7 +263,7 @@ fn write_without_a_leader_can_be_retried() {
                 let put = PutRequest { key: "k".into(), ..PutRequest::default() };
                 error(kv.clone().put(with_deadline(Duration::from_secs(60), put)).await)
             };
-            // The first put may still have been forwarded to the leader.
+            // Ignore the error of the first put, which may still have been forwarded to the leader.
             put().await;
             assert_eq!(put().await, late());
         },

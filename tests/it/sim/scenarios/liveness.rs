@@ -122,7 +122,7 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
         Plan { blocking_max: script_time, snapshot_count: 10_000, ..Plan::without_faults(seed) };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
-        // Raising the feature level blocks, too.
+        // Wait for the feature level to rise first, because that blocks like a script.
         sleep(2 * script_time).await;
         cluster.grant(leader).await;
         let is_over = Cell::new(false);

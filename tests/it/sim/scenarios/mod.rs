@@ -162,7 +162,7 @@ fn disk_of_the_leader_hangs(seed: u64) -> Vec<String> {
         let other = (first + 1) % 3;
         cluster.call_until_ok(other, Op::Grant(LeaseGrantRequest { id: 5, ttl: 600 })).await;
         cluster.hosts[first].stall(Duration::from_secs(300));
-        // Keep-alives are answered from memory while the last renewal in the log is at most a second old.
+        // Sleep, because keep-alives are answered from memory while the last logged renewal is at most a second old.
         sleep(Duration::from_secs(2)).await;
         let begun = clock::now();
         let limit = cluster.world.plan.election_timeout * 10;

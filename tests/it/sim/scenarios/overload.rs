@@ -37,7 +37,7 @@ pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
             }
         });
         let small = async {
-            // By then the large writes are in flight.
+            // Wait until the large writes are in flight.
             sleep(Duration::from_millis(100)).await;
             let connection = connection(&cluster.world, &cluster.hosts, (leader + 1) % 3);
             for number in 0..5 {

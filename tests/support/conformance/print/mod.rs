@@ -135,7 +135,7 @@ impl<'a> Printer<'a> {
                 let head = self.header(0, response.header.as_ref());
                 self.line(0, format!("alarm {head}"));
                 let mut alarms = response.alarms.clone();
-                // etcd returns them in no defined order.
+                // Sort the alarms, because etcd returns them in no defined order.
                 alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
                 for alarm in &alarms {
                     let member = alarm.member_id;
@@ -372,7 +372,7 @@ impl<'a> Printer<'a> {
                 lines.push(line);
             }
         }
-        // The members are sorted by id, which is random.
+        // Sort the lines, because the members come in the order of their ids, which are random.
         lines.sort();
         for line in lines {
             self.line(1, line);
@@ -387,7 +387,7 @@ impl<'a> Printer<'a> {
         };
         self.line(0, format!("http {}", answer.status.as_u16()));
         for name in ["content-type", "grpc-encoding", "grpc-status", "grpc-message", "allow"] {
-            // A server may omit an empty message.
+            // Treat an empty value as absent, because a server may omit an empty message.
             let value = answer.fields.get(name).filter(|value| !value.is_empty());
             if let Some(value) = value {
                 self.line(1, format!("{name} {}", show_text(value.as_bytes())));

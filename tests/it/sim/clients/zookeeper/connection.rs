@@ -263,7 +263,7 @@ impl ClientConnection {
     async fn set(&mut self, open: &mut OpenSession) -> Result<(), Error> {
         let before = self.read(open, version).await;
         let begun = self.now();
-        // In doubt until there is a response.
+        // Count the write as in doubt until there is a response.
         self.observed.lock().versions.in_doubt += 1;
         let set = Write::SetData { path: COUNTER, data: None, version: before };
         let result = self.write(open, set).await?;

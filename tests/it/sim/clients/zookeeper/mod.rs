@@ -103,7 +103,7 @@ impl<'w> Clients<'w> {
         };
         let hosts = self.hosts.iter().cycle();
         for host in hosts {
-            // Nodes that exist already are from an earlier attempt.
+            // Accept any replies: nodes that exist already are from an earlier attempt.
             if let Some(Outcome::Replies(_)) = host.call(write).await {
                 return;
             }
