@@ -7,7 +7,7 @@ target=${CARGO_TARGET_DIR:-$repository/target}/release
 server=${QUORATE_BIN:-$target/quorate}
 client=${QUORATECTL_BIN:-$target/quoratectl}
 if [ -z "${QUORATE_BIN:-}${QUORATECTL_BIN:-}" ]; then
-    (cd "$repository" && cargo build --locked --release --bin quorate --package quoratectl)
+    (cd "$repository" && cargo build --locked --release --bin quorate --bin quoratectl)
 elif [ ! -x "$server" ] || [ ! -x "$client" ]; then
     fail "$server or $client is not a program"
 fi
