@@ -51,7 +51,7 @@ struct Inner<S> {
     error: Option<io::Error>,
     /// Whether a flush writes to the stream at once; see [`CorkedStream::uncork`].
     is_uncorked: bool,
-    /// Is told how many bytes are written.
+    /// The memory account of the connection, to which written bytes are reported.
     consumer: Option<Consumer>,
 }
 
