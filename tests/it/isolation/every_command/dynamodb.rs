@@ -101,7 +101,8 @@ fn cases(names: &Names) -> Vec<(&'static str, Value)> {
         ),
         ("UpdateItem", on_load(update)),
         ("BatchWriteItem", json!({"RequestItems": {"load": all(19, &put)}})),
-        ("TransactWriteItems", json!({"TransactItems": all(24, &check)})),
+        // The conditions of a transaction may search 1 GB.
+        ("TransactWriteItems", json!({"TransactItems": all(12, &check)})),
         (
             "DeleteItem",
             on_load(
