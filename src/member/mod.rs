@@ -110,8 +110,8 @@ pub use lessor::{KeepAlive, LeaseCounts};
 pub use login::AuthStatus;
 pub use maintenance::AutoCompaction;
 pub use redis::{
-    AwaitedKeys, Message, PubSub, RedisMember, RedisStats, SWITCH_CHANNEL, Subscriber,
-    Subscription, WrittenPart,
+    AwaitedKeys, KEYS_AT_ONCE, Message, PubSub, RedisMember, RedisStats, SWITCH_CHANNEL,
+    Subscriber, Subscription, WrittenPart,
 };
 pub use worker::{Reply, Worker};
 pub use zookeeper::{

@@ -85,14 +85,15 @@ impl Session {
             return None;
         }
         // Registered before the first attempt, so that a write right after the attempt is not missed.
-        pubsub.block_on(self.subscriber(), &keys);
+        pubsub.block_on(self.subscriber(), &keys).await;
         self.entry.info.lock().is_blocked = true;
         let reply = match self.resolve_ids(&mut call).await {
             Ok(()) => self.retry_until(&call, &keys, until, connection).await,
             Err(error) => Some(Reply::Error(to_redis_error(&error))),
         };
         self.entry.info.lock().is_blocked = false;
-        self.stop_waiting();
+        pubsub.unblock(self.subscriber(), &keys).await;
+        self.awaited = None;
         reply
     }
 
@@ -134,7 +135,7 @@ impl Session {
             if let Some(subscriber) = self.subscriber.as_ref().filter(|_| !is_first) {
                 let pubsub = self.api.member.pubsub();
                 if waits_for_other_type && passes_on {
-                    pubsub.pass_on(subscriber, keys);
+                    pubsub.pass_on(subscriber, keys).await;
                 }
                 pubsub.mark_retried(subscriber);
             }

@@ -17,6 +17,7 @@ use quorate_redis::reply::Reply;
 use quorate_redis::resp::Version;
 use tokio::io::AsyncWrite;
 
+use crate::api::grpc::offload;
 use crate::api::shutdown::Shutdown;
 use crate::memory::{Charge, Consumer};
 use crate::tls::{READ_BYTES, Socket};
@@ -24,6 +25,8 @@ use crate::{clock, limits};
 
 /// Largest output buffer that is kept for the next replies.
 const KEPT_BYTES: usize = 16 * 1024;
+/// Replies up to this size are encoded on the worker thread, in at most a few milliseconds.
+const INLINE_BYTES_MAX: usize = 1 << 20;
 /// A client is disconnected if it reads nothing for this long. This applies only while its unread replies block its
 /// next command, or keep the connection from closing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -105,11 +108,21 @@ impl Connection {
         self.output.len() - self.sent
     }
 
-    /// Appends `replies` to the output. `memory` is their reservation.
-    pub(super) fn write(&mut self, version: Version, replies: &[Reply], memory: Charge) {
-        // Reserve once: growing in steps would copy a large reply several times.
-        self.output.reserve(replies.iter().map(Reply::bytes).sum());
-        replies.iter().for_each(|reply| version.write(reply, &mut self.output));
+    /// Appends `replies` to the output. `memory` is their reservation. Not cancel-safe.
+    pub(super) async fn write(&mut self, version: Version, replies: Vec<Reply>, memory: Charge) {
+        let bytes = replies.iter().map(Reply::bytes).sum();
+        let mut output = std::mem::take(&mut self.output);
+        let encode = move || {
+            // Reserve once: growing in steps would copy a large reply several times.
+            output.reserve(bytes);
+            replies.iter().for_each(|reply| version.write(reply, &mut output));
+            output
+        };
+        self.output = match bytes <= INLINE_BYTES_MAX {
+            true => encode(),
+            // Boxed, because it is rare.
+            false => Box::pin(offload(bytes, encode)).await,
+        };
         self.memory.append(memory, self.output.len());
     }
 

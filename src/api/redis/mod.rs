@@ -339,11 +339,14 @@ impl Session {
         Ok(spec)
     }
 
-    /// Whether other clients of this member are blocked on a key of `call`. They have to be served first.
+    /// Whether other clients of this member are blocked on a key of `call`. They have to be served first. A call with
+    /// many arguments is assumed to have such a key, because looking for it would block the thread.
     fn has_waiters(&self, call: &Call) -> bool {
         let pubsub = self.api.member.pubsub();
         let has_blocked = |key: &Bytes| pubsub.has_blocked(self.database, key);
-        pubsub.blocked() > 0 && call.spec.keys_of(&call.arguments).into_iter().any(has_blocked)
+        pubsub.blocked() > 0
+            && (call.arguments.len() > crate::member::KEYS_AT_ONCE
+                || call.spec.keys_of(&call.arguments).into_iter().any(has_blocked))
     }
 }
 

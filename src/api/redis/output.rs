@@ -61,7 +61,7 @@ impl Session {
             }
         }
         let before = connection.unsent_bytes();
-        connection.write(self.version, &replies, memory);
+        connection.write(self.version, replies, memory).await;
         connection.unsent_bytes() - before
     }
 

@@ -1,11 +1,13 @@
 //! Server commands: CONFIG, SLOWLOG, MEMORY, ACL, WAIT and others.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::number::{float, integer};
 use quorate_redis::reply::{Error, Reply};
+use quorate_redis::resp::command_bytes;
 use quorate_redis::{DATABASES, find_subcommand, subcommands_of};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -13,6 +15,7 @@ use super::batch::to_redis_error;
 use super::catalog;
 use super::connection::Connection;
 use super::session::Session;
+use crate::api::grpc::offload;
 use crate::clock;
 use crate::pb::quorate::command::RedisCommand;
 
@@ -125,8 +128,13 @@ impl Session {
         }
         match part {
             "get" => {
-                let changed = |name: &str| self.api.member.redis_setting(name);
-                let found = quorate_redis::settings::matching(&arguments[2..], changed);
+                let (member, patterns) = (Arc::clone(&self.api.member), arguments[2..].to_vec());
+                let find = move || {
+                    let changed = |name: &str| member.redis_setting(name);
+                    quorate_redis::settings::matching(&patterns, changed)
+                };
+                // Each pattern is compared with every setting.
+                let found = offload(command_bytes(arguments), find).await;
                 let both = found.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
                 Reply::Map(both.map(Reply::text).collect())
             }

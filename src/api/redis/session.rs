@@ -252,13 +252,6 @@ impl Session {
         self.memory.hold(self.request_bytes + kept);
     }
 
-    /// Leaves the queues of the keys that the client is blocked on.
-    pub(super) fn stop_waiting(&mut self) {
-        if let (Some(keys), Some(subscriber)) = (self.awaited.take(), &self.subscriber) {
-            self.api.member.pubsub().unblock(subscriber, &keys);
-        }
-    }
-
     /// Reverts to the user of the client's certificate, if there is one.
     pub(super) fn log_out(&mut self) {
         self.anonymous_since = clock::now();
@@ -476,7 +469,9 @@ async fn next_of(subscriber: &mut Option<Subscriber>) -> Option<Message> {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.stop_waiting();
+        if let (Some(keys), Some(subscriber)) = (self.awaited.take(), &self.subscriber) {
+            self.api.member.pubsub().unblock_closed(subscriber, keys);
+        }
         self.unsubscribe_all();
         self.api.registry.unregister(self.entry.id);
     }

@@ -242,12 +242,18 @@ impl Stats {
 
     /// The histograms of the commands `names` with their subcommands, or of all.
     fn histograms(&self, names: &[Bytes]) -> Reply {
-        let names: Vec<Vec<u8>> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
-        let is_wanted = |name: &&str| {
-            let command = name.split('|').next().unwrap_or_default();
-            let is_one = |it: &Vec<u8>| [name.as_bytes(), command.as_bytes()].contains(&&it[..]);
-            names.is_empty() || names.iter().any(is_one)
-        };
+        let spellings = |name: &'static str| [name, name.split('|').next().unwrap_or_default()];
+        // Look each argument up once, because there may be millions.
+        let all = self.commands.keys().copied().flat_map(spellings);
+        let mut is_named: HashMap<&[u8], bool> =
+            all.map(|name| (name.as_bytes(), names.is_empty())).collect();
+        for name in names {
+            if let Some(is_named) = is_named.get_mut(&name.to_ascii_lowercase()[..]) {
+                *is_named = true;
+            }
+        }
+        let is_wanted =
+            |name: &&'static str| spellings(name).iter().any(|it| is_named[it.as_bytes()]);
         let mut wanted: Vec<&str> = self.commands.keys().copied().filter(is_wanted).collect();
         wanted.sort_unstable();
         let found = wanted

@@ -10,6 +10,7 @@ use super::connection::Connection;
 use super::dispatch::is_in_transaction;
 use super::pubsub::published_channel;
 use super::session::{Call, SeenKey, Session, Transaction, Watched};
+use crate::member::KEYS_AT_ONCE;
 use crate::pb::quorate::command::RedisCommand;
 use crate::{clock, limits};
 
@@ -78,9 +79,12 @@ impl Session {
         };
         let member = &self.api.member;
         let seen = member.redis_read(&self.client, number, false, look).await;
-        member.wait_apply_idle().await;
         // Checked after the read barrier, when the permissions are as recent as the keys.
-        for key in keys {
+        for (at, key) in keys.iter().enumerate() {
+            if at.is_multiple_of(KEYS_AT_ONCE) {
+                yield_between_parts(at).await;
+                member.wait_apply_idle().await;
+            }
             let read = [Bytes::from_static(b"exists"), key.clone()];
             if let Err(error) = member.permits_redis(&self.client, number, &read) {
                 return Reply::Error(error);
@@ -89,7 +93,8 @@ impl Session {
         match seen {
             Ok(seen) => {
                 let database = u32::try_from(number).unwrap_or(0);
-                for (key, seen) in keys.iter().zip(seen) {
+                for (at, (key, seen)) in keys.iter().zip(seen).enumerate() {
+                    yield_between_parts(at).await;
                     self.watched.add(database, key, seen);
                 }
                 Reply::OK
@@ -269,6 +274,13 @@ impl Session {
             })
         };
         self.api.member.redis_read(&self.client, self.database, false, look).await
+    }
+}
+
+/// Lets other clients run if the key at position `at` of a command begins a new part of [`KEYS_AT_ONCE`].
+async fn yield_between_parts(at: usize) {
+    if at > 0 && at.is_multiple_of(KEYS_AT_ONCE) {
+        tokio::task::yield_now().await;
     }
 }
 

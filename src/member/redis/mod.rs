@@ -14,6 +14,7 @@
 //! | `pipeline` | splitting pipelines into short log entries, and proposing deferred commands again |
 //! | `publish` | messages to the subscribers of other members |
 //! | `pubsub` | pub/sub, and clients that are blocked on keys |
+//! | `read` | reads of keys; long ones run on another thread |
 //! | `room` | the limit of what scripts may store |
 //! | `usage` | which keys are used, for LRU and LFU eviction |
 
@@ -25,6 +26,7 @@ mod missed;
 mod pipeline;
 mod publish;
 mod pubsub;
+mod read;
 mod room;
 mod usage;
 
@@ -34,20 +36,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_redis::reply::{Replies, Reply};
-use quorate_redis::{ScriptStats, View};
+use quorate_redis::ScriptStats;
+use quorate_redis::reply::Reply;
 
 pub(super) use clock::{ClockUpdate, RedisClock};
 pub use endpoints::SWITCH_CHANNEL;
 pub(super) use local_state::LocalRedisState;
 pub use local_state::{RedisMember, RedisStats};
 pub use pipeline::WrittenPart;
-pub use pubsub::{AwaitedKeys, Message, PubSub, Subscriber, Subscription};
+pub use pubsub::{AwaitedKeys, KEYS_AT_ONCE, Message, PubSub, Subscriber, Subscription};
 
 use super::{Client, Error, Member};
 use crate::level::V0_3;
+use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
-use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::pb::quorate::peer::{RedisStatusReply, Subscriptions};
 use crate::raft::{RedisTotals, Store};
 use crate::state::{ModelKind, Response};
@@ -93,90 +95,6 @@ impl Member {
             Ok(other) => unreachable!("unexpected response to a Redis command: {other:?}"),
             Err(refusal) => Err(refusal.into()),
         }
-    }
-
-    /// Reads database `number` with `read`, which may be called twice. The read is linearizable unless the client
-    /// accepts stale data.
-    ///
-    /// # Errors
-    /// See [`Member::read_barrier`].
-    pub async fn redis_read<T>(
-        &self,
-        client: &Client,
-        number: usize,
-        allows_stale: bool,
-        read: impl Fn(&View<'_>) -> T,
-    ) -> Result<T, Error> {
-        self.read_redis(client, number, allows_stale, |view, _| read(view)).await
-    }
-
-    async fn read_redis<T>(
-        &self,
-        client: &Client,
-        number: usize,
-        allows_stale: bool,
-        read: impl Fn(&View<'_>, &Store) -> T,
-    ) -> Result<T, Error> {
-        if !allows_stale {
-            self.read_barrier(client.worker()).await?;
-        }
-        let mut is_repeated = false;
-        loop {
-            {
-                let state = self.read_state().await;
-                // The second read uses the state's time. With this member's clock it could find more expired keys, so
-                // while many keys expire, a command like KEYS would be repeated again and again.
-                let own_ms = || self.node.clock_ms() + self.redis.clock.missing_ms(&self.node);
-                let clock_ms = if is_repeated { 0 } else { own_ms() };
-                let view = state.redis(number, clock_ms, fastrand::u64(..));
-                let found = read(&view, &state);
-                if !view.is_late() || allows_stale {
-                    return Ok(found);
-                }
-            }
-            // Write an empty entry, whose timestamp expires the same keys on all members.
-            self.redis_write(client, RedisCommands::default()).await?;
-            is_repeated = true;
-        }
-    }
-
-    /// Executes read-only commands on one state of the keys, and returns their replies. `touches_keys` returns whether a
-    /// command, given by its position, counts as a use of its keys for eviction.
-    ///
-    /// # Errors
-    /// See [`Member::redis_read`].
-    pub async fn redis_read_all(
-        &self,
-        client: &Client,
-        allows_stale: bool,
-        commands: &[RedisCommand],
-        touches_keys: impl Fn(usize) -> bool,
-    ) -> Result<Vec<Reply>, Error> {
-        let read = |view: &View<'_>, state: &Store| {
-            let mut misses = Vec::new();
-            let mut began = view.stopwatch();
-            let mut one = |(at, command): (usize, &RedisCommand)| {
-                let number = command.database as usize;
-                // Checked here and not before the barrier, so that permissions are as current as the keys.
-                match state.permits_redis(client.caller(), number, &command.arguments) {
-                    Ok(()) => {
-                        self.record_read(view, command, touches_keys(at));
-                        let reply = view.call_in(number, &command.arguments);
-                        if !matches!(reply, Reply::Error(_)) {
-                            misses.extend(view.misses(number, &command.arguments));
-                        }
-                        view.timed(number, &command.arguments, reply, &mut began)
-                    }
-                    Err(refusal) => Reply::Error(refusal),
-                }
-            };
-            let mut replies = Replies::default();
-            commands.iter().enumerate().for_each(|command| replies.add(|| one(command)));
-            (replies.into_vec(), misses)
-        };
-        let (replies, misses) = self.read_redis(client, 0, allows_stale, read).await?;
-        self.redis.pubsub.deliver(misses);
-        Ok(replies)
     }
 
     /// Checks whether `client` has the permission for a Redis command in database `number`.

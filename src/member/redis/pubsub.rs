@@ -3,22 +3,28 @@
 //! Each connection has a [`Subscriber`], which receives everything in order. A slow connection never delays
 //! publishers or the apply loop: it is closed when too many bytes are queued for it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use futures_util::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_redis::Notice;
 use quorate_redis::glob;
 use quorate_redis::reply::Data;
 use tokio::sync::{Notify, mpsc};
 
-use crate::clock;
 use crate::memory::{Charge, Consumer};
+use crate::{clock, tasks};
 
 /// The maximum size of queued pub/sub messages per subscriber. A subscriber that exceeds it is disconnected.
 const REDIS_PUBSUB_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The number of keys that a task handles before it yields to other clients. They take about a millisecond, and a
+/// command may have millions.
+pub const KEYS_AT_ONCE: usize = 1000;
 
 /// What a connection is subscribed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,10 +117,17 @@ struct Mailbox {
     is_slow: AtomicBool,
     /// How many times the connection was woken for a key and has not retried its command yet.
     wakeups: AtomicUsize,
+    /// The number of the connection's latest wait. All queues are sorted by it, so they agree on who is first.
+    ticket: AtomicU64,
     memory: Consumer,
 }
 
 impl Mailbox {
+    /// The position of this connection in `queue`, or as an error the position at which it belongs.
+    fn find_in(&self, queue: &VecDeque<SubscriberHandle>) -> Result<usize, usize> {
+        queue.binary_search_by_key(&self.ticket.load(Relaxed), |it| it.ticket.load(Relaxed))
+    }
+
     /// Sends a message whose memory `sharers` connections share; false if the connection is gone or too slow.
     fn send(&self, message: Message, sharers: usize) -> bool {
         if self.is_slow.load(Relaxed) {
@@ -177,9 +190,9 @@ impl AwaitedKeys {
         self.keys.iter().map(|key| key.len() + 200).sum()
     }
 
-    /// The names of the queues that the connection is in.
-    fn queues(&self) -> impl Iterator<Item = (usize, Data, Option<Data>)> {
-        self.keys.iter().map(|key| (self.database, Data::clone(key), self.group.clone()))
+    /// The name of the connection's queue for `key`.
+    fn queue(&self, key: &Data) -> (usize, Data, Option<Data>) {
+        (self.database, Data::clone(key), self.group.clone())
     }
 }
 
@@ -193,6 +206,10 @@ struct Inner {
     /// Connections that are blocked on a key, in the order in which they started to wait. Each consumer group of the
     /// key has its own queue.
     waiting: BTreeMap<(usize, Data, Option<Data>), VecDeque<SubscriberHandle>>,
+    /// The number of different keys in `waiting`.
+    awaited_keys: usize,
+    /// The blocked connections by their tickets.
+    blocked: BTreeMap<u64, SubscriberHandle>,
 }
 
 impl Inner {
@@ -216,6 +233,10 @@ impl Inner {
         let queues = self.waiting.range((*database, Data::clone(name), None)..);
         let queues = queues.take_while(move |(it, _)| (it.0, &it.1) == (*database, name));
         queues.map(|((.., group), waiting)| (group.is_some(), waiting))
+    }
+
+    fn is_awaited(&self, database: usize, key: &Data) -> bool {
+        self.queues_for(&(database, Data::clone(key))).next().is_some()
     }
 }
 
@@ -246,6 +267,7 @@ impl PubSub {
             waiting_bytes: AtomicUsize::new(0),
             is_slow: AtomicBool::new(false),
             wakeups: AtomicUsize::new(0),
+            ticket: AtomicU64::new(0),
             memory: memory.clone(),
         });
         Subscriber { handle, inbox }
@@ -327,17 +349,36 @@ impl PubSub {
             .collect()
     }
 
-    /// Adds `subscriber` to the end of the queues for `keys`.
-    pub fn block_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
-        self.blocked.fetch_add(1, Relaxed);
-        let mut inner = self.inner.lock();
-        for queue in keys.queues() {
-            let waiting = inner.waiting.entry(queue).or_default();
-            // Queue the subscriber only once, even if the command contains the same key twice.
-            if waiting.back().is_none_or(|last| last.id != subscriber.handle.id) {
-                waiting.push_back(subscriber.handle.clone());
+    /// Calls `visit` for each of `keys`. Releases the lock and yields after every [`KEYS_AT_ONCE`] of them.
+    async fn for_each_key<K>(&self, keys: &[K], mut visit: impl FnMut(&mut Inner, &K)) {
+        for (number, part) in keys.chunks(KEYS_AT_ONCE).enumerate() {
+            if number > 0 {
+                tokio::task::yield_now().await;
             }
+            let mut inner = self.inner.lock();
+            part.iter().for_each(|key| visit(&mut inner, key));
+            // Hand the lock over, or the apply loop might not get it until the last part.
+            MutexGuard::unlock_fair(inner);
         }
+    }
+
+    /// Adds `subscriber` to the queues for `keys`, after the connections that started to wait earlier. The caller must
+    /// unblock it, even if this future is dropped.
+    pub async fn block_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
+        let handle = &subscriber.handle;
+        let ticket = self.last_id.fetch_add(1, Relaxed);
+        handle.ticket.store(ticket, Relaxed);
+        self.inner.lock().blocked.insert(ticket, Arc::clone(handle));
+        self.blocked.fetch_add(1, Relaxed);
+        let join = |inner: &mut Inner, key: &Data| {
+            inner.awaited_keys += usize::from(!inner.is_awaited(keys.database, key));
+            let waiting = inner.waiting.entry(keys.queue(key)).or_default();
+            // Queue the subscriber only once, even if the command contains the same key twice.
+            if let Err(at) = handle.find_in(waiting) {
+                waiting.insert(at, Arc::clone(handle));
+            }
+        };
+        self.for_each_key(&keys.keys, join).await;
     }
 
     /// Whether a connection is blocked on `key` in database `number`.
@@ -359,14 +400,16 @@ impl PubSub {
 
     /// Wakes the next connection after `subscriber` for each key, because `subscriber` waits for another type. Not
     /// needed after [`Message::KeyReadyForAll`].
-    pub fn pass_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
-        let inner = self.inner.lock();
-        for queue in keys.queues() {
-            let waiting = inner.waiting.get(&queue).into_iter().flatten();
-            let mut later = waiting.skip_while(|it| it.id != subscriber.handle.id).skip(1);
-            // `any` stops at the first connection that is not gone.
-            let _found = later.any(|handle| self.wake(handle));
-        }
+    pub async fn pass_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
+        let wake_next = |inner: &mut Inner, key: &Data| {
+            if let Some(waiting) = inner.waiting.get(&keys.queue(key))
+                && let Ok(at) = subscriber.handle.find_in(waiting)
+            {
+                // `any` stops at the first connection that is not gone.
+                let _found = waiting.range(at + 1..).any(|handle| self.wake(handle));
+            }
+        };
+        self.for_each_key(&keys.keys, wake_next).await;
     }
 
     /// `subscriber` has retried its command after a wake-up.
@@ -390,45 +433,59 @@ impl PubSub {
             let mut retried = std::pin::pin!(self.retried.notified());
             retried.as_mut().enable();
             let was_woken = |handle: &SubscriberHandle| handle.wakeups.load(Relaxed) > 0;
-            let is_free = {
-                let inner = self.inner.lock();
-                let mut found = keys.iter().flat_map(|key| inner.queues_for(key));
-                let is_busy = found.any(|(_, waiting)| waiting.iter().any(was_woken));
-                !is_busy
+            let mut is_busy = false;
+            let check = |inner: &mut Inner, key: &Key| {
+                is_busy =
+                    is_busy || inner.queues_for(key).any(|(_, all)| all.iter().any(was_woken));
             };
-            if is_free || tokio::time::timeout_at(until.into(), retried).await.is_err() {
+            self.for_each_key(&keys, check).await;
+            if !is_busy
+                || clock::now() >= until
+                || tokio::time::timeout_at(until.into(), retried).await.is_err()
+            {
                 return;
             }
         }
     }
 
     /// Removes `subscriber` from the queues, and wakes the next connection for each key, in case elements are left.
-    pub fn unblock(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
-        self.blocked.fetch_sub(1, Relaxed);
-        {
-            let mut inner = self.inner.lock();
-            for queue in keys.queues() {
-                let Some(waiting) = inner.waiting.get_mut(&queue) else { continue };
-                // The subscriber is usually first in the queue, so this search takes constant time.
-                if let Some(at) = waiting.iter().position(|it| it.id == subscriber.handle.id) {
-                    waiting.remove(at);
-                }
-                if waiting.is_empty() {
-                    inner.waiting.remove(&queue);
-                } else {
-                    self.wake_first(waiting);
-                }
-            }
+    /// If this future is dropped, the caller must unblock the subscriber again.
+    pub async fn unblock(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
+        self.leave_queues(&subscriber.handle, keys).await;
+    }
+
+    /// Unblocks a connection that is being closed, without waiting: a task continues if there are many keys.
+    pub fn unblock_closed(self: &Arc<Self>, subscriber: &Subscriber, keys: Arc<AwaitedKeys>) {
+        let (pubsub, handle) = (Arc::clone(self), Arc::clone(&subscriber.handle));
+        let mut leave = Box::pin(async move { pubsub.leave_queues(&handle, &keys).await });
+        // There is no runtime while the process exits.
+        if (&mut leave).now_or_never().is_none() && tokio::runtime::Handle::try_current().is_ok() {
+            tasks::spawn("redis-unblock", leave);
         }
-        self.wakeups.fetch_sub(subscriber.handle.wakeups.swap(0, Relaxed), Relaxed);
+    }
+
+    async fn leave_queues(&self, handle: &SubscriberHandle, keys: &AwaitedKeys) {
+        let leave = |inner: &mut Inner, key: &Data| {
+            let Entry::Occupied(mut queue) = inner.waiting.entry(keys.queue(key)) else { return };
+            let Ok(at) = handle.find_in(queue.get()) else { return };
+            queue.get_mut().remove(at);
+            if queue.get().is_empty() {
+                queue.remove();
+                inner.awaited_keys -= usize::from(!inner.is_awaited(keys.database, key));
+            } else {
+                self.wake_first(queue.get());
+            }
+        };
+        self.for_each_key(&keys.keys, leave).await;
+        self.inner.lock().blocked.remove(&handle.ticket.load(Relaxed));
+        self.blocked.fetch_sub(1, Relaxed);
+        self.wakeups.fetch_sub(handle.wakeups.swap(0, Relaxed), Relaxed);
         self.retried.notify_waiters();
     }
 
     /// Number of keys that connections are blocked on.
     pub fn awaited_keys(&self) -> usize {
-        let inner = self.inner.lock();
-        let keys = inner.waiting.keys().map(|(database, key, _)| (database, key));
-        keys.collect::<BTreeSet<_>>().len()
+        self.inner.lock().awaited_keys
     }
 
     /// Number of blocked connections.
@@ -475,9 +532,17 @@ impl PubSub {
         }
     }
 
-    /// Wakes the first connection that is blocked on each key.
+    /// Wakes the first connection that is blocked on each key. If there are far more keys than connections, wakes each
+    /// connection instead, because visiting the keys would delay the apply loop.
     pub fn wake_all(&self) {
-        self.inner.lock().waiting.values().for_each(|waiting| self.wake_first(waiting));
+        let inner = self.inner.lock();
+        if inner.waiting.len() <= KEYS_AT_ONCE + 16 * inner.blocked.len() {
+            inner.waiting.values().for_each(|waiting| self.wake_first(waiting));
+            return;
+        }
+        for handle in inner.blocked.values() {
+            self.wake_with(handle, Message::KeyReadyForAll);
+        }
     }
 
     fn wake_first(&self, waiting: &VecDeque<SubscriberHandle>) {
@@ -542,38 +607,40 @@ mod tests {
         assert_eq!(pubsub.publish(&channel("a"), &large), 0);
     }
 
-    #[test]
-    fn key_wakes_the_connection_that_waits_longest() {
+    #[tokio::test]
+    async fn key_wakes_the_connection_that_waits_longest() {
         let pubsub = PubSub::default();
         let mut one = pubsub.subscriber(&Consumer::unlimited());
         let mut other = pubsub.subscriber(&Consumer::unlimited());
-        pubsub.block_on(&one, &awaited(&["a", "b"]));
-        pubsub.block_on(&other, &awaited(&["a"]));
+        pubsub.block_on(&one, &awaited(&["a", "b"])).await;
+        pubsub.block_on(&other, &awaited(&["a"])).await;
         let ready = |database| vec![Notice::Ready { database, key: data("a"), is_for_all: false }];
         pubsub.deliver(ready(1));
         assert_eq!((one.try_next(), other.try_next()), (None, None));
         pubsub.deliver(ready(0));
         assert_eq!((one.try_next(), other.try_next()), (Some(Message::KeyReady), None));
         // The first one took an element; there may be more.
-        pubsub.unblock(&one, &awaited(&["a", "b"]));
+        pubsub.unblock(&one, &awaited(&["a", "b"])).await;
         assert_eq!((other.try_next(), pubsub.blocked()), (Some(Message::KeyReady), 1));
     }
 
     /// Regression: a connection that waited for a list was woken for a sorted set, and no other one was.
-    #[test]
-    fn connection_that_waits_for_another_type_passes_the_key_on() {
+    #[tokio::test]
+    async fn connection_that_waits_for_another_type_passes_the_key_on() {
         let pubsub = PubSub::default();
         let mut all = [
             pubsub.subscriber(&Consumer::unlimited()),
             pubsub.subscriber(&Consumer::unlimited()),
             pubsub.subscriber(&Consumer::unlimited()),
         ];
-        all.iter().for_each(|one| pubsub.block_on(one, &awaited(&["a"])));
+        for one in &all {
+            pubsub.block_on(one, &awaited(&["a"])).await;
+        }
         pubsub.deliver(vec![Notice::Ready { database: 0, key: data("a"), is_for_all: false }]);
         assert_eq!(all.each_mut().map(Subscriber::try_next), [Some(Message::KeyReady), None, None]);
-        pubsub.pass_on(&all[0], &awaited(&["a", "other"]));
+        pubsub.pass_on(&all[0], &awaited(&["a", "other"])).await;
         assert_eq!(all.each_mut().map(Subscriber::try_next), [None, Some(Message::KeyReady), None]);
-        pubsub.pass_on(&all[2], &awaited(&["a"]));
+        pubsub.pass_on(&all[2], &awaited(&["a"])).await;
         assert_eq!(all.each_mut().map(Subscriber::try_next), [None, None, None]);
     }
 
@@ -583,8 +650,8 @@ mod tests {
         let pubsub = PubSub::default();
         let mut one = pubsub.subscriber(&Consumer::unlimited());
         let keys = || vec![(0, data("a"))];
-        let is_free = || futures_util::FutureExt::now_or_never(pubsub.yield_to_woken(keys));
-        pubsub.block_on(&one, &awaited(&["a"]));
+        let is_free = || pubsub.yield_to_woken(keys).now_or_never();
+        pubsub.block_on(&one, &awaited(&["a"])).await;
         assert!(is_free().is_some());
         assert!(pubsub.has_blocked(0, b"a") && !pubsub.has_blocked(1, b"a"));
         pubsub.deliver(vec![Notice::Ready { database: 0, key: data("a"), is_for_all: false }]);
@@ -593,18 +660,20 @@ mod tests {
         pubsub.mark_retried(&one);
         assert!(is_free().is_some());
         pubsub.deliver(vec![Notice::Ready { database: 0, key: data("a"), is_for_all: false }]);
-        tokio::join!(pubsub.yield_to_woken(keys), async { pubsub.unblock(&one, &awaited(&["a"])) });
+        tokio::join!(pubsub.yield_to_woken(keys), async {
+            pubsub.unblock(&one, &awaited(&["a"])).await
+        });
         assert!(is_free().is_some() && !pubsub.has_blocked(0, b"a"));
     }
 
     /// Regression: a connection that waited for a later entry of the stream blocked all others.
-    #[test]
-    fn stream_entry_wakes_all_blocked_connections() {
+    #[tokio::test]
+    async fn stream_entry_wakes_all_blocked_connections() {
         let pubsub = PubSub::default();
         let mut one = pubsub.subscriber(&Consumer::unlimited());
         let mut other = pubsub.subscriber(&Consumer::unlimited());
-        pubsub.block_on(&one, &awaited(&["a"]));
-        pubsub.block_on(&other, &awaited(&["a"]));
+        pubsub.block_on(&one, &awaited(&["a"])).await;
+        pubsub.block_on(&other, &awaited(&["a"])).await;
         pubsub.deliver(vec![Notice::Ready { database: 0, key: data("a"), is_for_all: true }]);
         assert_eq!(
             (one.try_next(), other.try_next()),
@@ -613,19 +682,49 @@ mod tests {
     }
 
     /// Regression: all consumers of a group were woken for an entry, and any of them received it.
-    #[test]
-    fn stream_entry_wakes_the_consumer_that_waits_longest() {
+    #[tokio::test]
+    async fn stream_entry_wakes_the_consumer_that_waits_longest() {
         let pubsub = PubSub::default();
         let mut all = [(); 4].map(|()| pubsub.subscriber(&Consumer::unlimited()));
         let groups = [Some(data("x")), Some(data("x")), Some(data("y")), None];
         let keys = groups.map(|group| AwaitedKeys { group, ..awaited(&["a"]) });
-        all.iter().zip(&keys).for_each(|(one, keys)| pubsub.block_on(one, keys));
+        for (one, keys) in all.iter().zip(&keys) {
+            pubsub.block_on(one, keys).await;
+        }
         let ready = || vec![Notice::Ready { database: 0, key: data("a"), is_for_all: true }];
         pubsub.deliver(ready());
         let [one, next] = [Message::KeyReady, Message::KeyReadyForAll].map(Some);
         let woken = all.each_mut().map(Subscriber::try_next);
         assert_eq!(woken, [one.clone(), None, one.clone(), next]);
-        pubsub.unblock(&all[0], &keys[0]);
+        pubsub.unblock(&all[0], &keys[0]).await;
         assert_eq!(all.each_mut().map(Subscriber::try_next), [None, one, None, None]);
+    }
+
+    /// Regression: a BLPOP with millions of keys blocked its thread for seconds, so that other clients lost leases.
+    #[tokio::test]
+    async fn wait_for_many_keys_yields_and_keeps_its_turn() {
+        let pubsub = Arc::new(PubSub::default());
+        let [mut first, mut second] = [(); 2].map(|()| pubsub.subscriber(&Consumer::unlimited()));
+        let keys = (0..3 * KEYS_AT_ONCE).map(|key| data(&key.to_string())).chain([data("a")]);
+        let many = Arc::new(AwaitedKeys { keys: keys.collect(), ..awaited(&[]) });
+        let overtake = async {
+            assert_eq!(pubsub.awaited_keys(), KEYS_AT_ONCE);
+            pubsub.block_on(&second, &awaited(&["a", "a"])).await;
+        };
+        tokio::join!(biased; pubsub.block_on(&first, &many), overtake);
+        assert_eq!(pubsub.awaited_keys(), many.keys.len());
+        pubsub.deliver(vec![Notice::Ready { database: 0, key: data("a"), is_for_all: false }]);
+        assert_eq!((first.try_next(), second.try_next()), (Some(Message::KeyReady), None));
+
+        pubsub.deliver(vec![Notice::Swapped]);
+        for one in [&mut first, &mut second] {
+            assert_eq!([one.try_next(), one.try_next()], [Some(Message::KeyReadyForAll), None]);
+        }
+
+        // The connection is closed while it leaves the queues.
+        assert!(pubsub.unblock(&first, &many).now_or_never().is_none());
+        pubsub.unblock_closed(&first, many);
+        assert_eq!(second.next().await, Some(Message::KeyReady));
+        assert_eq!((pubsub.awaited_keys(), pubsub.blocked()), (1, 1));
     }
 }

@@ -1,0 +1,185 @@
+//! Reads Redis keys. Commands that may take long run on a blocking thread, because all clients of a worker thread would
+//! wait for them, including those that renew leases.
+
+use std::sync::Arc;
+
+use quorate_redis::reply::{Replies, Reply};
+use quorate_redis::{Notice, View};
+use tokio::sync::Semaphore;
+
+use super::super::{Client, Error, Member};
+use crate::pb::quorate::command::{RedisCommand, RedisCommands};
+use crate::raft::Store;
+use crate::tasks;
+
+/// Reads up to this estimated duration run on the worker thread.
+const INLINE_NANOS_MAX: u64 = 2_000_000;
+/// The estimated time per argument: a lookup and an element of the reply.
+const ARGUMENT_NANOS: u64 = 200;
+
+thread_local! {
+    /// Allows one long read per worker thread at a time. The apply loop waits for all reads that have begun.
+    static LONG_READS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+}
+
+/// The result of one attempt to execute commands.
+struct Attempt {
+    replies: Vec<Reply>,
+    /// The notifications of the keys that were not found.
+    misses: Vec<Notice>,
+    /// Whether it met a key that has expired by this member's clock, but not yet in the log.
+    is_late: bool,
+}
+
+impl Member {
+    /// Reads database `number` with `read`, which may be called twice. The read is linearizable unless the client
+    /// accepts stale data.
+    ///
+    /// # Errors
+    /// See [`Member::read_barrier`].
+    pub async fn redis_read<T>(
+        &self,
+        client: &Client,
+        number: usize,
+        allows_stale: bool,
+        read: impl Fn(&View<'_>) -> T,
+    ) -> Result<T, Error> {
+        if !allows_stale {
+            self.read_barrier(client.worker()).await?;
+        }
+        let mut is_repeated = false;
+        loop {
+            {
+                let state = self.read_state().await;
+                let view = self.redis_view(&state, number, is_repeated);
+                let found = read(&view);
+                if !view.is_late() || allows_stale {
+                    return Ok(found);
+                }
+            }
+            self.expire_due_keys(client).await?;
+            is_repeated = true;
+        }
+    }
+
+    /// Executes read-only commands on one state of the keys, and returns their replies. `touches_keys` returns whether a
+    /// command, given by its position, counts as a use of its keys for eviction.
+    ///
+    /// # Errors
+    /// See [`Member::redis_read`].
+    pub async fn redis_read_all(
+        self: &Arc<Self>,
+        client: &Client,
+        allows_stale: bool,
+        commands: &[RedisCommand],
+        touches_keys: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Reply>, Error> {
+        if !allows_stale {
+            self.read_barrier(client.worker()).await?;
+        }
+        let mut is_repeated = false;
+        loop {
+            let inline = {
+                let state = self.read_state().await;
+                let execute =
+                    || self.execute_reads(&state, client, commands, &touches_keys, is_repeated);
+                is_short(&state, commands).then(execute)
+            };
+            let attempt = match inline {
+                Some(attempt) => attempt,
+                None => {
+                    let are_uses = (0..commands.len()).map(&touches_keys).collect();
+                    // Boxed, because it is rare.
+                    Box::pin(self.execute_long_reads(client, commands, are_uses, is_repeated))
+                        .await?
+                }
+            };
+            if !attempt.is_late || allows_stale {
+                self.redis.pubsub.deliver(attempt.misses);
+                return Ok(attempt.replies);
+            }
+            drop(attempt);
+            self.expire_due_keys(client).await?;
+            is_repeated = true;
+        }
+    }
+
+    /// [`Member::execute_reads`] on a blocking thread.
+    async fn execute_long_reads(
+        self: &Arc<Self>,
+        client: &Client,
+        commands: &[RedisCommand],
+        are_uses: Vec<bool>,
+        is_repeated: bool,
+    ) -> Result<Attempt, Error> {
+        let permit = LONG_READS.with(Arc::clone).acquire_owned().await;
+        // Let a writer go first that has waited for the previous read.
+        self.node.replica().state.wait_readable().await;
+        let (member, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
+        let read = tasks::spawn_blocking(move || {
+            let state = member.node.replica().state.read();
+            let touches_keys = |at: usize| are_uses[at];
+            // Return the permit, so that the next read does not begin before the caller can reserve these replies.
+            (member.execute_reads(&state, &client, &commands, touches_keys, is_repeated), permit)
+        });
+        // The task can only fail when the member is stopping: a panic exits the process.
+        read.await.map(|(attempt, _permit)| attempt).map_err(|_| Error::Stopped)
+    }
+
+    fn execute_reads(
+        &self,
+        state: &Store,
+        client: &Client,
+        commands: &[RedisCommand],
+        touches_keys: impl Fn(usize) -> bool,
+        is_repeated: bool,
+    ) -> Attempt {
+        let view = self.redis_view(state, 0, is_repeated);
+        let mut misses = Vec::new();
+        let mut began = view.stopwatch();
+        let mut one = |(at, command): (usize, &RedisCommand)| {
+            let number = command.database as usize;
+            // Checked here and not before the barrier, so that permissions are as current as the keys.
+            match state.permits_redis(client.caller(), number, &command.arguments) {
+                Ok(()) => {
+                    self.record_read(&view, command, touches_keys(at));
+                    let reply = view.call_in(number, &command.arguments);
+                    if !matches!(reply, Reply::Error(_)) {
+                        misses.extend(view.misses(number, &command.arguments));
+                    }
+                    view.timed(number, &command.arguments, reply, &mut began)
+                }
+                Err(refusal) => Reply::Error(refusal),
+            }
+        };
+        let mut replies = Replies::default();
+        commands.iter().enumerate().for_each(|command| replies.add(|| one(command)));
+        Attempt { replies: replies.into_vec(), misses, is_late: view.is_late() }
+    }
+
+    /// The view for a read. A repeated read uses the state's time. With this member's clock it could find more expired
+    /// keys, so while many keys expire, a command like KEYS would be repeated again and again.
+    fn redis_view<'a>(&self, state: &'a Store, number: usize, is_repeated: bool) -> View<'a> {
+        let own_ms = || self.node.clock_ms() + self.redis.clock.missing_ms(&self.node);
+        state.redis(number, if is_repeated { 0 } else { own_ms() }, fastrand::u64(..))
+    }
+
+    /// Writes an empty entry, whose timestamp expires the same keys on all members.
+    async fn expire_due_keys(&self, client: &Client) -> Result<(), Error> {
+        self.redis_write(client, RedisCommands::default()).await.map(drop)
+    }
+}
+
+/// Whether `commands` may run on the worker thread.
+fn is_short(state: &Store, commands: &[RedisCommand]) -> bool {
+    let mut nanos = 0_u64;
+    commands.iter().all(|RedisCommand { database, arguments }| {
+        nanos += arguments.len() as u64 * ARGUMENT_NANOS;
+        // Check the arguments first, because the estimate visits each of them.
+        if nanos <= INLINE_NANOS_MAX {
+            nanos =
+                nanos.saturating_add(state.redis(*database as usize, 0, 0).nanos_max(arguments));
+        }
+        nanos <= INLINE_NANOS_MAX
+    })
+}
