@@ -49,6 +49,7 @@ const TONIC: &[&str] = &[
     "src/net/",
     "src/raft/",
     "src/server/",
+    "crates/client/",
     "crates/ctl/",
     "crates/proto/",
 ];

@@ -7,6 +7,7 @@ use crate::{finds, passes};
 /// Crates whose results may depend on more than their input. All others are pure.
 const IMPURE_PACKAGES: &[&str] = &[
     "src/",            // the server: threads, networks and clocks
+    "crates/client/",  // networks and clocks
     "crates/ctl/",     // a program
     "crates/space/",   // free disk space
     "crates/dns-srv/", // network requests
@@ -55,6 +56,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 /// Files that read a clock of the standard library. All other code uses `clock` of `crates/tasks`, which the simulation
 /// controls.
 const CLOCK_READERS: &[&str] = &[
+    "crates/client/src/clock.rs",
     "crates/ctl/src/calendar.rs",
     "crates/ctl/src/commands/access/cert.rs",
     "crates/ctl/src/client/cluster.rs",

@@ -1,87 +1,53 @@
 //! Reads a range of keys in pages, at one revision.
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::response_op::Response;
-use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
+use tonic::Code;
 
-use crate::client::range::{key_range, range};
-use crate::client::{Client, Repeat, Session};
+use crate::client::Client;
 use crate::error::Error;
 
-/// Keys per page.
+/// Keys per page, unless the request has a limit.
 const PAGE_KEYS: i64 = 1000;
 
-/// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
-const KEYS_PER_TXN: usize = 100;
-
-/// Reads the given keys with their values and leases; [`Pages`] returns neither. Missing keys are `None`.
-pub(crate) async fn read_keys(
-    client: &Client,
-    keys: &[Bytes],
-) -> Result<Vec<Option<KeyValue>>, Error> {
-    let limit = client.response_bytes_max;
-    let mut found = Vec::with_capacity(keys.len());
-    for keys in keys.chunks(KEYS_PER_TXN) {
-        let get = |key: &Bytes| {
-            let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-            RequestOp { request: Some(Request::RequestRange(request)) }
-        };
-        let request =
-            TxnRequest { success: keys.iter().map(get).collect(), ..TxnRequest::default() };
-        let call = |session: Session, request| async move {
-            KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
-        };
-        let response = client.call(Repeat::Safe, &request, call).await?;
-        found.extend(response.responses.into_iter().map(|operation| match operation.response {
-            Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
-            _ => None,
-        }));
-    }
-    Ok(found)
-}
-
-/// Reads the pages of a range one by one.
-pub(crate) struct Pages<'a> {
-    client: &'a Client,
+/// Reads the pages of a range one by one, in the order of the keys.
+#[derive(Debug)]
+pub struct Pages {
+    client: Client,
     request: RangeRequest,
     is_done: bool,
 }
 
-impl<'a> Pages<'a> {
-    /// Reads all keys that begin with `prefix`, without values. If `revision` is 0, all pages have the revision of the
-    /// first one.
-    pub(crate) fn of_prefix(
-        client: &'a Client,
-        prefix: &std::ffi::OsString,
-        revision: i64,
-    ) -> Self {
-        let (key, range_end) = key_range(prefix, None, true, false);
-        let request = RangeRequest {
-            key,
-            range_end,
-            revision,
-            limit: PAGE_KEYS,
-            keys_only: true,
-            ..RangeRequest::default()
-        };
-        Self { client, request, is_done: false }
+impl Pages {
+    /// Reads the range of `request`, which must not be sorted otherwise. Its limit is the size of a page, or 0 for the
+    /// default. If its revision is 0, all pages have the revision of the first one.
+    pub fn new(client: &Client, mut request: RangeRequest) -> Self {
+        if request.limit <= 0 {
+            request.limit = PAGE_KEYS;
+        }
+        Self { client: client.clone(), request, is_done: false }
     }
 
     /// The revision of the pages; 0 before the first page.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.request.revision
     }
 
-    /// The next page; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
+    /// The next page; `None` at the end. Cancel-safe.
+    pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
         if self.is_done {
             return Ok(None);
         }
-        let page = range(self.client, &self.request, false).await?;
-        if self.request.revision == 0 {
+        let page = loop {
+            match self.client.range(&self.request).await {
+                Err(error) if is_too_large(&error) && self.request.limit > 1 => {
+                    self.request.limit = (self.request.limit / 4).max(1);
+                }
+                page => break page?,
+            }
+        };
+        if self.request.revision <= 0 {
             self.request.revision = page.header.map_or(0, |header| header.revision);
         }
         self.is_done = !page.more;
@@ -92,10 +58,18 @@ impl<'a> Pages<'a> {
     }
 
     /// Continues with `key`, which must not precede the keys read so far.
-    pub(crate) fn skip_to(&mut self, key: Bytes) {
+    pub fn skip_to(&mut self, key: Bytes) {
         let end = &self.request.range_end;
         // A single zero byte means no end.
         self.is_done |= &key[..] == b"\0" || (&end[..] != b"\0" && key >= end);
         self.request.key = key;
     }
+}
+
+/// Whether a response was too large for the member or for the client.
+fn is_too_large(error: &Error) -> bool {
+    error.status().is_some_and(|status| {
+        status.code() == Code::ResourceExhausted
+            || status.message().contains("decoded message length too large")
+    })
 }

@@ -1,80 +1,32 @@
 //! Key ranges, and the call that reads one.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
-
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use crate::client::{Client, Repeat, Session};
+use crate::client::{Client, Repeat};
 use crate::error::Error;
+use crate::transport::session::Session;
 
-/// Reads a range, with RangeStream if `stream` is set.
-pub(crate) async fn range(
-    client: &Client,
-    request: &RangeRequest,
-    stream: bool,
-) -> Result<RangeResponse, Error> {
-    let limit = client.response_bytes_max;
-    let unary = |session: Session, request| async move {
-        KvClient::new(session.channel).max_decoding_message_size(limit).range(request).await
-    };
-    let streamed = |session: Session, request| async move {
-        let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);
-        let mut parts = kv.range_stream(request).await?.into_inner();
-        let mut whole = RangeResponse::default();
-        while let Some(part) = parts.message().await? {
-            merge(&mut whole, part.range_response.unwrap_or_default());
-        }
-        Ok(tonic::Response::new(whole))
-    };
-    if stream {
-        client.call(Repeat::Safe, request, streamed).await
-    } else {
-        client.call(Repeat::Safe, request, unary).await
+impl Client {
+    /// Sends a Range request as it is, for options that [`Client::get`] lacks, such as sorting or past revisions.
+    pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
+        let limit = self.response_bytes_max();
+        let send = |session: Session, request| async move {
+            KvClient::new(session.channel).max_decoding_message_size(limit).range(request).await
+        };
+        self.call(Repeat::Safe, request, send).await
     }
 }
 
-/// Merges a part of a streamed response as protobuf does: lists are appended, other fields replaced.
-fn merge(whole: &mut RangeResponse, part: RangeResponse) {
-    whole.kvs.extend(part.kvs);
-    whole.header = part.header.or(whole.header.take());
-    whole.more |= part.more;
-    if part.count != 0 {
-        whole.count = part.count;
-    }
-}
-
-/// The range that a key and its flags describe.
-pub(crate) fn key_range(
-    key: &OsString,
-    range_end: Option<&OsString>,
-    prefix: bool,
-    from_key: bool,
-) -> (Bytes, Bytes) {
-    let key = bytes_of(key);
-    match range_end {
-        Some(end) => (key, bytes_of(end)),
-        None if (prefix || from_key) && key.is_empty() => {
-            (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))
-        }
-        None if prefix => {
-            let end = prefix_end(&key);
-            (key, end)
-        }
-        None if from_key => (key, Bytes::from_static(b"\0")),
-        None => (key, Bytes::new()),
-    }
-}
-
-/// The bytes of a command-line argument.
-pub(crate) fn bytes_of(argument: &OsString) -> Bytes {
-    Bytes::copy_from_slice(argument.as_bytes())
+/// The `key` and `range_end` of a request for all keys with this prefix. The empty prefix means all keys.
+pub fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+    let key = if prefix.is_empty() { b"\0" } else { prefix };
+    (Bytes::copy_from_slice(key), prefix_end(prefix))
 }
 
 /// The first key after all keys with this prefix. If there is none, `\0`, which means that the range has no end.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let length = prefix.iter().rposition(|byte| *byte < 0xff).map_or(0, |last| last + 1);
     let mut end = prefix[..length].to_vec();
     match end.last_mut() {

@@ -2,27 +2,41 @@
 //!
 //! A new stream continues after the last revision that was received, so no event is lost or repeated.
 
-use std::pin::pin;
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, Stream};
+use parking_lot::Mutex;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
-use tonic::metadata::MetadataValue;
+use tokio::time::sleep;
 use tonic::{Code, Status, Streaming};
 
-use crate::client::{Client, RETRY_PAUSE};
+use crate::client::Client;
+use crate::clock::now;
 use crate::error::Error;
+use crate::transport::connector::RETRY_PAUSE;
+use crate::transport::current::IDLE_PROBE_TIMEOUTS;
+use crate::transport::session::{Session, require_leader};
+use crate::transport::settings::Notice;
+use crate::transport::status;
 
-/// Queue length for requests: one to create the watcher, and others for its progress.
+/// Queue length for requests: one to create the watcher, and others for its progress. Further ones are dropped.
 const REQUESTS_MAX: usize = 16;
 
+/// A watcher ends if this many new tokens in a row are refused.
+const LOGINS_MAX: usize = 3;
+
 /// Whether a watcher requires a leader.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Leader {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leader {
     /// The watch is canceled if its member has no leader.
     Required,
     /// The watch waits for a leader.
@@ -30,35 +44,57 @@ pub(crate) enum Leader {
 }
 
 /// Why a watcher ended.
-pub(crate) enum End {
+#[derive(Debug)]
+pub enum End {
     /// The server canceled it.
     Canceled,
     /// The server refused it, or its stream failed permanently.
     Failed(Error),
 }
 
-/// A watcher of a key or a range.
-pub(crate) struct Watcher<'a> {
-    client: &'a Client,
-    /// The request for the next stream. Its start revision advances with the events.
-    request: WatchCreateRequest,
-    leader: Leader,
-    open: Option<Open>,
-    /// The endpoint that failed last.
-    failed: Option<usize>,
+/// A watcher of a key or a range that returns the server's responses as they are.
+pub struct Watcher {
+    plan: Plan,
+    /// The mutex is never locked. It only makes the watcher `Sync`, which its futures are not.
+    state: Mutex<State>,
     /// Progress was requested while there was no stream.
     needs_progress: bool,
-    canceled: bool,
+    /// Why the server canceled the watcher, if it gave a reason.
+    pub(crate) cancel_reason: String,
 }
 
+/// All that is needed to open the next stream.
+#[derive(Clone)]
+struct Plan {
+    client: Client,
+    /// Its start revision advances with the events.
+    request: WatchCreateRequest,
+    leader: Leader,
+    /// Whether an earlier attempt or stream has failed.
+    is_retry: bool,
+}
+
+/// The futures are stored, so that they make progress even if the caller of `next` often gives up.
+enum State {
+    Closed,
+    Opening(BoxFuture<'static, Result<Box<Open>, Error>>),
+    Open(Box<Open>),
+    Canceled,
+}
+
+/// A stream on which the watcher was created.
 struct Open {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
-    endpoint: usize,
+    session: Session,
+    /// The member's revision when it created the watcher.
+    revision: i64,
+    /// Completes if the member hangs or is cut off, and another one is healthy.
+    replaced: BoxFuture<'static, ()>,
 }
 
 /// Converts a channel to the request stream for tonic.
-pub(crate) fn outgoing<T>(mut requests: mpsc::Receiver<T>) -> impl Stream<Item = T> {
+pub fn outgoing<T>(mut requests: mpsc::Receiver<T>) -> impl Stream<Item = T> {
     stream::poll_fn(move |context| requests.poll_recv(context))
 }
 
@@ -66,170 +102,208 @@ fn wrap(request: RequestUnion) -> WatchRequest {
     WatchRequest { request_union: Some(request) }
 }
 
-impl<'a> Watcher<'a> {
-    /// Creates a watcher. It starts with the first call of [`Watcher::next`].
-    pub(crate) fn new(client: &'a Client, request: WatchCreateRequest, leader: Leader) -> Self {
-        Self {
-            client,
-            request,
-            leader,
-            open: None,
-            failed: None,
-            needs_progress: false,
-            canceled: false,
-        }
+impl Watcher {
+    /// Creates a watcher. It starts with the first call of [`Watcher::start`] or [`Watcher::next`].
+    ///
+    /// `request` must not ask for fragments, because a stream can only be resumed after a whole revision.
+    pub fn new(client: &Client, request: WatchCreateRequest, leader: Leader) -> Self {
+        let plan = Plan { client: client.clone(), request, leader, is_retry: false };
+        let state = Mutex::new(State::Closed);
+        Self { plan, state, needs_progress: false, cancel_reason: String::new() }
     }
 
     /// Requests the progress of the watcher, which arrives in one of the next responses.
-    pub(crate) async fn request_progress(&mut self) {
+    pub fn request_progress(&mut self) {
         let request = wrap(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        self.needs_progress = match &self.open {
-            Some(open) => open.requests.send(request).await.is_err(),
-            None => true,
+        self.needs_progress = match self.state.get_mut() {
+            State::Open(open) => open.requests.try_send(request).is_err(),
+            _ => true,
         };
     }
 
-    /// Waits for the next response: events, progress, or a cancellation because of a compaction.
-    ///
-    /// Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<WatchResponse, End> {
-        if self.canceled {
-            return Err(End::Canceled);
+    /// Waits until a member has created the watcher. There is no deadline. Cancel-safe.
+    pub async fn start(&mut self) -> Result<(), Error> {
+        let state = self.state.get_mut();
+        if matches!(state, State::Closed) {
+            *state = State::Opening(self.plan.clone().open().boxed());
         }
-        loop {
-            if self.open.is_none() {
-                self.connect().await?;
-            }
-            let Some(open) = &mut self.open else { continue };
-            match open.responses.message().await {
-                Ok(Some(response)) => {
-                    if let Some(response) = self.take(response).await? {
-                        return Ok(response);
-                    }
-                }
-                Ok(None) => self.lose(),
-                Err(status) if self.is_final(&status) => return Err(End::Failed(status.into())),
-                Err(_) => self.lose(),
-            }
+        let State::Opening(opening) = state else { return Ok(()) };
+        let opened = opening.await;
+        *state = State::Closed;
+        let open = opened?;
+        if self.plan.request.start_revision == 0 {
+            self.plan.request.start_revision = open.revision + 1;
         }
-    }
-
-    /// Tries to open the stream until a member accepts it. Warns if that takes longer than the command timeout.
-    async fn connect(&mut self) -> Result<(), End> {
-        let client = self.client;
-        let mut explanation = pin!(client.explain_delay());
-        while self.open.is_none() {
-            tokio::select! {
-                opened = self.open() => opened?,
-                never = &mut explanation => match never {},
-            }
+        *state = State::Open(open);
+        if self.needs_progress {
+            self.request_progress();
         }
         Ok(())
     }
 
-    /// Opens the stream and creates the watcher.
-    async fn open(&mut self) -> Result<(), End> {
-        let pause = self.failed.is_some();
-        if pause {
-            tokio::time::sleep(RETRY_PAUSE).await;
+    /// Waits for the next response: events, progress, or a cancellation because of a compaction. Cancel-safe.
+    pub async fn next(&mut self) -> Result<WatchResponse, End> {
+        loop {
+            self.start().await.map_err(End::Failed)?;
+            let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
+            let received = tokio::select! {
+                biased;
+                received = open.responses.message() => received,
+                () = &mut open.replaced => Ok(None),
+            };
+            let status = match received {
+                Ok(Some(response)) => return self.take(response),
+                Ok(None) => Status::unavailable("the watch stream has ended"),
+                Err(status) => status,
+            };
+            let session = open.session.clone();
+            *self.state.get_mut() = State::Closed;
+            self.plan.recover(&session, status).map_err(End::Failed)?;
         }
-        let session = match self.client.session(self.failed).await {
-            Ok(session) => session,
-            // On a reconnect, retry a login that failed temporarily, just as a watcher without a login would keep
-            // trying.
-            Err(error) if pause && self.is_temporary(&error) => {
-                // It is unknown which endpoint failed the login, so avoid a different one on each attempt.
-                let count = self.client.endpoints().count();
-                self.failed = self.failed.map(|failed| (failed + 1) % count);
-                return Ok(());
-            }
-            Err(error) => return Err(End::Failed(error)),
+    }
+
+    /// Advances the start revision past a response.
+    fn take(&mut self, response: WatchResponse) -> Result<WatchResponse, End> {
+        if response.canceled {
+            *self.state.get_mut() = State::Canceled;
+            self.cancel_reason.clone_from(&response.cancel_reason);
+            return if response.compact_revision == 0 { Err(End::Canceled) } else { Ok(response) };
+        }
+        let revision = response.header.map_or(0, |header| header.revision);
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
+        let reached = last.map_or(revision, |kv| kv.mod_revision);
+        let start = &mut self.plan.request.start_revision;
+        *start = (*start).max(reached + 1);
+        Ok(response)
+    }
+}
+
+impl Plan {
+    /// Tries to open a stream until a member accepts it. Notifies the observer if that exceeds the client's timeout.
+    async fn open(self) -> Result<Box<Open>, Error> {
+        let client = self.client.clone();
+        let begun = now();
+        let notify = async {
+            sleep(client.settings().timeout).await;
+            client.settings().notify(&Notice::WatchDelayed(&client.failures_since(begun)));
+            std::future::pending::<Infallible>().await
         };
+        tokio::select! {
+            opened = self.attempts() => opened,
+            never = notify => match never {},
+        }
+    }
+
+    async fn attempts(mut self) -> Result<Box<Open>, Error> {
+        let mut logins = 0;
+        loop {
+            if self.is_retry {
+                sleep(RETRY_PAUSE).await;
+            }
+            let session = match self.client.session(None).await {
+                Err(error) if self.is_login_retried(&error) => {
+                    self.is_retry = true;
+                    continue;
+                }
+                session => session?,
+            };
+            let response = match self.create(&session).await {
+                Ok(Ok(open)) => return Ok(open),
+                Ok(Err(refusal)) => {
+                    // Extract the description: the reason has Go's error format, `rpc error: code = … desc = …`.
+                    let text = refusal.rsplit("desc = ").next().unwrap_or_default();
+                    if logins == LOGINS_MAX || !self.client.settings().is_token_expired(text) {
+                        return Err(Error::WatchCanceled(refusal));
+                    }
+                    Status::unauthenticated(text)
+                }
+                Err(status) => status,
+            };
+            logins += usize::from(self.client.settings().is_token_expired(response.message()));
+            if logins > LOGINS_MAX {
+                return Err(Error::Rpc(response));
+            }
+            self.recover(&session, response)?;
+        }
+    }
+
+    /// Opens a stream and creates the watcher. The inner error is the server's reason for refusing the watcher.
+    async fn create(&self, session: &Session) -> Result<Result<Box<Open>, String>, Status> {
+        let settings = self.client.settings();
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let create = wrap(RequestUnion::CreateRequest(self.request.clone()));
         requests.try_send(create).expect("the queue is new and has room");
-        let mut message = session.request(outgoing(queue));
-        if self.leader == Leader::Required {
-            message.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let mut request = session.request(outgoing(queue));
+        if self.leader == Leader::Required || settings.waits_for_leader {
+            require_leader(&mut request);
         }
         let mut watch = WatchClient::new(session.channel.clone())
-            .max_decoding_message_size(self.client.response_bytes_max);
-        match watch.watch(message).await {
-            Ok(response) => {
-                let responses = response.into_inner();
-                self.open = Some(Open { requests, responses, endpoint: session.endpoint });
-            }
-            Err(status) if self.is_final(&status) => return Err(End::Failed(status.into())),
-            Err(status) => {
-                self.client.record_failure(session.endpoint, &status);
-                self.failed = Some(session.endpoint);
-            }
+            .max_decoding_message_size(settings.response_bytes_max);
+        let created = async move {
+            let mut responses = watch.watch(request).await?.into_inner();
+            Ok::<_, Status>(responses.message().await?.map(|first| (first, responses)))
+        };
+        let interval = settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
+        let current = Arc::clone(&self.client.current);
+        let mut replaced =
+            current.replaced(session.clone(), interval, settings.probe_timeout).boxed();
+        let created = tokio::select! {
+            biased;
+            created = created => created?,
+            () = &mut replaced => None,
+        };
+        let (first, responses) =
+            created.ok_or_else(|| Status::unavailable("the watch stream has ended"))?;
+        if first.canceled {
+            return Ok(Err(first.cancel_reason));
         }
+        let revision = first.header.map_or(0, |header| header.revision);
+        Ok(Ok(Box::new(Open { requests, responses, session: session.clone(), revision, replaced })))
+    }
+
+    /// Prepares the next stream after one has failed. Returns the error if that one would fail, too.
+    fn recover(&mut self, session: &Session, error: Status) -> Result<(), Error> {
+        self.client.record_failure(session, &error);
+        if self.client.settings().is_token_expired(error.message()) {
+            self.client.current.expire(session);
+        } else if self.is_final(&error) {
+            return Err(Error::Rpc(error));
+        } else {
+            self.client.current.fail(session);
+        }
+        self.is_retry = true;
         Ok(())
     }
 
-    fn lose(&mut self) {
-        self.failed = self.open.take().map(|open| open.endpoint);
-    }
-
-    /// Updates the start revision. Returns the response unless it only confirms the watcher.
-    async fn take(&mut self, response: WatchResponse) -> Result<Option<WatchResponse>, End> {
-        let revision = response.header.map_or(0, |header| header.revision);
-        if response.created && response.canceled {
-            // Extract the description: the reason has Go's error format, `rpc error: code = … desc = …`.
-            let refusal = response.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
-            if self.needs_login(&Status::unauthenticated(refusal)) {
-                self.lose();
-                return Ok(None);
-            }
-            return Err(End::Failed(Error::General(response.cancel_reason)));
+    /// Whether to try again after a failed login, just as a watcher without a login would keep trying.
+    fn is_login_retried(&self, error: &Error) -> bool {
+        if self.client.settings().waits_for_leader && self.leader == Leader::Optional {
+            return self.client.current.connector.is_login_temporary(error);
         }
-        if response.created {
-            self.failed = None;
-            if self.request.start_revision == 0 {
-                self.request.start_revision = revision + 1;
-            }
-            if std::mem::take(&mut self.needs_progress) {
-                self.request_progress().await;
-            }
-            return Ok(None);
-        }
-        if response.canceled && response.compact_revision == 0 {
-            return Err(End::Canceled);
-        }
-        self.canceled = response.canceled;
-        let last = response.events.last().and_then(|event| event.kv.as_ref());
-        let reached = last.map_or(revision, |kv| kv.mod_revision);
-        self.request.start_revision = self.request.start_revision.max(reached + 1);
-        Ok(Some(response))
-    }
-
-    /// Whether a login that failed may succeed later.
-    fn is_temporary(&self, error: &Error) -> bool {
         match error {
             // A login waits for a leader, so its timeout is temporary unless the watcher requires a leader.
-            Error::Deadline => self.leader == Leader::Optional,
-            Error::Connection(error) => self.is_temporary(error),
-            Error::Rpc(status) => !self.is_final(status),
+            Error::Timeout(_) => self.is_retry && self.leader == Leader::Optional,
+            Error::Login(status) => self.is_retry && !self.is_final(status),
             _ => false,
         }
     }
 
-    /// Whether the session's token has expired and a new login would help. False right after a reconnect, because
-    /// the token is then new.
-    fn needs_login(&self, status: &Status) -> bool {
-        self.failed.is_none() && self.client.is_token_expired(status)
-    }
-
-    /// Whether a new stream would fail, too.
-    fn is_final(&self, status: &Status) -> bool {
-        if self.needs_login(status) {
-            return false;
-        }
-        if status.message() == "etcdserver: no leader" {
+    fn is_final(&self, error: &Status) -> bool {
+        if status::is_no_leader(error) {
             return self.leader == Leader::Required;
         }
-        let transport = std::error::Error::source(status).is_some();
-        !transport && !matches!(status.code(), Code::Unavailable | Code::Internal)
+        let is_temporary = status::is_transport(error)
+            || matches!(error.code(), Code::Unavailable | Code::Internal)
+            || (self.client.settings().waits_for_leader && status::is_member_failure(error));
+        !is_temporary
+    }
+}
+
+impl fmt::Debug for Watcher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Watcher")
+            .field("request", &self.plan.request)
+            .finish_non_exhaustive()
     }
 }

@@ -139,6 +139,23 @@ impl From<Status> for Error {
     }
 }
 
+impl From<quorate_client::Error> for Error {
+    fn from(error: quorate_client::Error) -> Self {
+        use quorate_client::Error as Client;
+        match error {
+            Client::Config(text) => Self::BadArgs(text),
+            Client::Login(status) => Self::Connection(Box::new(status.into())),
+            Client::Rpc(status) => status.into(),
+            Client::Timeout(_) => Self::Deadline,
+            // As in etcdctl, only the cause is printed.
+            Client::OutcomeUnknown(cause) => (*cause).into(),
+            Client::WatchCanceled(reason) => Self::General(reason),
+            Client::LeaseExpired => Self::General("mutex: session is expired".to_owned()),
+            error => Self::General(error.to_string()),
+        }
+    }
+}
+
 /// Adds the path to the error of a file operation, whose text does not name it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))

@@ -1,4 +1,4 @@
-//! The queue for a lock or an election, used by `lock` and `elect`.
+//! The queue for a lock or an election.
 //!
 //! It is compatible with etcd's concurrency packages. Each candidate writes the key `<name>/<lease in hexadecimal>`,
 //! attached to its lease, and the owner of the oldest key holds the lock. Others wait for the deletion of the key right
@@ -7,8 +7,6 @@
 //! Create revisions increase with each holder, so they serve as fencing tokens: a resource that remembers the largest
 //! one can reject a holder that has lost the lock without noticing.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,32 +21,33 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::event::EventType;
 
-use crate::client::keep_alive::KeepAlive;
-use crate::client::range::prefix_end;
-use crate::client::watcher::{End, Leader, Watcher};
-use crate::client::{Client, Repeat, lease};
+use crate::client::{Client, Repeat};
+use crate::coordination::keep_alive::KeepAlive;
+use crate::coordination::lease;
 use crate::error::Error;
+use crate::range::prefix_end;
+use crate::watcher::{End, Leader, Watcher};
 
 /// Default TTL of a candidate's lease in seconds.
-pub(crate) const TTL_SECONDS_DEFAULT: i64 = 60;
+pub const TTL_SECONDS_DEFAULT: i64 = 60;
 
 /// A key in the queue, with its lease.
-pub(crate) struct Candidate<'a> {
+pub struct Candidate<'a> {
     client: &'a Client,
     lease: i64,
     ttl: Duration,
     prefix: Bytes,
     /// The key in the queue.
-    pub(crate) key: Bytes,
+    pub key: Bytes,
 }
 
 /// The prefix of all keys in a queue.
-pub(crate) fn prefix_of(name: &OsStr) -> Bytes {
-    [name.as_bytes(), b"/"].concat().into()
+pub fn prefix_of(name: &[u8]) -> Bytes {
+    [name, b"/"].concat().into()
 }
 
 /// A request for the oldest key in a queue.
-pub(crate) fn first_of(prefix: &Bytes) -> RangeRequest {
+pub fn first_of(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix),
@@ -59,23 +58,9 @@ pub(crate) fn first_of(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-/// Reads a range, and retries if a member fails.
-pub(crate) async fn range(client: &Client, request: &RangeRequest) -> Result<RangeResponse, Error> {
-    let limit = client.response_bytes_max;
-    client
-        .call(Repeat::Safe, request, |session, request| async move {
-            KvClient::new(session.channel).max_decoding_message_size(limit).range(request).await
-        })
-        .await
-}
-
 impl<'a> Candidate<'a> {
     /// Grants the lease. The key is not written yet.
-    pub(crate) async fn new(
-        client: &'a Client,
-        name: &OsStr,
-        ttl_seconds: i64,
-    ) -> Result<Self, Error> {
+    pub async fn new(client: &'a Client, name: &[u8], ttl_seconds: i64) -> Result<Self, Error> {
         let granted = lease::grant(client, ttl_seconds).await?;
         let prefix = prefix_of(name);
         let key = [&prefix[..], format!("{:x}", granted.id).as_bytes()].concat().into();
@@ -84,12 +69,12 @@ impl<'a> Candidate<'a> {
     }
 
     /// Renewals of the lease, to be polled concurrently.
-    pub(crate) fn keep_alive(&self) -> KeepAlive<'a> {
+    pub fn keep_alive(&self) -> KeepAlive<'a> {
         KeepAlive::new(self.client, self.lease, self.ttl)
     }
 
     /// Writes the key and waits until it is the oldest. Returns the header of the response that proves it.
-    pub(crate) async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
+    pub async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
         let response = self.enter(value).await?;
         let header = response.header.unwrap_or_default();
         let mut pairs = response.responses.into_iter().filter_map(|op| match op.response {
@@ -107,21 +92,21 @@ impl<'a> Candidate<'a> {
         self.wait_for_those_before(own_revision).await?;
         let own = self.read().await?;
         match own.kvs.is_empty() {
-            true => Err(Error::General("mutex: session is expired".to_owned())),
+            true => Err(Error::LeaseExpired),
             false => Ok(own.header.unwrap_or_default()),
         }
     }
 
     /// Reads the key.
-    pub(crate) async fn read(&self) -> Result<RangeResponse, Error> {
+    pub async fn read(&self) -> Result<RangeResponse, Error> {
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
-        range(self.client, &request).await
+        self.client.range(&request).await
     }
 
     /// Leaves the queue by revoking the lease, which deletes the key.
     ///
     /// etcdctl deletes the key and lets the lease expire. For other clients there is no difference.
-    pub(crate) async fn leave(&self) -> Result<(), Error> {
+    pub async fn leave(&self) -> Result<(), Error> {
         match lease::revoke(self.client, self.lease).await {
             Err(Error::Rpc(status)) if status.code() == tonic::Code::NotFound => Ok(()),
             result => result.map(|_| ()),
@@ -161,7 +146,7 @@ impl<'a> Candidate<'a> {
             ..first_of(&self.prefix)
         };
         loop {
-            let response = range(self.client, &before).await?;
+            let response = self.client.range(&before).await?;
             let Some(kv) = response.kvs.first() else { return Ok(()) };
             let revision = response.header.unwrap_or_default().revision;
             self.wait_for_deletion(kv.key.clone(), revision).await?;
@@ -178,7 +163,7 @@ impl<'a> Candidate<'a> {
         loop {
             let response = watcher.next().await.map_err(|end| match end {
                 End::Failed(error) => error,
-                End::Canceled => Error::General("lost watcher waiting for delete".to_owned()),
+                End::Canceled => Error::WatchCanceled("lost watcher waiting for delete".to_owned()),
             })?;
             if response.events.iter().any(|event| event.r#type() == EventType::Delete) {
                 return Ok(());

@@ -8,9 +8,11 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
-use crate::client::watcher::outgoing;
-use crate::client::{Client, now};
+use crate::client::Client;
+use crate::clock::now;
 use crate::error::Error;
+use crate::transport::session::Session;
+use crate::watcher::outgoing;
 
 /// Delay before a failed renewal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -19,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Renews a lease three times per TTL.
-pub(crate) struct KeepAlive<'a> {
+pub struct KeepAlive<'a> {
     client: &'a Client,
     id: i64,
     ttl: Duration,
@@ -27,29 +29,29 @@ pub(crate) struct KeepAlive<'a> {
     deadline: Instant,
     next_at: Instant,
     open: Option<Open>,
-    failed: Option<usize>,
+    failed: Option<Session>,
 }
 
 struct Open {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
-    endpoint: usize,
+    session: Session,
 }
 
 impl<'a> KeepAlive<'a> {
     /// Prepares renewals of a lease that expires after `ttl`, as far as the client knows.
-    pub(crate) fn new(client: &'a Client, id: i64, ttl: Duration) -> Self {
+    pub fn new(client: &'a Client, id: i64, ttl: Duration) -> Self {
         let now = now();
         Self { client, id, ttl, deadline: now + ttl, next_at: now, open: None, failed: None }
     }
 
     /// Renews the lease until it expires or is revoked.
-    pub(crate) async fn run(&mut self) {
+    pub async fn run(&mut self) {
         while self.next().await.is_some() {}
     }
 
     /// Sends the next renewal when it is due, and returns the response; `None` if the lease no longer exists.
-    pub(crate) async fn next(&mut self) -> Option<LeaseKeepAliveResponse> {
+    pub async fn next(&mut self) -> Option<LeaseKeepAliveResponse> {
         loop {
             let deadline = self.deadline;
             match timeout_at(deadline.into(), self.renew()).await {
@@ -70,7 +72,7 @@ impl<'a> KeepAlive<'a> {
     }
 
     /// Renews the lease once, immediately. The response may report that the lease does not exist.
-    pub(crate) async fn once(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
+    pub async fn once(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
         self.next_at = now();
         self.renew().await
     }
@@ -78,12 +80,12 @@ impl<'a> KeepAlive<'a> {
     async fn renew(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
         sleep_until(self.next_at.into()).await;
         let response_timeout = (self.ttl / 3).max(ANSWER_TIME_MIN);
-        timeout(response_timeout, self.exchange()).await.unwrap_or(Err(Error::Deadline))
+        timeout(response_timeout, self.exchange()).await.unwrap_or(Err(Error::Timeout(Vec::new())))
     }
 
     async fn exchange(&mut self) -> Result<LeaseKeepAliveResponse, Error> {
         let request = LeaseKeepAliveRequest { id: self.id };
-        let lost = || Error::from(Status::unavailable("the stream of renewals has ended"));
+        let lost = || Error::Rpc(Status::unavailable("the stream of renewals has ended"));
         let mut open = match self.open.take() {
             Some(open) => {
                 open.requests.send(request).await.map_err(|_| lost())?;
@@ -92,8 +94,8 @@ impl<'a> KeepAlive<'a> {
             None => self.open(request).await?,
         };
         // If no response arrives, the next attempt avoids this endpoint.
-        self.failed = Some(open.endpoint);
-        let response = open.responses.message().await?.ok_or_else(lost)?;
+        self.failed = Some(open.session.clone());
+        let response = open.responses.message().await.map_err(Error::Rpc)?.ok_or_else(lost)?;
         self.failed = None;
         self.open = Some(open);
         Ok(response)
@@ -101,15 +103,15 @@ impl<'a> KeepAlive<'a> {
 
     /// Opens a stream and sends the first request, without which some servers do not respond.
     async fn open(&mut self, request: LeaseKeepAliveRequest) -> Result<Open, Error> {
-        let session = self.client.session(self.failed).await?;
-        self.failed = Some(session.endpoint);
+        let session = self.client.session(self.failed.as_ref()).await?;
+        self.failed = Some(session.clone());
         let (requests, queue) = mpsc::channel(1);
         requests.try_send(request).expect("the queue is new and has room");
         let message = session.request(outgoing(queue));
         let mut lease = LeaseClient::new(session.channel.clone());
         let responses = lease.lease_keep_alive(message).await;
         let responses =
-            responses.inspect_err(|status| self.client.record_failure(session.endpoint, status));
-        Ok(Open { requests, responses: responses?.into_inner(), endpoint: session.endpoint })
+            responses.inspect_err(|status| self.client.record_failure(&session, status));
+        Ok(Open { requests, responses: responses.map_err(Error::Rpc)?.into_inner(), session })
     }
 }

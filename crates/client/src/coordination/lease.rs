@@ -1,4 +1,4 @@
-//! The unary calls of the Lease service that several commands use.
+//! The unary calls of the Lease service.
 
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
@@ -6,11 +6,12 @@ use quorate_proto::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-use crate::client::{Client, Repeat, Session};
+use crate::client::{Client, Repeat};
 use crate::error::Error;
+use crate::transport::session::Session;
 
 /// Creates a lease; the server chooses its ID.
-pub(crate) async fn grant(client: &Client, ttl: i64) -> Result<LeaseGrantResponse, Error> {
+pub async fn grant(client: &Client, ttl: i64) -> Result<LeaseGrantResponse, Error> {
     let request = LeaseGrantRequest { ttl, id: 0 };
     client
         .call(Repeat::Never, &request, |session, request| async move {
@@ -20,7 +21,7 @@ pub(crate) async fn grant(client: &Client, ttl: i64) -> Result<LeaseGrantRespons
 }
 
 /// Revokes a lease, which deletes its keys.
-pub(crate) async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeResponse, Error> {
+pub async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeResponse, Error> {
     let request = LeaseRevokeRequest { id };
     client
         .call(Repeat::Never, &request, |session, request| async move {
@@ -30,12 +31,12 @@ pub(crate) async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeRespon
 }
 
 /// Reads the remaining time to live of a lease; -1 if the lease does not exist.
-pub(crate) async fn time_to_live(
+pub async fn time_to_live(
     client: &Client,
     id: i64,
     keys: bool,
 ) -> Result<LeaseTimeToLiveResponse, Error> {
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let call = |session: Session, request| async move {
         let mut lease = LeaseClient::new(session.channel).max_decoding_message_size(limit);
         lease.lease_time_to_live(request).await

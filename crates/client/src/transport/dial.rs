@@ -4,9 +4,8 @@
 //! |---|---|
 //! | `https://HOST:PORT`, `unixs://PATH` | always |
 //! | `http://HOST:PORT` | never |
-//! | `HOST:PORT`, `unix://PATH` | depends on the flags |
+//! | `HOST:PORT`, `unix://PATH` | if TLS is configured |
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,26 +16,23 @@ use http::uri::Authority;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::transport::Endpoint;
 
 use crate::error::Error;
 
-/// Maximum size of an HTTP response in bytes; the rest is cut off.
-const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
-
 /// Whether the scheme of an endpoint decides on TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TlsMode {
+pub enum TlsMode {
     /// With TLS.
     Always,
-    /// Without TLS, whatever the flags say.
+    /// Without TLS, even if it is configured.
     Never,
-    /// The flags decide.
-    FromFlags,
+    /// With TLS if it is configured.
+    IfConfigured,
 }
 
 /// The address of a socket.
@@ -48,21 +44,21 @@ enum SocketAddress {
 
 /// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub struct Address {
     socket: SocketAddress,
     /// Whether connections use TLS.
-    pub(crate) tls_mode: TlsMode,
+    pub tls_mode: TlsMode,
     /// The name that the server's certificate must contain.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 impl Address {
     /// Parses `HOST:PORT`, or a URL of the schemes `http`, `https`, `unix` and `unixs`.
-    pub(crate) fn parse(text: &str) -> Result<Address, Error> {
+    pub fn parse(text: &str) -> Result<Address, Error> {
         let invalid = |reason: &str| {
-            Err(Error::BadArgs(format!("invalid endpoint {text:?}: {reason}, want host:port")))
+            Err(Error::Config(format!("invalid endpoint {text:?}: {reason}, want host:port")))
         };
-        for (scheme, tls_mode) in [("unix:", TlsMode::FromFlags), ("unixs:", TlsMode::Always)] {
+        for (scheme, tls_mode) in [("unix:", TlsMode::IfConfigured), ("unixs:", TlsMode::Always)] {
             let Some(path) = text.strip_prefix(scheme) else { continue };
             let path = path.strip_prefix("//").unwrap_or(path);
             // As in etcd, the certificate must be for the last part of the path, up to a colon.
@@ -77,9 +73,9 @@ impl Address {
             Some((scheme, _)) => {
                 return invalid(&format!("the scheme {scheme:?} is not supported"));
             }
-            None => (TlsMode::FromFlags, text),
+            None => (TlsMode::IfConfigured, text),
         };
-        let authority = if tls_mode == TlsMode::FromFlags {
+        let authority = if tls_mode == TlsMode::IfConfigured {
             rest
         } else {
             let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -100,7 +96,7 @@ impl Address {
     }
 
     /// The `:authority` of HTTP requests.
-    fn authority(&self) -> String {
+    pub fn authority(&self) -> String {
         match &self.socket {
             SocketAddress::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
             SocketAddress::Tcp { host, port } => format!("{host}:{port}"),
@@ -110,31 +106,28 @@ impl Address {
 }
 
 /// Opens connections to one endpoint.
-#[derive(Clone)]
-pub(crate) struct Dialer {
+#[derive(Clone, Debug)]
+pub struct Dialer {
     address: Address,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
 }
 
 /// A socket, with or without TLS.
-pub(crate) type Socket = Box<dyn Transport>;
+pub type Socket = Box<dyn Transport>;
 
 /// A byte stream in both directions.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 impl Dialer {
     /// Creates a dialer for `address`. It uses TLS if there are `settings`.
-    pub(crate) fn new(
-        address: Address,
-        settings: Option<Arc<ClientConfig>>,
-    ) -> Result<Self, Error> {
+    pub fn new(address: Address, settings: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let name = |address: &Address| {
             // Strip the trailing dot, which names have in SRV records but not in certificates.
             let name = address.name.trim_end_matches('.').to_owned();
             ServerName::try_from(name).map_err(|_| {
                 let text = format!("{:?} is not a valid server name for TLS", address.name);
-                Error::BadArgs(text)
+                Error::Config(text)
             })
         };
         let tls = match settings {
@@ -148,7 +141,7 @@ impl Dialer {
     pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
         let authority = self.address.authority();
         let invalid = |error: &dyn std::fmt::Display| {
-            Error::BadArgs(format!("invalid endpoint {authority:?}: {error}"))
+            Error::Config(format!("invalid endpoint {authority:?}: {error}"))
         };
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let origin: Uri =
@@ -159,14 +152,17 @@ impl Dialer {
     }
 
     /// Connects. With TLS, `protocol` is offered through ALPN.
-    pub(crate) async fn connect(&self, protocol: Option<&[u8]>) -> io::Result<Socket> {
+    pub async fn connect(&self, protocol: Option<&[u8]>) -> io::Result<Socket> {
         let socket: Socket = match &self.address.socket {
             SocketAddress::Tcp { host, port } => {
                 let socket = TcpStream::connect((host.as_str(), *port)).await?;
                 socket.set_nodelay(true)?;
                 Box::new(socket)
             }
-            SocketAddress::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            #[cfg(unix)]
+            SocketAddress::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
+            #[cfg(not(unix))]
+            SocketAddress::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
         };
         let Some((settings, name)) = &self.tls else { return Ok(socket) };
         let mut settings = ClientConfig::clone(settings);
@@ -176,44 +172,15 @@ impl Dialer {
         Ok(Box::new(connected.map_err(quorate_tls::readable)?))
     }
 
+    /// The address to which it connects.
+    pub fn address(&self) -> &Address {
+        &self.address
+    }
+
     /// Whether connections use TLS.
-    pub(crate) fn uses_tls(&self) -> bool {
+    pub fn uses_tls(&self) -> bool {
         self.tls.is_some()
     }
-
-    /// Reads a page such as `/metrics`. The caller sets the deadline.
-    pub(crate) async fn page(&self, path: &str) -> io::Result<String> {
-        let mut socket = self.connect(Some(b"http/1.1")).await?;
-        // Use HTTP/1.0, whose responses are never chunked and end with the connection.
-        let host = self.address.authority();
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        let read = (&mut socket).take(PAGE_BYTES_MAX).read_to_end(&mut answer).await;
-        // Some servers close TLS connections without `close_notify`, which is fine after a complete response.
-        if let Err(error) = read
-            && error.kind() != io::ErrorKind::UnexpectedEof
-        {
-            return Err(error);
-        }
-        let answer = String::from_utf8(answer).map_err(io::Error::other)?;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-        let status = head.lines().next().unwrap_or_default();
-        match status.split(' ').nth(1) {
-            Some("200") => Ok(body.to_owned()),
-            _ => Err(io::Error::other(format!("{path} returned {status:?}"))),
-        }
-    }
-}
-
-/// Percent-decodes the user or password of a URL; `None` if an escape or the resulting UTF-8 is invalid.
-pub(crate) fn percent_decoded(text: &str) -> Option<String> {
-    // Validate the escapes first: `percent_decode_str` passes malformed ones through.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if !text.split('%').skip(1).all(is_escape) {
-        return None;
-    }
-    Some(percent_encoding::percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
 
 impl Service<Uri> for Dialer {
@@ -238,15 +205,15 @@ mod tests {
     #[test]
     fn endpoints_can_have_a_scheme() {
         for (text, authority, tls_mode, name) in [
-            ("127.0.0.1:2379", "127.0.0.1:2379", TlsMode::FromFlags, "127.0.0.1"),
+            ("127.0.0.1:2379", "127.0.0.1:2379", TlsMode::IfConfigured, "127.0.0.1"),
             ("http://localhost:1", "localhost:1", TlsMode::Never, "localhost"),
             ("https://localhost:1/", "localhost:1", TlsMode::Always, "localhost"),
             ("HTTP://localhost:1", "localhost:1", TlsMode::Never, "localhost"),
             ("Https://user:p%40ss@localhost:1/x", "localhost:1", TlsMode::Always, "localhost"),
             ("http://u@[::1]:1?x", "[::1]:1", TlsMode::Never, "::1"),
-            ("[::1]:2379", "[::1]:2379", TlsMode::FromFlags, "::1"),
-            (":2379", "localhost:2379", TlsMode::FromFlags, "localhost"),
-            ("unix:///run/etcd.sock", "localhost", TlsMode::FromFlags, "etcd.sock"),
+            ("[::1]:2379", "[::1]:2379", TlsMode::IfConfigured, "::1"),
+            (":2379", "localhost:2379", TlsMode::IfConfigured, "localhost"),
+            ("unix:///run/etcd.sock", "localhost", TlsMode::IfConfigured, "etcd.sock"),
             ("unixs://localhost:7", "localhost", TlsMode::Always, "localhost"),
         ] {
             let address = Address::parse(text).unwrap();
@@ -255,14 +222,6 @@ mod tests {
         }
         for bad in ["localhost", "foo bar:1", "ftp://h:1", "h:port", "h:70000", "", "h/x:1"] {
             assert!(Address::parse(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn only_two_hexadecimal_digits_are_decoded() {
-        assert_eq!(percent_decoded("p%40%2f%2F+").as_deref(), Some("p@//+"));
-        for bad in ["%+1", "%-1", "% 1", "%4", "%", "%g0", "%ff"] {
-            assert_eq!(percent_decoded(bad), None, "{bad}");
         }
     }
 

@@ -1,23 +1,56 @@
-//! An authenticated connection to one member.
+//! An authenticated connection to one member, and the probe that tells whether that member is healthy.
 
-use tonic::Request;
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use quorate_proto::etcdserverpb::MemberListRequest;
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use tokio::time::timeout_at;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+use crate::clock::now;
+use crate::transport::status;
 
 /// A connection to one member, with the token for its calls.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub struct Session {
     /// The HTTP/2 connection.
-    pub(crate) channel: Channel,
-    /// Index of its endpoint on the command line.
-    pub(crate) endpoint: usize,
+    pub channel: Channel,
+    /// Index of its endpoint among those of the client.
+    pub endpoint: usize,
     /// The auth token; `None` without authentication.
-    pub(super) token: Option<MetadataValue<Ascii>>,
+    token: Option<MetadataValue<Ascii>>,
+    health: Arc<Mutex<Health>>,
+}
+
+type Probe = Shared<BoxFuture<'static, Result<(), Status>>>;
+
+/// What is known about the member. All clones of a session share it, so that many calls need only one probe.
+struct Health {
+    /// When the member was last known to be healthy.
+    confirmed_at: Instant,
+    /// The latest probe, and when it was started.
+    probe: Option<(Instant, Probe)>,
 }
 
 impl Session {
+    pub(crate) fn new(
+        channel: Channel,
+        endpoint: usize,
+        token: Option<MetadataValue<Ascii>>,
+    ) -> Self {
+        let health = Arc::new(Mutex::new(Health { confirmed_at: now(), probe: None }));
+        Self { channel, endpoint, token, health }
+    }
+
     /// Wraps a message in a request with the metadata of every call.
-    pub(crate) fn request<M>(&self, message: M) -> Request<M> {
+    pub fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         metadata.insert("client-api-version", MetadataValue::from_static("3.7"));
@@ -26,4 +59,62 @@ impl Session {
         }
         request
     }
+
+    /// Whether both are clones of one session.
+    pub(crate) fn is(&self, other: &Session) -> bool {
+        Arc::ptr_eq(&self.health, &other.health)
+    }
+
+    /// Records that the member has served a call.
+    pub(crate) fn confirm(&self) {
+        self.health.lock().confirmed_at = now();
+    }
+
+    /// The time since the member was last known to be healthy.
+    pub(crate) fn silence(&self) -> Duration {
+        self.health.lock().confirmed_at.elapsed()
+    }
+
+    /// Checks within `limit` that the member responds and is in contact with a majority.
+    pub(crate) async fn probe(&self, limit: Duration) -> Result<(), Status> {
+        let (started, probe) = {
+            let mut health = self.health.lock();
+            // An unfinished probe is kept, so a caller that gives up early does not hide a silent member.
+            health.probe.take_if(|(at, probe)| probe.peek().is_some() && at.elapsed() >= limit);
+            health.probe.get_or_insert_with(|| (now(), self.new_probe())).clone()
+        };
+        let result = timeout_at((started + limit).into(), probe).await;
+        result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?;
+        let mut health = self.health.lock();
+        health.confirmed_at = health.confirmed_at.max(started);
+        Ok(())
+    }
+
+    /// A linearizable read that needs no permission for any key. If it is refused for lack of a login, the member at
+    /// least responds and has a leader.
+    fn new_probe(&self) -> Probe {
+        let mut request = self.request(MemberListRequest { linearizable: true });
+        require_leader(&mut request);
+        let mut cluster = ClusterClient::new(self.channel.clone());
+        let probe = async move {
+            match cluster.member_list(request).await {
+                Err(error) if status::is_member_failure(&error) || status::is_learner(&error) => {
+                    Err(error)
+                }
+                _ => Ok(()),
+            }
+        };
+        probe.boxed().shared()
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Session").field("endpoint", &self.endpoint).finish_non_exhaustive()
+    }
+}
+
+/// Makes a member without a leader refuse the request instead of waiting for one.
+pub(crate) fn require_leader<M>(request: &mut Request<M>) {
+    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
 }

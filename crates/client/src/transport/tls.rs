@@ -1,9 +1,10 @@
-//! TLS settings from the flags: trusted CAs and the client certificate.
+//! TLS settings: trusted CAs and the client certificate.
 //!
-//! Errors have the texts of etcd's client library.
+//! Certificates and keys are accepted by the rules of Go, and errors have the texts of etcd's client library.
 
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use quorate_tls::{AcceptAnyServer, Authorities, KeyError, ServerVerifier, certified};
 use rustls::ClientConfig;
@@ -12,154 +13,163 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
 
 use crate::error::Error;
-use crate::flags::GlobalFlags;
 
-/// Whether endpoints without a scheme use TLS, according to the flags.
-pub(crate) fn is_wanted(flags: &GlobalFlags) -> bool {
-    let files = [&flags.cert, &flags.key, &flags.cacert];
-    files.iter().any(|file| file.is_some())
-        || flags.insecure_skip_tls_verify
-        || !flags.insecure_transport
-        || is_for_domain(flags)
+/// The TLS settings of a client. Files are read when the client is created.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Tls {
+    authorities: Option<Pem>,
+    /// The certificate chain and its private key.
+    identity: Option<(Pem, Pem)>,
+    pub(crate) server_name: Option<String>,
+    skips_verification: bool,
 }
 
-/// Whether certificates must be valid for the domain of `--discovery-srv`. DNS responses can be forged, so the names in
-/// them are not trusted.
-pub(crate) fn is_for_domain(flags: &GlobalFlags) -> bool {
-    !flags.insecure_discovery && !flags.discovery_srv.is_empty()
+/// Certificates or a key in PEM format.
+#[derive(Clone)]
+enum Pem {
+    File(PathBuf),
+    Text(Vec<u8>),
 }
 
-/// Refuses empty file names. As in etcdctl, this is checked first.
-pub(crate) fn check_files(flags: &GlobalFlags) -> Result<(), Error> {
-    for (name, file) in [("cert", &flags.cert), ("key", &flags.key), ("cacert", &flags.cacert)] {
-        if file.as_deref() == Some("") {
-            return Err(Error::BadArgs(format!("empty string is passed to --{name} option")));
+impl Tls {
+    /// Trusts the CAs of the operating system, and presents no client certificate.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Trusts the CA certificates in a PEM file instead of the system's.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.authorities = Some(Pem::File(path.into()));
+        self
+    }
+
+    /// Trusts these CA certificates instead of the system's.
+    pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.authorities = Some(Pem::Text(pem.into()));
+        self
+    }
+
+    /// Presents the client certificate in the PEM file `certificate`, whose private key is in the file `key`.
+    pub fn identity_files(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Self {
+        self.identity = Some((Pem::File(certificate.into()), Pem::File(key.into())));
+        self
+    }
+
+    /// Presents this client certificate.
+    pub fn identity_pem(
+        mut self,
+        certificate: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
+        self.identity = Some((Pem::Text(certificate.into()), Pem::Text(key.into())));
+        self
+    }
+
+    /// Requires this name in the certificates of all members, instead of the host of each endpoint.
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.server_name = Some(name.into());
+        self
+    }
+
+    /// Accepts any server certificate, so that any machine on the network can impersonate a member.
+    pub fn insecure_skip_verify(mut self) -> Self {
+        self.skips_verification = true;
+        self
+    }
+
+    /// Reads the files, and creates the configuration for a [`Dialer`](crate::raw::Dialer).
+    pub fn config(&self) -> Result<Arc<ClientConfig>, Error> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(quorate_tls::provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(refused)?
+            .dangerous();
+        let builder = match self.skips_verification {
+            true => builder.with_custom_certificate_verifier(Arc::new(AcceptAnyServer)),
+            false => {
+                let authorities = authorities(self.authorities.as_ref())?;
+                builder.with_custom_certificate_verifier(Arc::new(ServerVerifier(authorities)))
+            }
+        };
+        let Some((chain, key)) = &self.identity else {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        };
+        let identity = certified(certificates(chain)?, private_key(key)?).map_err(refused)?;
+        Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))))
+    }
+}
+
+impl Pem {
+    fn read(&self) -> Result<Vec<u8>, Error> {
+        let path = match self {
+            Self::Text(text) => return Ok(text.clone()),
+            Self::File(path) => path,
+        };
+        fs::read(path).map_err(|error| {
+            let reason = match error.kind() {
+                io::ErrorKind::NotFound => "no such file or directory".to_owned(),
+                io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
+                _ => error.to_string(),
+            };
+            Error::Config(format!("open {self:?}: {reason}"))
+        })
+    }
+}
+
+/// Names the source, and never shows a key.
+impl fmt::Debug for Pem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(formatter, "{}", path.display()),
+            Self::Text(_) => formatter.write_str("the PEM text"),
         }
     }
-    Ok(())
-}
-
-/// Creates the TLS settings of all connections.
-pub(crate) fn settings(flags: &GlobalFlags) -> Result<Arc<ClientConfig>, Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(quorate_tls::provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(refused)?
-        .dangerous();
-    let builder = match flags.insecure_skip_tls_verify {
-        true => builder.with_custom_certificate_verifier(Arc::new(AcceptAnyServer)),
-        false => {
-            let authorities = authorities(flags.cacert.as_deref())?;
-            builder.with_custom_certificate_verifier(Arc::new(ServerVerifier(authorities)))
-        }
-    };
-    let settings = match (&flags.cert, &flags.key) {
-        (None, None) => builder.with_no_client_auth(),
-        (Some(cert), Some(key)) => {
-            let shown = certified(certificates(cert)?, private_key(key)?).map_err(refused)?;
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)))
-        }
-        (cert, key) => {
-            let cert = cert.as_deref();
-            let key = key.as_deref();
-            return Err(Error::BadArgs(format!(
-                "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                key.unwrap_or_default(),
-                cert.unwrap_or_default()
-            )));
-        }
-    };
-    Ok(Arc::new(settings))
 }
 
 fn refused(error: rustls::Error) -> Error {
-    match error {
+    Error::Config(match error {
         rustls::Error::InconsistentKeys(_) => {
-            Error::BadArgs("tls: private key does not match public key".to_owned())
+            "tls: private key does not match public key".to_owned()
         }
-        error => Error::BadArgs(format!("tls: {error}")),
-    }
+        error => format!("tls: {error}"),
+    })
 }
 
-/// The CA certificates in `file`; if it is `None`, those of the operating system.
-fn authorities(file: Option<&str>) -> Result<Authorities, Error> {
+/// The CA certificates in `pem`; if it is `None`, those of the operating system.
+fn authorities(pem: Option<&Pem>) -> Result<Authorities, Error> {
     let mut all = Authorities::default();
-    let Some(file) = file else {
+    let Some(pem) = pem else {
         for certificate in rustls_native_certs::load_native_certs().certs {
             // Certificates that cannot be parsed are skipped.
             all.add(certificate).ok();
         }
         return Ok(all);
     };
-    for certificate in CertificateDer::pem_slice_iter(&read(file)?) {
+    for certificate in CertificateDer::pem_slice_iter(&pem.read()?) {
         let added = certificate.ok().map(|certificate| all.add(certificate));
         if !matches!(added, Some(Ok(()))) {
-            return Err(Error::BadArgs(format!("x509: malformed certificate in {file}")));
+            return Err(Error::Config(format!("x509: malformed certificate in {pem:?}")));
         }
     }
     Ok(all)
 }
 
-fn certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let pem = read(file)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem.read()?).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
-        Error::BadArgs("tls: failed to find any PEM data in certificate input".to_owned())
+        Error::Config("tls: failed to find any PEM data in certificate input".to_owned())
     })
 }
 
-fn private_key(file: &str) -> Result<PrivateKeyDer<'static>, Error> {
-    quorate_tls::private_key(&read(file)?).map_err(|error| {
-        Error::BadArgs(match error {
+fn private_key(pem: &Pem) -> Result<PrivateKeyDer<'static>, Error> {
+    quorate_tls::private_key(&pem.read()?).map_err(|error| {
+        Error::Config(match error {
             KeyError::Missing => "tls: failed to find any PEM data in key input".to_owned(),
-            KeyError::Encrypted => format!("tls: {file}: {error}"),
+            KeyError::Encrypted => format!("tls: {pem:?}: {error}"),
         })
     })
-}
-
-fn read(file: &str) -> Result<Vec<u8>, Error> {
-    fs::read(file).map_err(|error| {
-        let reason = match error.kind() {
-            io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-            io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-            _ => error.to_string(),
-        };
-        Error::BadArgs(format!("open {file}: {reason}"))
-    })
-}
-
-/// What is wrong with the client certificate; `None` if the connection failed for another reason.
-pub(crate) fn certificate_problem(cause: &str) -> Option<&'static str> {
-    let (_, alert) = cause.split_once("received fatal alert: ")?;
-    match alert {
-        "CertificateRequired" => Some("the server requires a client certificate (--cert, --key)"),
-        "BadCertificate"
-        | "UnsupportedCertificate"
-        | "CertificateRevoked"
-        | "CertificateExpired"
-        | "CertificateUnknown"
-        | "UnknownCA"
-        | "AccessDenied" => Some("the server refused the client certificate"),
-        _ => None,
-    }
-}
-
-/// The explanation if a connection failed because only one side uses TLS.
-pub(crate) fn mismatch(cause: &str, uses_tls: bool) -> Option<String> {
-    if uses_tls && cause.contains("InvalidContentType") {
-        return Some("does not use TLS: use http://, without --cacert and --cert".to_owned());
-    }
-    // A server with TLS responds to plain HTTP/2 with an alert, or closes the connection.
-    let is_refused = cause.contains("http2 error") || cause.contains("frame with invalid size");
-    let advice = "uses TLS: use https://, with --cacert=FILE for a private CA";
-    if !uses_tls && is_refused {
-        return Some(advice.to_owned());
-    }
-    (!uses_tls && is_closed(cause)).then(|| format!("closed the connection. If it {advice}"))
-}
-
-/// Whether the server closed the connection without a reason.
-pub(crate) fn is_closed(cause: &str) -> bool {
-    let causes = ["broken pipe", "connection reset", "connection closed", "canceled"];
-    let cause = cause.to_lowercase();
-    causes.iter().any(|text| cause.contains(text))
 }

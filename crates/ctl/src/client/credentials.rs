@@ -24,6 +24,12 @@ pub(crate) fn with_password(flags: &GlobalFlags) -> Result<GlobalFlags, Error> {
     Ok(GlobalFlags { user, password, ..flags.clone() })
 }
 
+/// Whether [`credentials`] prompts for a password.
+pub(crate) fn needs_prompt(flags: &GlobalFlags) -> bool {
+    let has_password = flags.user.contains(':') || !flags.password.is_empty();
+    !flags.user.is_empty() && !has_password && flags.auth_jwt_token.is_empty()
+}
+
 /// The credentials that the flags name. Prompts for a missing password.
 pub(super) fn credentials(flags: &GlobalFlags) -> Result<Credentials, Error> {
     if !flags.auth_jwt_token.is_empty() {

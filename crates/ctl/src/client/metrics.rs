@@ -1,13 +1,15 @@
 //! Parses the `/metrics` page of a member. Reading it needs no login, so it is available even without a majority, when
 //! passwords cannot be checked.
 
+use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_client::raw::Dialer;
 use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::client::dial::Dialer;
 use crate::error::NO_LEADER;
 
 /// The metric whose labels describe a member of Quorate.
@@ -15,6 +17,9 @@ pub(crate) const INFO: &str = "quorate_member_info";
 
 /// Members that take longer to send their page are left out.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Maximum size of an HTTP response in bytes; the rest is cut off.
+const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
 pub(crate) struct MetricsPage(pub(crate) String);
@@ -116,9 +121,33 @@ pub(crate) fn label_in(labels: &str, label: &str) -> Option<String> {
     }
 }
 
+/// Reads a page such as `/metrics`. The caller sets the deadline.
+pub(crate) async fn read_page(dialer: &Dialer, path: &str) -> io::Result<String> {
+    let mut socket = dialer.connect(Some(b"http/1.1")).await?;
+    // Use HTTP/1.0, whose responses are never chunked and end with the connection.
+    let host = dialer.address().authority();
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).await?;
+    let mut answer = Vec::new();
+    let read = (&mut socket).take(PAGE_BYTES_MAX).read_to_end(&mut answer).await;
+    // Some servers close TLS connections without `close_notify`, which is fine after a complete response.
+    if let Err(error) = read
+        && error.kind() != io::ErrorKind::UnexpectedEof
+    {
+        return Err(error);
+    }
+    let answer = String::from_utf8(answer).map_err(io::Error::other)?;
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let status = head.lines().next().unwrap_or_default();
+    match status.split(' ').nth(1) {
+        Some("200") => Ok(body.to_owned()),
+        _ => Err(io::Error::other(format!("{path} returned {status:?}"))),
+    }
+}
+
 /// The pages of several members, omitting those that do not arrive in time.
 pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<MetricsPage> {
-    let read = async |dialer: Dialer| timeout(TIMEOUT, dialer.page("/metrics")).await;
+    let read = async |dialer: Dialer| timeout(TIMEOUT, read_page(&dialer, "/metrics")).await;
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
 }
 

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{AuthRoleListRequest, AuthUserListRequest, LeaseLeasesRequest};
 
-use crate::client::{Client, Repeat, Session};
+use crate::client::{Client, Repeat, Session, needs_prompt};
 use crate::commands::cluster::member;
 use crate::commands::keys::browse;
 use crate::commands::zookeeper;
@@ -321,12 +321,13 @@ impl Line {
             let paths = zookeeper::complete(flags, &self.word).await?;
             return Ok(bare(paths.into_iter().take(CANDIDATES_MAX).collect()));
         }
+        // A prompt would take over the command line being completed.
         if needs_prompt(flags) {
             return Ok(Vec::new());
         }
-        let mut client = Client::new(flags)?;
+        let client = Client::new(flags)?;
         // Suppress warnings, which would garble the command line being completed.
-        client.explains = false;
+        client.set_explains(false);
         Ok(match source {
             Source::Keys => bare(browse::complete(&client, &self.word, CANDIDATES_MAX).await?),
             Source::Members => {
@@ -361,12 +362,6 @@ impl Line {
         });
         flags.collect()
     }
-}
-
-/// Whether a client would prompt for the password, which would take over the command line being completed.
-fn needs_prompt(flags: &GlobalFlags) -> bool {
-    let has_password = flags.user.contains(':') || !flags.password.is_empty();
-    !flags.user.is_empty() && !has_password && flags.auth_jwt_token.is_empty()
 }
 
 async fn users(client: &Client) -> Result<Vec<String>, Error> {

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::time::{Duration, Instant};
 
+use quorate_client::raw::Socket;
 use quorate_zookeeper::{
     Code, ConnectRequest, ConnectResponse, NOTIFICATION_XID, PING_XID, Reply, Request, Response,
     frame_len,
@@ -12,7 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use super::location::Location;
-use crate::client::dial::{Address, Dialer, Socket};
 use crate::client::now;
 use crate::client::tls;
 use crate::error::Error;
@@ -215,9 +215,7 @@ fn explained(error: io::Error) -> io::Error {
 
 async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<Socket, Error> {
     let scheme = if uses_tls { "https" } else { "http" };
-    let address = Address::parse(&format!("{scheme}://{server}"))?;
-    let settings = uses_tls.then(|| tls::settings(flags)).transpose()?;
-    let dialer = Dialer::new(address, settings)?;
+    let dialer = tls::dialer(&format!("{scheme}://{server}"), flags)?;
     let connected = timeout(flags.command_timeout, dialer.connect(None)).await;
     let failed =
         |error: &dyn Display| Error::General(format!("cannot connect to {server}: {error}"));

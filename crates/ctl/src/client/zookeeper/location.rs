@@ -1,6 +1,6 @@
 //! Where an ensemble is: `zookeeper://[USER:PASSWORD@]HOST[:PORT],…[/PATH]`.
 
-use crate::client::dial::percent_decoded;
+use crate::client::url::percent_decoded;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 

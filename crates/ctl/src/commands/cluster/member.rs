@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_client::raw::Address;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -17,7 +18,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::quorate::operate::ReplaceRequest;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 
-use crate::client::dial::Address;
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
 use crate::commands::{client_and_format, printer};

@@ -6,14 +6,16 @@ use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_client::coordination::candidate::{
+    Candidate, TTL_SECONDS_DEFAULT, first_of, prefix_of,
+};
+use quorate_client::raw::{Leader, Watcher};
 use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 
 use crate::client::Client;
-use crate::client::candidate::{Candidate, TTL_SECONDS_DEFAULT, first_of, prefix_of, range};
 use crate::client::range::prefix_end;
-use crate::client::watcher::{Leader, Watcher};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -61,10 +63,11 @@ async fn campaign(
     proposal: &OsStr,
     printer: &mut Printer<'_>,
 ) -> Result<(), Error> {
-    let candidate = Candidate::new(client, name, TTL_SECONDS_DEFAULT).await?;
+    let candidate =
+        client.explained(Candidate::new(client, name.as_bytes(), TTL_SECONDS_DEFAULT)).await?;
     let proposal = Bytes::copy_from_slice(proposal.as_bytes());
     let result = lead(&candidate, proposal, printer).await;
-    let left = candidate.leave().await;
+    let left = client.explained(candidate.leave()).await;
     result.and(left)
 }
 
@@ -93,7 +96,7 @@ async fn lead(
 
 async fn listen(client: &Client, name: &OsStr, printer: &mut Printer<'_>) -> Result<(), Error> {
     let mut signals = Signals::install()?;
-    let prefix = prefix_of(name);
+    let prefix = prefix_of(name.as_bytes());
     tokio::select! {
         result = observe(client, &prefix, printer) => result,
         () = signals.next() => Ok(()),
@@ -104,7 +107,8 @@ async fn listen(client: &Client, name: &OsStr, printer: &mut Printer<'_>) -> Res
 async fn observe(client: &Client, prefix: &Bytes, printer: &mut Printer<'_>) -> Result<(), Error> {
     let lost = || Error::General("elect: observer lost".to_owned());
     loop {
-        let response = range(client, &first_of(prefix)).await.map_err(|_| lost())?;
+        let response =
+            client.explained(client.range(&first_of(prefix))).await.map_err(|_| lost())?;
         let mut header = response.header.unwrap_or_default();
         let first = response.kvs.into_iter().next();
         let leader = match first {

@@ -5,12 +5,12 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_client::coordination::keep_alive::KeepAlive;
+use quorate_client::coordination::lease::{grant, revoke, time_to_live};
 use quorate_proto::etcdserverpb::LeaseLeasesRequest;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 
 use crate::client::Repeat;
-use crate::client::keep_alive::KeepAlive;
-use crate::client::lease::{grant, revoke, time_to_live};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
@@ -95,7 +95,8 @@ async fn grant_verb(
     let ttl = go::parse_int(&ttl.to_string_lossy(), 10)
         .map_err(|cause| Error::BadArgs(format!("bad TTL ({cause})")))?;
     let (client, format) = client_and_format(flags)?;
-    let response = grant(&client, ttl)
+    let response = client
+        .explained(grant(&client, ttl))
         .await
         .map_err(|error| Error::General(format!("failed to grant lease ({error})")))?;
     printer(format, flags, out).print(&Output::LeaseGrant(&response))
@@ -108,7 +109,8 @@ async fn revoke_verb(
 ) -> Result<(), Error> {
     let id = parse_id(only(arguments, "lease revoke command needs 1 argument")?)?;
     let (client, format) = client_and_format(flags)?;
-    let response = revoke(&client, id)
+    let response = client
+        .explained(revoke(&client, id))
         .await
         .map_err(|error| Error::General(format!("failed to revoke lease ({error})")))?;
     printer(format, flags, out).print(&Output::LeaseRevoke(id, &response))
@@ -122,13 +124,14 @@ async fn time_to_live_verb(
 ) -> Result<(), Error> {
     let id = only(arguments, "lease timetolive command needs lease ID as argument")?;
     let (client, format) = client_and_format(flags)?;
-    let response = time_to_live(&client, parse_id(id)?, keys).await.map_err(connection)?;
+    let response =
+        client.explained(time_to_live(&client, parse_id(id)?, keys)).await.map_err(connection)?;
     printer(format, flags, out).print(&Output::LeaseTimeToLive(&response, keys))
 }
 
 async fn list(flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
     let (client, format) = client_and_format(flags)?;
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let answer = client.call(Repeat::Safe, &LeaseLeasesRequest {}, |session, request| async move {
         let mut lease = LeaseClient::new(session.channel).max_decoding_message_size(limit);
         lease.lease_leases(request).await

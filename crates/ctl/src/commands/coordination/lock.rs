@@ -6,10 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::calendar;
-use crate::client::candidate::{Candidate, TTL_SECONDS_DEFAULT};
 use crate::commands::coordination::locks;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
@@ -55,11 +55,12 @@ pub(crate) async fn lock(
     };
     let (client, format) = client_and_format(flags)?;
     let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
-    let candidate = Candidate::new(&client, name, ttl).await.map_err(plain)?;
+    let candidate =
+        client.explained(Candidate::new(&client, name.as_bytes(), ttl)).await.map_err(plain)?;
     // Leave the value empty, as etcdctl does, unless --owner is set.
     let value = if args.owner { locks::signature(calendar::now()).into() } else { Bytes::new() };
     let result = hold(&candidate, value, words, &mut printer(format, flags, out)).await;
-    let left = candidate.leave().await;
+    let left = client.explained(candidate.leave()).await;
     result.and(left).map_err(plain)
 }
 

@@ -9,10 +9,10 @@ use std::io::Write;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use quorate_client::coordination::lease;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use crate::client::lease;
 use crate::client::pages::{Pages, read_keys};
 use crate::commands::client_and_format;
 use crate::error::Error;
@@ -82,7 +82,7 @@ pub(crate) async fn run(
             page.into_iter().map(|kv| kv.key).filter(|key| has_lease_suffix(key)).collect();
         for key in read_keys(&client, &keys).await?.into_iter().flatten() {
             let Some(name) = queue_of(&key).map(<[u8]>::to_vec) else { continue };
-            let ttl = lease::time_to_live(&client, key.lease, false).await?.ttl;
+            let ttl = client.explained(lease::time_to_live(&client, key.lease, false)).await?.ttl;
             queues.entry(name).or_default().push(Waiter { key, ttl });
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
@@ -18,8 +19,8 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::client::range::{key_range, range};
-use crate::client::watcher::{End, Leader, Watcher};
+use crate::client::pages::Pages;
+use crate::client::range::key_range;
 use crate::client::{Client, Repeat};
 use crate::commands::client_and_format;
 use crate::error::Error;
@@ -28,9 +29,6 @@ use crate::terminal;
 
 /// Interval at which the number of copied keys is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Keys per page.
-const PAGE_KEYS: i64 = 1000;
 
 /// Writes in flight during the first copy.
 const WRITES_MAX: usize = 32;
@@ -186,7 +184,7 @@ impl Mirror<'_> {
                     return Err(Error::General(text.to_owned()));
                 }
                 Ok(response) => self.follow(response).await?,
-                Err(End::Failed(error)) => return Err(error),
+                Err(End::Failed(error)) => return Err(error.into()),
                 Err(End::Canceled) => {
                     return Err(Error::General("the watch was canceled".to_owned()));
                 }
@@ -196,21 +194,13 @@ impl Mirror<'_> {
 
     /// Copies all keys at one revision, and returns the revision.
     async fn copy(&self, everything: &RangeRequest) -> Result<i64, Error> {
-        let mut request = RangeRequest { limit: PAGE_KEYS, ..everything.clone() };
-        loop {
-            let page = range(&self.from, &request, false).await?;
-            if request.revision == 0 {
-                request.revision = page.header.map_or(0, |header| header.revision);
-            }
-            let last = page.kvs.last().filter(|_| page.more).map(|kv| kv.key.clone());
-            let writes = page.kvs.into_iter().map(|kv| self.write(vec![self.put(kv)]));
+        let mut pages = Pages::new(&self.from, everything.clone());
+        while let Some(page) = pages.next().await? {
+            let writes = page.into_iter().map(|kv| self.write(vec![self.put(kv)]));
             let writes = stream::iter(writes).buffer_unordered(WRITES_MAX);
             writes.try_collect::<()>().await?;
-            match last {
-                Some(last) => request.key = [&last[..], &[0]].concat().into(),
-                None => return Ok(request.revision),
-            }
         }
+        Ok(pages.revision())
     }
 
     /// Applies events at the destination. Events of one revision are one transaction if they fit.

@@ -15,7 +15,7 @@ pub(super) async fn call(
     operation: &str,
     parameters: &Value,
 ) -> Result<Value, Error> {
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let send = |session: Session, request| async move {
         let mut operate = OperateClient::new(session.channel).max_decoding_message_size(limit);
         operate.call_tables(request).await

@@ -35,7 +35,7 @@ other without an interruption.";
 
 /// The maximum size of a request to the DynamoDB API. The default for the etcd API is too small for some items: a 400
 /// KB item can take several MB as JSON.
-const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
+const REQUEST_BYTES_MAX: i64 = 16 * 1024 * 1024;
 
 /// `dynamodb` and its subcommand.
 #[derive(Args, Clone, Debug)]
@@ -86,8 +86,8 @@ pub(crate) async fn run(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (mut client, format) = client_and_format(flags)?;
-    client.request_bytes_max = client.request_bytes_max.max(REQUEST_BYTES_MAX);
+    let max_request_bytes = flags.max_request_bytes.max(REQUEST_BYTES_MAX);
+    let (client, format) = client_and_format(&GlobalFlags { max_request_bytes, ..flags.clone() })?;
     let is_json = format.is_json()?;
     match &args.verb {
         DynamoDbVerb::CreateAccessKey { owner } => create_key(&client, is_json, owner, out).await,

@@ -3,10 +3,10 @@
 use std::io::Write;
 
 use clap::Args;
+use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 
 use crate::client::Client;
-use crate::client::watcher::{End, Leader, Watcher};
 use crate::commands::keys::kv::{self, GetArgs};
 use crate::commands::printer;
 use crate::error::Error;
@@ -76,7 +76,7 @@ async fn follow(
     loop {
         let mut response = match watcher.next().await {
             Ok(response) => response,
-            Err(End::Failed(error)) => return Err(error),
+            Err(End::Failed(error)) => return Err(error.into()),
             Err(End::Canceled) => {
                 return Err(Error::Interrupted("watch is canceled by the server".to_owned()));
             }

@@ -166,7 +166,7 @@ pub(crate) async fn put(
 ) -> Result<(), Error> {
     let request = put_request(args, &mut std::io::stdin().lock())?;
     let (client, format) = client_and_format(flags)?;
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let response = client
         .call(Repeat::Never, &request, |session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).put(request).await
@@ -183,7 +183,7 @@ pub(crate) async fn del(
 ) -> Result<(), Error> {
     let request = delete_request(args)?;
     let (client, format) = client_and_format(flags)?;
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let response = client
         .call(Repeat::Never, &request, |session, request| async move {
             let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);

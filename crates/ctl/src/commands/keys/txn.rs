@@ -77,7 +77,7 @@ pub(crate) async fn txn(
     }
     let (client, format) = client_and_format(flags)?;
     let request = read_txn(&mut io::stdin().lock(), out, args.interactive)?;
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let response = client
         .call(Repeat::Never, &request, |session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await

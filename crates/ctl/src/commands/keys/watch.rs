@@ -9,13 +9,13 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_client::raw::{End, Leader, Watcher};
 use quorate_etcd_files::text::Lines;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use tokio::sync::watch::{Receiver, channel};
 
 use crate::client::Client;
 use crate::client::range::key_range;
-use crate::client::watcher::{End, Leader, Watcher};
 use crate::commands::keys::txn::split_words;
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
@@ -167,7 +167,7 @@ fn create_request(
 
 /// Prints the events of a watcher until it ends. Each tick requests its progress.
 async fn follow(
-    mut watcher: Watcher<'_>,
+    mut watcher: Watcher,
     command: &[OsString],
     mut ticks: Receiver<()>,
     screen: &RefCell<Printer<'_>>,
@@ -176,7 +176,7 @@ async fn follow(
         let next = tokio::select! {
             next = watcher.next() => next,
             Ok(()) = ticks.changed() => {
-                watcher.request_progress().await;
+                watcher.request_progress();
                 continue;
             }
         };
@@ -184,7 +184,7 @@ async fn follow(
             Ok(response) => show(&response, command, screen).await?,
             Err(End::Canceled) => return Ok(()),
             Err(End::Failed(error)) => {
-                eprintln!("watch was canceled ({error})");
+                eprintln!("watch was canceled ({})", Error::from(error));
                 let header = Some(ResponseHeader::default());
                 let last = WatchResponse { header, canceled: true, ..WatchResponse::default() };
                 return screen.borrow_mut().print(&Output::Watch(&last));

@@ -156,9 +156,9 @@ impl<'a> Top<'a> {
 
     fn client_of(&self, endpoint: &str) -> Result<Client, Error> {
         let endpoints = vec![endpoint.to_owned()];
-        let mut client = self.client.like(&GlobalFlags { endpoints, ..self.flags.clone() })?;
+        let client = self.client.like(&GlobalFlags { endpoints, ..self.flags.clone() })?;
         // Suppress warnings: the table shows which members do not respond.
-        client.explains = false;
+        client.set_explains(false);
         Ok(client)
     }
 

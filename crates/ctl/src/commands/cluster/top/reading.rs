@@ -108,7 +108,7 @@ pub(super) async fn read(client: &Client) -> Reading {
     let status = match status(client).await {
         Ok(status) => status,
         Err(error) => {
-            let reason = client.failures().next().map(|(_, reason)| reason);
+            let reason = client.failures_since(asked).pop().map(|failure| failure.reason);
             let reason = reason.unwrap_or_else(|| error.to_string());
             return Reading { at: asked, answer: Err(reason) };
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use bytes::Bytes;
+use quorate_client::raw::prefix_range;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp};
 use quorate_proto::mvccpb::event::EventType;
@@ -11,46 +12,31 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::leases::Leases;
 use super::side::Side;
+use crate::client::pages::Pages;
 use crate::error::Error;
 
-/// Keys per page.
-const PAGE_KEYS: i64 = 1000;
 /// Maximum number of changes per transaction; etcd accepts 128 by default.
 const CHANGES: usize = 100;
 /// Maximum size of a transaction in bytes; etcd accepts 1.5 MiB by default.
 const CHANGES_BYTES: usize = 512 * 1024;
 
 /// All keys of one side at one revision, sorted.
-struct Pages<'a> {
-    side: &'a Side,
-    revision: i64,
-    from: Option<Vec<u8>>,
+struct Cursor<'a> {
+    pages: Pages<'a>,
     page: VecDeque<KeyValue>,
 }
 
-impl<'a> Pages<'a> {
+impl<'a> Cursor<'a> {
     /// Reads at `revision`; 0 is the current one.
-    fn new(side: &'a Side, revision: i64) -> Pages<'a> {
-        Pages { side, revision, from: Some(vec![0]), page: VecDeque::new() }
+    fn new(side: &'a Side, revision: i64) -> Cursor<'a> {
+        let (key, range_end) = prefix_range(b"");
+        let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
+        Cursor { pages: Pages::new(&side.client, request), page: VecDeque::new() }
     }
 
     async fn peek(&mut self) -> Result<Option<&KeyValue>, Error> {
-        while self.page.is_empty() {
-            let Some(from) = self.from.take() else { return Ok(None) };
-            let request = RangeRequest {
-                key: from.into(),
-                range_end: vec![0].into(),
-                limit: PAGE_KEYS,
-                revision: self.revision,
-                ..RangeRequest::default()
-            };
-            let page = self.side.range(&request).await?;
-            if self.revision == 0 {
-                self.revision = page.header.map_or(0, |header| header.revision);
-            }
-            let last = page.kvs.last().filter(|_| page.more);
-            self.from = last.map(|last| [&last.key[..], &[0]].concat());
-            self.page = page.kvs.into();
+        if self.page.is_empty() {
+            self.page = self.pages.next().await?.unwrap_or_default().into();
         }
         Ok(self.page.front())
     }
@@ -71,7 +57,7 @@ enum Step {
 }
 
 /// Compares the next keys of both sides.
-async fn step(source: &mut Pages<'_>, target: &mut Pages<'_>) -> Result<Option<Step>, Error> {
+async fn step(source: &mut Cursor<'_>, target: &mut Cursor<'_>) -> Result<Option<Step>, Error> {
     let source_key = source.peek().await?.map(|kv| kv.key.clone());
     let target_key = target.peek().await?.map(|kv| kv.key.clone());
     let is_first = |key: &Bytes, other: &Option<Bytes>| other.as_ref().is_none_or(|it| key < it);
@@ -132,8 +118,8 @@ pub(super) async fn copy(
     revision: i64,
     report: &mut dyn FnMut(u64),
 ) -> Result<u64, Error> {
-    let mut source = Pages::new(from, revision);
-    let mut target = Pages::new(to, 0);
+    let mut source = Cursor::new(from, revision);
+    let mut target = Cursor::new(to, 0);
     let mut changes = Changes::default();
     let mut seen = 0;
     let mut written = 0;
@@ -207,8 +193,8 @@ pub(super) struct Compared {
 
 /// Compares the current target with the source at `revision`.
 pub(super) async fn compare(from: &Side, to: &Side, revision: i64) -> Result<Compared, Error> {
-    let mut source = Pages::new(from, revision);
-    let mut target = Pages::new(to, 0);
+    let mut source = Cursor::new(from, revision);
+    let mut target = Cursor::new(to, 0);
     let mut compared = Compared::default();
     while let Some(step) = step(&mut source, &mut target).await? {
         compared.keys += u64::from(!matches!(step, Step::Extra(_)));

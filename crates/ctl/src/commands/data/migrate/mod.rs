@@ -34,6 +34,7 @@ mod zookeeper;
 use std::io::Write;
 use std::time::Duration;
 
+use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -42,7 +43,6 @@ use self::copy::{Compared, Difference};
 use self::leases::Leases;
 use self::resp::Location;
 use self::side::Side;
-use crate::client::watcher::{End, Leader, Watcher};
 use crate::commands::data::offline;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -251,7 +251,7 @@ impl Migration<'_> {
                     let response = match response {
                         Ok(response) if response.compact_revision > 0 => return Ok(None),
                         Ok(response) => response,
-                        Err(End::Failed(error)) => return Err(error),
+                        Err(End::Failed(error)) => return Err(error.into()),
                         Err(End::Canceled) => {
                             let text = "the source has ended the watch".to_owned();
                             return Err(Error::General(text));

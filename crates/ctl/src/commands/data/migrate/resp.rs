@@ -3,11 +3,12 @@
 use std::io;
 use std::time::Duration;
 
+use quorate_client::raw::Socket;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-use crate::client::dial::{Address, Dialer, Socket, TlsMode, percent_decoded};
 use crate::client::tls;
+use crate::client::url::percent_decoded;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 
@@ -147,11 +148,8 @@ impl Connection {
         flags: &GlobalFlags,
     ) -> Result<Connection, Error> {
         let scheme = if location.uses_tls { "https" } else { "http" };
-        let address = Address::parse(&format!("{scheme}://{}", location.address))?;
-        let settings =
-            (address.tls_mode == TlsMode::Always).then(|| tls::settings(flags)).transpose()?;
-        let connecting = Dialer::new(address, settings)?;
-        let connected = timeout(flags.command_timeout, connecting.connect(None)).await;
+        let dialer = tls::dialer(&format!("{scheme}://{}", location.address), flags)?;
+        let connected = timeout(flags.command_timeout, dialer.connect(None)).await;
         let failed = |error: &dyn std::fmt::Display| {
             Error::General(format!("cannot connect to {}: {error}", location.address))
         };

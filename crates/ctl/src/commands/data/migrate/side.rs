@@ -50,12 +50,7 @@ impl Side {
     }
 
     pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
-        let limit = self.client.response_bytes_max;
-        let call = |session: crate::client::Session, request| async move {
-            let mut kv = KvClient::new(session.channel).max_decoding_message_size(limit);
-            kv.range(request).await
-        };
-        self.client.call(Repeat::Safe, request, call).await
+        self.client.explained(self.client.range(request)).await
     }
 
     /// Writes all `changes`, which must be idempotent.
@@ -69,7 +64,7 @@ impl Side {
 
     /// The IDs of all leases except the mark.
     pub(super) async fn leases(&self) -> Result<Vec<i64>, Error> {
-        let limit = self.client.response_bytes_max;
+        let limit = self.client.response_bytes_max();
         let call = |session: crate::client::Session, request| async move {
             let mut lease = LeaseClient::new(session.channel).max_decoding_message_size(limit);
             lease.lease_leases(request).await

@@ -142,9 +142,9 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
     let mut endpoints = all.endpoints().peekable();
     while let Some(endpoint) = endpoints.next() {
         let one = GlobalFlags { endpoints: vec![endpoint.to_owned()], ..flags.clone() };
-        let mut client = all.like(&one)?;
+        let client = all.like(&one)?;
         let is_last = endpoints.peek().is_none();
-        client.explains = is_last;
+        client.set_explains(is_last);
         match save_current(&client, path).await {
             // Try the next endpoint, unless the failure is local, such as a full disk, and would recur.
             Err(error) if !is_last && !matches!(error, Error::Io(_)) => {
@@ -214,7 +214,7 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
     let session = client.session(None).await?;
     let request = session.request(SnapshotRequest {});
     let mut maintenance = MaintenanceClient::new(session.channel)
-        .max_decoding_message_size(client.response_bytes_max);
+        .max_decoding_message_size(client.response_bytes_max());
     let mut parts = maintenance.snapshot(request).await?.into_inner();
     let mut version = String::new();
     let mut sum = Sha256::new();

@@ -19,7 +19,8 @@ use quorate_etcd_files::text;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use self::plan::Plan;
-use crate::client::range::{key_range, range};
+use crate::client::pages::Pages;
+use crate::client::range::key_range;
 use crate::commands::client_and_format;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
@@ -43,9 +44,6 @@ changes one of the keys meanwhile, nothing of that transaction is applied.
 
   quoratectl export /app/ > app.yaml
   quoratectl import app.yaml --prune=/app/";
-
-/// Keys per page of an export.
-const PAGE_KEYS: i64 = 1000;
 
 /// Arguments of `export`.
 #[derive(Args, Clone, Debug)]
@@ -91,29 +89,15 @@ pub(crate) async fn export(
         }
     };
     let (key, range_end) = key_range(&args.prefix, None, true, false);
-    let mut request = RangeRequest {
-        key,
-        range_end,
-        revision: args.rev,
-        limit: PAGE_KEYS,
-        ..RangeRequest::default()
-    };
+    let request = RangeRequest { key, range_end, revision: args.rev, ..RangeRequest::default() };
+    let mut pages = Pages::new(&client, request);
     // Buffer the whole export: `import --prune` would delete the keys that a truncated file lacks.
     let mut text = Vec::new();
     let mut writer = document::Writer::new(style, &mut text);
     let mut leased = 0_u64;
-    loop {
-        let page = range(&client, &request, false).await?;
-        // Read later pages at the revision of the first.
-        if request.revision == 0 {
-            request.revision = page.header.map_or(0, |header| header.revision);
-        }
-        for kv in &page.kvs {
+    while let Some(page) = pages.next().await? {
+        for kv in &page {
             if kv.lease == 0 { writer.write(&kv.key, &kv.value)? } else { leased += 1 }
-        }
-        match page.kvs.last() {
-            Some(last) if page.more => request.key = [&last.key[..], b"\0"].concat().into(),
-            _ => break,
         }
     }
     writer.finish()?;

@@ -151,7 +151,7 @@ async fn write(client: &Client, changes: &[Difference]) -> Result<TxnResponse, E
 }
 
 async fn send(client: &Client, repeat: Repeat, request: TxnRequest) -> Result<TxnResponse, Error> {
-    let limit = client.response_bytes_max;
+    let limit = client.response_bytes_max();
     let call = |session: Session, request| async move {
         KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
     };

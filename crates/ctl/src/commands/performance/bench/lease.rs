@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_client::raw::outgoing;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
@@ -20,7 +21,6 @@ use tonic::{Status, Streaming};
 
 use super::connect::connect;
 use super::report::{Errors, Latencies};
-use crate::client::watcher::outgoing;
 use crate::client::{Client, Session, now};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int, parse_positive};

@@ -1,0 +1,161 @@
+//! Configures a client.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::transport::connector::Connector;
+use crate::transport::settings::{Credentials, Notice, Settings};
+use crate::transport::tls::Tls;
+
+/// Minimum interval of keepalive pings; etcd refuses more frequent ones.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// Longer timeouts, such as `Duration::MAX`, are reduced to ten years, so that deadlines cannot overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// Minimum timeout of probes, which is also their minimum interval.
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(10);
+
+/// The settings of a new [`Client`]; see [`Client::builder`].
+#[derive(Clone)]
+#[must_use]
+pub struct Builder {
+    endpoints: Vec<String>,
+    tls: Option<Tls>,
+    settings: Settings,
+}
+
+impl Client {
+    /// Connects to a cluster with the default settings; see [`Client::builder`] for the endpoints.
+    pub async fn connect(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<Client, Error> {
+        Self::builder(endpoints).connect().await
+    }
+
+    /// Starts to configure a client. List every member, so that the client can fail over.
+    ///
+    /// An endpoint is `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`. An item
+    /// may contain several of them, separated by commas.
+    pub fn builder(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
+        let mut names = Vec::new();
+        for list in endpoints {
+            let parts = list.as_ref().split(',').map(str::trim);
+            names.extend(parts.filter(|name| !name.is_empty()).map(str::to_owned));
+        }
+        let settings = Settings {
+            credentials: Credentials::Anonymous,
+            timeout: Duration::from_secs(10),
+            connect_timeout: Duration::from_secs(2),
+            probe_timeout: Duration::from_secs(1),
+            keepalive_interval: KEEPALIVE_INTERVAL_MIN,
+            keepalive_timeout: Duration::from_secs(6),
+            request_bytes_max: 2 * 1024 * 1024,
+            response_bytes_max: i32::MAX as usize,
+            waits_for_leader: true,
+            observer: None,
+        };
+        Builder { endpoints: names, tls: None, settings }
+    }
+}
+
+impl Builder {
+    /// Uses TLS for all endpoints except those with `http://`. Without this, `https://` trusts the system's CAs.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Logs in with a password, and again whenever the token has expired.
+    pub fn user(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.settings.credentials =
+            Credentials::Password { user: user.into(), password: password.into() };
+        self
+    }
+
+    /// Sends a token that was issued elsewhere, such as a JWT, instead of logging in. It is never renewed.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.settings.credentials = Credentials::Token(token.into());
+        self
+    }
+
+    /// Limits each request, including connecting, failover and retries. The default is 10 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.settings.timeout = timeout.min(TIMEOUT_MAX);
+        self
+    }
+
+    /// Limits each attempt to connect, and the first attempt to log in. The default is 2 seconds.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.connect_timeout = timeout.min(TIMEOUT_MAX);
+        self
+    }
+
+    /// Sets how soon the client leaves a member that hangs or is cut off from the others. The default is 1 second.
+    ///
+    /// The member is probed when a request has waited this long, or a watch three times as long. If it does not pass
+    /// the probe within this time, the client continues on another member.
+    pub fn probe_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.probe_timeout = timeout.clamp(PROBE_TIMEOUT_MIN, TIMEOUT_MAX);
+        self
+    }
+
+    /// Sends HTTP/2 pings on connections with open requests, and closes those that do not respond within `timeout`.
+    /// The defaults are 10 and 6 seconds. As in grpc-go, an interval below 10 seconds is raised to that.
+    pub fn keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
+        self.settings.keepalive_interval = interval.clamp(KEEPALIVE_INTERVAL_MIN, TIMEOUT_MAX);
+        self.settings.keepalive_timeout = timeout.min(TIMEOUT_MAX);
+        self
+    }
+
+    /// Refuses larger requests without sending them. The default is 2 MiB; members have a limit of their own.
+    pub fn request_bytes_max(mut self, bytes: usize) -> Self {
+        self.settings.request_bytes_max = bytes;
+        self
+    }
+
+    /// Refuses larger responses. The default is 2 GiB.
+    pub fn response_bytes_max(mut self, bytes: usize) -> Self {
+        self.settings.response_bytes_max = bytes;
+        self
+    }
+
+    /// Sets whether requests wait for a member that is in contact with a majority, which is the default.
+    ///
+    /// Tools that inspect a broken cluster turn this off. The client then behaves like etcd's: it uses the first member
+    /// that accepts a connection, and retries fewer errors.
+    pub fn wait_for_leader(mut self, waits: bool) -> Self {
+        self.settings.waits_for_leader = waits;
+        self
+    }
+
+    /// Calls `observer` with the failures that the client handles by itself, for logging. It must not block.
+    pub fn observer(mut self, observer: impl Fn(&Notice<'_>) + Send + Sync + 'static) -> Self {
+        self.settings.observer = Some(Arc::new(observer));
+        self
+    }
+
+    /// Creates the client, connects and logs in, within the timeout.
+    pub async fn connect(self) -> Result<Client, Error> {
+        let client = self.build()?;
+        client.within_timeout(client.session(None)).await?;
+        Ok(client)
+    }
+
+    /// Creates the client, which connects with its first request. This needs neither a cluster nor a runtime.
+    pub fn build(self) -> Result<Client, Error> {
+        Connector::new(&self.endpoints, self.tls.as_ref(), self.settings).map(Client::new)
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Builder")
+            .field("endpoints", &self.endpoints)
+            .finish_non_exhaustive()
+    }
+}

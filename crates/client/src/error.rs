@@ -1,0 +1,104 @@
+//! The error of all operations. It tells whether a failed write may have been applied.
+
+use std::fmt;
+
+use tonic::{Code, Status};
+
+/// The failure of an operation.
+///
+/// A write that fails with [`Error::OutcomeUnknown`] may have been applied. After every other error it was not, and
+/// never will be.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The client's settings are invalid, such as an endpoint or a certificate file.
+    #[error("{0}")]
+    Config(String),
+    /// The login failed, usually because of a wrong password.
+    #[error("login failed: {}", .0.message())]
+    Login(Status),
+    /// A member refused the request, or the connection failed.
+    #[error("{}", status_text(.0))]
+    Rpc(Status),
+    /// No member responded within the client's timeout. Contains what is known about the endpoints.
+    #[error("timed out{}", listed(.0))]
+    Timeout(Vec<Failure>),
+    /// A write was sent, but not confirmed. It may have been applied, or may still be. Contains the cause.
+    #[error("the outcome of the write is unknown: {0}")]
+    OutcomeUnknown(Box<Error>),
+    /// A watch cannot continue, because the events that it needs next were compacted.
+    #[error("the watch has missed events: the history before revision {revision} was compacted")]
+    Compacted {
+        /// The oldest revision that is left.
+        revision: i64,
+    },
+    /// A member refused or canceled a watch, for this reason.
+    #[error("the watch was canceled: {0}")]
+    WatchCanceled(String),
+    /// The lease has expired or was revoked.
+    #[error("the lease has expired or was revoked")]
+    LeaseExpired,
+}
+
+impl Error {
+    /// Whether a write may have been applied although it failed.
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown(_))
+    }
+
+    /// Whether a read or a watch needs a revision that was compacted.
+    pub fn is_compacted(&self) -> bool {
+        match self {
+            Self::Compacted { .. } => true,
+            Self::Rpc(status) => status.message().ends_with("required revision has been compacted"),
+            _ => false,
+        }
+    }
+
+    /// The gRPC status behind the error, if there is one.
+    pub fn status(&self) -> Option<&Status> {
+        match self {
+            Self::Login(status) | Self::Rpc(status) => Some(status),
+            Self::OutcomeUnknown(cause) => cause.status(),
+            _ => None,
+        }
+    }
+}
+
+/// Why an endpoint could not be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The endpoint as it was given.
+    pub endpoint: String,
+    /// The root cause, such as `Connection refused (os error 111)`.
+    pub reason: String,
+    /// Whether the connection failed. Otherwise the member is silent or has no leader.
+    pub is_transport: bool,
+    /// Whether connections to the endpoint use TLS.
+    pub uses_tls: bool,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.endpoint, self.reason)
+    }
+}
+
+fn listed(failures: &[Failure]) -> String {
+    let texts: Vec<String> = failures.iter().map(Failure::to_string).collect();
+    if texts.is_empty() { String::new() } else { format!(" ({})", texts.join("; ")) }
+}
+
+fn status_text(status: &Status) -> String {
+    match (std::error::Error::source(status), status.code()) {
+        (Some(source), _) => format!("the connection failed: {}", root_cause(source)),
+        (None, Code::Unknown) => status.message().to_owned(),
+        (None, code) => format!("{} ({code:?})", status.message()),
+    }
+}
+
+/// The text of the innermost error.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

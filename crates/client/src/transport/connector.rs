@@ -1,0 +1,265 @@
+//! Creates sessions: connects to all endpoints at once, chooses the first that qualifies, and logs in there.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use quorate_proto::etcdserverpb::AuthenticateRequest;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use rustls::ClientConfig;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::clock::now;
+use crate::error::{Error, Failure, root_cause};
+use crate::transport::dial::{Address, Dialer, TlsMode};
+use crate::transport::session::Session;
+use crate::transport::settings::{Credentials, Notice, Settings};
+use crate::transport::status;
+use crate::transport::tls::Tls;
+
+/// Pause between attempts to connect, to call or to resume a stream.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
+
+/// The pause between attempts to connect to one endpoint doubles up to this.
+const CONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Delay before connecting to an endpoint that has failed, so that another one can accept first.
+const OTHERS_FIRST: Duration = Duration::from_millis(500);
+
+/// HTTP/2 receive window of a stream, large enough that large responses do not wait for window updates.
+const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+
+/// The window of a connection is the largest possible. Otherwise watches that are not read would use it up, and block
+/// all calls and lease renewals.
+const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
+
+/// Which member a new session may use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Choice {
+    /// The first that accepts a connection.
+    Reachable,
+    /// The first that passes a probe.
+    Healthy,
+}
+
+/// The endpoints of a cluster.
+pub(crate) struct Connector {
+    pub(crate) targets: Vec<Target>,
+    pub(crate) settings: Settings,
+}
+
+/// One endpoint.
+pub(crate) struct Target {
+    /// The endpoint as it was given.
+    pub(crate) name: String,
+    pub(crate) dialer: Dialer,
+    endpoint: Endpoint,
+    /// The latest failure, and its time.
+    failure: Mutex<Option<(Instant, Failure)>>,
+}
+
+impl Connector {
+    /// Checks the endpoints and reads the TLS files.
+    pub(crate) fn new(
+        names: &[String],
+        tls: Option<&Tls>,
+        settings: Settings,
+    ) -> Result<Self, Error> {
+        if names.is_empty() {
+            return Err(Error::Config("no endpoints are given".to_owned()));
+        }
+        // As in etcd's client, invalid TLS settings are an error even if no endpoint uses TLS.
+        let mut config: Option<Arc<ClientConfig>> = tls.map(Tls::config).transpose()?;
+        let mut targets = Vec::with_capacity(names.len());
+        for name in names {
+            let mut address = Address::parse(name)?;
+            if let Some(server_name) = tls.and_then(|tls| tls.server_name.as_ref()) {
+                address.name.clone_from(server_name);
+            }
+            let uses_tls = match address.tls_mode {
+                TlsMode::Always => true,
+                TlsMode::Never => false,
+                TlsMode::IfConfigured => tls.is_some(),
+            };
+            if uses_tls && config.is_none() {
+                config = Some(Tls::new().config()?);
+            }
+            let dialer = Dialer::new(address, config.clone().filter(|_| uses_tls))?;
+            let endpoint = dialer
+                .endpoint()?
+                .connect_timeout(settings.connect_timeout)
+                .http2_keep_alive_interval(settings.keepalive_interval)
+                .keep_alive_timeout(settings.keepalive_timeout)
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            targets.push(Target {
+                name: name.clone(),
+                dialer,
+                endpoint,
+                failure: Mutex::new(None),
+            });
+        }
+        Ok(Self { targets, settings })
+    }
+
+    /// Connects to an endpoint, and logs in. Prefers others to the endpoint `avoided`. Only logins have a deadline.
+    ///
+    /// A login that times out is retried until the client's timeout: it needs a majority, and this member may be
+    /// partitioned, or the cluster may recover soon.
+    pub(crate) async fn connect_any(
+        &self,
+        mut avoided: Option<usize>,
+        choice: Choice,
+    ) -> Result<Session, Error> {
+        let mut left = self.settings.timeout.max(self.settings.connect_timeout);
+        let mut login_timeout = self.settings.connect_timeout;
+        loop {
+            let (index, channel) = self.connect_first(avoided, choice).await;
+            let begun = now();
+            let login = self.authenticated(index, channel, login_timeout).await;
+            left = left.saturating_sub(begun.elapsed() + RETRY_PAUSE);
+            if left.is_zero() || !matches!(&login, Err(error) if self.is_login_temporary(error)) {
+                return login;
+            }
+            avoided = Some(index);
+            // Double the timeout, in case the member is just slow.
+            login_timeout = left.min(login_timeout * 2);
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Connects to one endpoint, whatever the health of its member, and logs in.
+    pub(crate) async fn connect_to(&self, index: usize) -> Result<Session, Error> {
+        let channel = self.connect(index, Choice::Reachable).await;
+        self.authenticated(index, channel, self.settings.connect_timeout).await
+    }
+
+    /// Whether a login that failed is tried again.
+    pub(crate) fn is_login_temporary(&self, error: &Error) -> bool {
+        match error {
+            Error::Timeout(_) => true,
+            Error::Login(error) if self.settings.waits_for_leader => {
+                status::is_member_failure(error) || status::is_overloaded(error)
+            }
+            Error::Login(error) => status::is_late(error),
+            _ => false,
+        }
+    }
+
+    /// Connects to all endpoints, and returns the first that qualifies. The endpoint `avoided` is tried a moment later,
+    /// so it is used only if no other one qualifies soon.
+    async fn connect_first(&self, avoided: Option<usize>, choice: Choice) -> (usize, Channel) {
+        let count = self.targets.len();
+        let first = fastrand::usize(..count);
+        let attempt = |index| async move {
+            if Some(index) == avoided && count > 1 {
+                sleep(OTHERS_FIRST).await;
+            }
+            (index, self.connect(index, choice).await)
+        };
+        let mut races: FuturesUnordered<_> = (first..count).chain(0..first).map(attempt).collect();
+        races.next().await.expect("there is at least one endpoint")
+    }
+
+    /// Connects, and retries until the member qualifies. The caller sets the deadline.
+    async fn connect(&self, index: usize, choice: Choice) -> Channel {
+        let target = &self.targets[index];
+        let mut pause = RETRY_PAUSE;
+        let mut probe_timeout = self.settings.probe_timeout;
+        loop {
+            match Box::pin(target.endpoint.connect_with_connector(target.dialer.clone())).await {
+                Ok(channel) if choice == Choice::Reachable => return channel,
+                Ok(channel) => {
+                    let session = Session::new(channel, index, None);
+                    match session.probe(probe_timeout).await {
+                        Ok(()) => return session.channel,
+                        Err(error) => self.record_probe(index, &error),
+                    }
+                    // Double the timeout, in case the member is just slow.
+                    probe_timeout =
+                        (probe_timeout * 2).min(self.settings.timeout.max(probe_timeout));
+                }
+                Err(error) => {
+                    let reason = root_cause(&error);
+                    self.notify(index, &reason);
+                    self.record(index, reason, true);
+                }
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(CONNECT_PAUSE_MAX);
+        }
+    }
+
+    async fn authenticated(
+        &self,
+        index: usize,
+        channel: Channel,
+        login_timeout: Duration,
+    ) -> Result<Session, Error> {
+        let token = match &self.settings.credentials {
+            Credentials::Anonymous => None,
+            Credentials::Token(token) => Some(token.clone()),
+            Credentials::Password { user, password } => {
+                let begun = now();
+                let login = Box::pin(authenticate(channel.clone(), user, password));
+                let login = timeout(login_timeout, login).await;
+                login.map_err(|_| Error::Timeout(self.failures_since(begun)))??
+            }
+        };
+        let token = token.map(MetadataValue::try_from).transpose();
+        let token = token.map_err(|_| Error::Config("the token is not printable".to_owned()))?;
+        Ok(Session::new(channel, index, token))
+    }
+
+    /// Reports a failed call, and records it if the connection is the reason.
+    pub(crate) fn record_call(&self, index: usize, error: &Status) {
+        self.notify(index, &error.to_string());
+        if status::is_transport(error) {
+            self.record(index, root_cause(error), true);
+        }
+    }
+
+    /// Reports and records a failed probe.
+    pub(crate) fn record_probe(&self, index: usize, error: &Status) {
+        let is_transport = status::is_transport(error);
+        let reason = if is_transport { root_cause(error) } else { error.message().to_owned() };
+        self.notify(index, &reason);
+        self.record(index, reason, is_transport);
+    }
+
+    /// The latest failure of each endpoint that has failed since `time`.
+    pub(crate) fn failures_since(&self, time: Instant) -> Vec<Failure> {
+        let latest = self.targets.iter().filter_map(|target| target.failure.lock().clone());
+        latest.filter(|(at, _)| *at >= time).map(|(_, failure)| failure).collect()
+    }
+
+    fn record(&self, index: usize, reason: String, is_transport: bool) {
+        let Target { name, dialer, failure, .. } = &self.targets[index];
+        let latest =
+            Failure { endpoint: name.clone(), reason, is_transport, uses_tls: dialer.uses_tls() };
+        *failure.lock() = Some((now(), latest));
+    }
+
+    fn notify(&self, index: usize, reason: &str) {
+        self.settings
+            .notify(&Notice::AttemptFailed { endpoint: &self.targets[index].name, reason });
+    }
+}
+
+async fn authenticate(
+    channel: Channel,
+    user: &str,
+    password: &str,
+) -> Result<Option<String>, Error> {
+    let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
+    match AuthClient::new(channel).authenticate(request).await {
+        Ok(response) => Ok(Some(response.into_inner().token)),
+        // As in etcd, credentials are accepted while authentication is disabled.
+        Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
+        Err(status) => Err(Error::Login(status)),
+    }
+}

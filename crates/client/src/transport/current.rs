@@ -1,0 +1,136 @@
+//! The session that all calls and streams of a client share, and its replacement when its member fails.
+//!
+//! There is no background task. Callers that need a session drive one shared attempt to connect, so a failure costs one
+//! connection and one login, however many calls notice it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, WeakShared};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::error::Error;
+use crate::transport::connector::{Choice, Connector};
+use crate::transport::session::Session;
+
+/// A member that has served no call for this many probe timeouts is probed: before the next call, and by open watches.
+pub(crate) const IDLE_PROBE_TIMEOUTS: u32 = 3;
+
+/// Provides the current session.
+pub(crate) struct Current {
+    pub(crate) connector: Connector,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    session: Option<Session>,
+    /// The attempt to connect. It is dropped with the last caller that waits for it.
+    connecting: Option<WeakShared<BoxFuture<'static, Result<Session, Error>>>>,
+    /// The endpoint that failed last.
+    avoided: Option<usize>,
+}
+
+impl Current {
+    pub(crate) fn new(connector: Connector) -> Arc<Self> {
+        Arc::new(Self { connector, state: Mutex::default() })
+    }
+
+    /// The current session, or a new one. The caller sets the deadline.
+    pub(crate) async fn get(self: &Arc<Self>) -> Result<Session, Error> {
+        let waits = self.connector.settings.waits_for_leader;
+        self.get_or_connect(if waits { Choice::Healthy } else { Choice::Reachable }).await
+    }
+
+    /// As [`Current::get`], but probes a member that has been idle. A write that is sent to a member that has failed
+    /// meanwhile would have an unknown outcome.
+    pub(crate) async fn get_checked(self: &Arc<Self>) -> Result<Session, Error> {
+        let session = self.get().await?;
+        let settings = &self.connector.settings;
+        let is_idle = session.silence() >= settings.probe_timeout * IDLE_PROBE_TIMEOUTS;
+        if !(is_idle && settings.waits_for_leader && self.has_alternatives()) {
+            return Ok(session);
+        }
+        match self.check(&session, settings.probe_timeout).await {
+            true => Ok(session),
+            false => self.get().await,
+        }
+    }
+
+    /// Stops using a session whose member has failed. The next one prefers another endpoint.
+    pub(crate) fn fail(&self, session: &Session) {
+        let mut state = self.state.lock();
+        if state.session.take_if(|current| current.is(session)).is_some() {
+            state.avoided = Some(session.endpoint);
+        }
+    }
+
+    /// Stops using a session whose token has expired.
+    pub(crate) fn expire(&self, session: &Session) {
+        self.state.lock().session.take_if(|current| current.is(session));
+    }
+
+    /// Probes the member of `session` whenever it has been silent for `interval`. Completes when it has failed a probe
+    /// and a healthy member is connected instead, so a request that is merely slow is not given up.
+    pub(crate) async fn replaced(
+        self: Arc<Self>,
+        session: Session,
+        interval: Duration,
+        probe_timeout: Duration,
+    ) {
+        if !self.has_alternatives() {
+            return std::future::pending().await;
+        }
+        loop {
+            sleep(interval).await;
+            if session.silence() >= interval
+                && !self.check(&session, probe_timeout).await
+                && self.get_or_connect(Choice::Healthy).await.is_ok()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Whether there is more than one endpoint.
+    pub(crate) fn has_alternatives(&self) -> bool {
+        self.connector.targets.len() > 1
+    }
+
+    /// Whether the member passes a probe. If not, the session is no longer used.
+    async fn check(&self, session: &Session, limit: Duration) -> bool {
+        let Err(error) = session.probe(limit).await else { return true };
+        self.connector.record_probe(session.endpoint, &error);
+        self.fail(session);
+        false
+    }
+
+    async fn get_or_connect(self: &Arc<Self>, choice: Choice) -> Result<Session, Error> {
+        let connecting = {
+            let mut state = self.state.lock();
+            if let Some(session) = &state.session {
+                return Ok(session.clone());
+            }
+            let running = state.connecting.as_ref().and_then(WeakShared::upgrade);
+            let connecting = running.unwrap_or_else(|| {
+                Arc::clone(self).connect(state.avoided, choice).boxed().shared()
+            });
+            state.connecting = connecting.downgrade();
+            connecting
+        };
+        connecting.await
+    }
+
+    async fn connect(
+        self: Arc<Self>,
+        avoided: Option<usize>,
+        choice: Choice,
+    ) -> Result<Session, Error> {
+        let result = self.connector.connect_any(avoided, choice).await;
+        let session = result.as_ref().ok().cloned();
+        *self.state.lock() = State { session, connecting: None, avoided: None };
+        result
+    }
+}

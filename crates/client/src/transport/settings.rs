@@ -1,0 +1,71 @@
+//! The settings of a client, and the notices that it sends to its observer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::Failure;
+
+/// Something that a client handles by itself, but that is worth a log line.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    /// An attempt to connect or to call has failed.
+    AttemptFailed {
+        /// The endpoint as it was given.
+        endpoint: &'a str,
+        /// The error as text.
+        reason: &'a str,
+    },
+    /// No member has accepted a watch within the client's timeout. The watch keeps trying.
+    WatchDelayed(&'a [Failure]),
+}
+
+/// How a client proves its identity, unless it does so with a certificate.
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    Anonymous,
+    Token(String),
+    Password { user: String, password: String },
+}
+
+type Observer = Arc<dyn Fn(&Notice<'_>) + Send + Sync>;
+
+/// The methods of `Builder` describe the fields.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) credentials: Credentials,
+    pub(crate) timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) probe_timeout: Duration,
+    pub(crate) keepalive_interval: Duration,
+    pub(crate) keepalive_timeout: Duration,
+    pub(crate) request_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
+    pub(crate) waits_for_leader: bool,
+    pub(crate) observer: Option<Observer>,
+}
+
+impl Settings {
+    /// Passes a notice to the observer.
+    pub(crate) fn notify(&self, notice: &Notice<'_>) {
+        if let Some(observer) = &self.observer {
+            observer(notice);
+        }
+    }
+
+    /// Whether a new login may help. Tokens expire, and changes of users or roles invalidate all of them.
+    ///
+    /// As in etcd's client, clients without credentials retry, too.
+    pub(crate) fn is_token_expired(&self, refusal: &str) -> bool {
+        match (refusal, &self.credentials) {
+            (_, Credentials::Token(_)) => false,
+            ("etcdserver: user name is empty", credentials) => {
+                matches!(credentials, Credentials::Password { .. })
+            }
+            ("etcdserver: invalid auth token" | "etcdserver: revision of auth store is old", _) => {
+                true
+            }
+            _ => false,
+        }
+    }
+}

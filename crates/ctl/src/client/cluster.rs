@@ -1,0 +1,236 @@
+//! The client of the commands: that of `quorate-client`, configured by the flags, with etcdctl's errors and with
+//! warnings that say why a call failed.
+
+use std::io;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use prost::Message;
+use quorate_client::raw::{Repeat, Session};
+use quorate_client::{Builder, Notice};
+use quorate_proto::etcdserverpb::StatusResponse;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+
+use super::credentials::{Credentials, credentials, needs_prompt};
+use super::warnings::Warnings;
+use crate::client::metrics::{self, MetricsPage};
+use crate::client::{quorum, tls};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::hints;
+
+/// Reads the monotonic clock, for latencies and deadlines.
+#[expect(clippy::disallowed_methods, reason = "a command-line tool measures real time")]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// A client of one cluster. It dereferences to the library's client; pass the futures of that one to
+/// [`Client::explained`].
+pub(crate) struct Client {
+    library: quorate_client::Client,
+    credentials: Credentials,
+    command_timeout: Duration,
+    warnings: Arc<Warnings>,
+}
+
+impl Deref for Client {
+    type Target = quorate_client::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.library
+    }
+}
+
+impl Client {
+    /// Creates a client for the endpoints of the command line. It connects with the first call.
+    pub(crate) fn new(flags: &GlobalFlags) -> Result<Self, Error> {
+        let builder = builder(flags)?;
+        if needs_prompt(flags) {
+            // Report invalid flags before asking for a password.
+            builder.clone().build()?;
+        }
+        Self::build(builder, flags, credentials(flags)?, None)
+    }
+
+    /// Creates a client for other endpoints with the same credentials. It does not repeat this client's warnings.
+    pub(crate) fn like(&self, flags: &GlobalFlags) -> Result<Self, Error> {
+        Self::build(builder(flags)?, flags, self.credentials.clone(), Some(&self.warnings))
+    }
+
+    fn build(
+        builder: Builder,
+        flags: &GlobalFlags,
+        credentials: Credentials,
+        parent: Option<&Warnings>,
+    ) -> Result<Self, Error> {
+        let builder = match &credentials {
+            Credentials::Anonymous => builder,
+            Credentials::Token(token) => builder.token(token),
+            Credentials::Password { user, password } => builder.user(user, password),
+        };
+        let warnings = Arc::new(Warnings::new(flags.cert.is_some(), parent));
+        let (observed, debug) = (Arc::clone(&warnings), flags.debug);
+        let builder = builder.observer(move |notice| match notice {
+            Notice::AttemptFailed { endpoint, reason } if debug => {
+                eprintln!("debug: {endpoint}: {reason}");
+            }
+            Notice::WatchDelayed(failures) => observed.explain(failures, true),
+            _ => {}
+        });
+        let command_timeout = flags.command_timeout;
+        Ok(Self { library: builder.build()?, credentials, command_timeout, warnings })
+    }
+
+    /// Sets whether failed calls print a warning with the likely reason.
+    pub(crate) fn set_explains(&self, explains: bool) {
+        self.warnings.set_explains(explains);
+    }
+
+    /// Connects to the endpoint `number`, modulo their count, and authenticates.
+    pub(crate) async fn session_at(&self, number: usize) -> Result<Session, Error> {
+        Ok(self.library.session_at(number).await?)
+    }
+
+    /// Sends one unary call within the command timeout. `send` is called once per attempt.
+    pub(crate) async fn call<Q, R, F>(
+        &self,
+        repeat: Repeat,
+        message: &Q,
+        send: impl Fn(Session, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Message + Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        self.explained(self.library.call(repeat, message, send)).await
+    }
+
+    /// Runs `operation` within the command timeout, and warns of the likely reason if it fails.
+    pub(crate) async fn within_timeout<R, E: Into<Error>>(
+        &self,
+        operation: impl Future<Output = Result<R, E>>,
+    ) -> Result<R, Error> {
+        let limited = async {
+            let result = timeout(self.command_timeout, operation).await;
+            result.map_err(|_| Error::Deadline)?.map_err(E::into)
+        };
+        self.explained(limited).await
+    }
+
+    /// Runs `operation`, and warns of the likely reason if it fails.
+    pub(crate) async fn explained<R, E: Into<Error>>(
+        &self,
+        operation: impl Future<Output = Result<R, E>>,
+    ) -> Result<R, Error> {
+        let begun = now();
+        let error = match Box::pin(operation).await {
+            Ok(result) => return Ok(result),
+            Err(error) => error.into(),
+        };
+        Err(Box::pin(self.explain(error, begun)).await)
+    }
+
+    async fn explain(&self, error: Error, begun: Instant) -> Error {
+        self.warnings.explain(&self.failures_since(begun), error.is_late());
+        if !self.warnings.explains() {
+            return error;
+        }
+        if error.is_late() {
+            self.explain_timeout().await;
+        }
+        match error {
+            Error::Rpc(status) if status.message() == hints::NO_SPACE => {
+                match self.full_disks().await {
+                    Some(hint) => Error::DiskFull { status, hint },
+                    None => Error::Rpc(status),
+                }
+            }
+            error => error,
+        }
+    }
+
+    /// Warns of the causes of a timeout that the members report, such as a lost majority.
+    async fn explain_timeout(&self) {
+        let pages = self.metrics().await;
+        let mut sessions = Vec::new();
+        // Skip connecting if a login is required: it needs a majority, so it would time out again.
+        if !self.has_password() {
+            let names: Vec<&str> = self.endpoints().collect();
+            let connect = |index| timeout(metrics::TIMEOUT, self.session_at(index));
+            let connected = join_all((0..names.len()).map(connect)).await;
+            let named = |session: Session| (names[session.endpoint], session);
+            sessions.extend(connected.into_iter().flatten().flatten().map(named));
+        }
+        for warning in quorum::warnings(&pages, &sessions, self.has_password()).await {
+            self.warnings.warn(&warning);
+        }
+    }
+
+    /// Reads a page such as `/metrics` from the first endpoint.
+    pub(crate) async fn page(&self, path: &str) -> io::Result<String> {
+        let dialer = self.dialers().next().expect("a client has an endpoint");
+        let page = timeout(self.command_timeout, metrics::read_page(dialer, path)).await;
+        page.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    /// The `/metrics` of all endpoints that send them in time.
+    async fn metrics(&self) -> Vec<MetricsPage> {
+        metrics::read_all(self.dialers().cloned()).await
+    }
+
+    /// The endpoints with a full disk, one per line; `None` if there are none.
+    pub(crate) async fn full_disks(&self) -> Option<String> {
+        let pages = self.metrics().await;
+        let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
+        (!full.is_empty()).then(|| full.join("\n"))
+    }
+
+    /// Reads the status of the first endpoint from `/metrics`, if `error` means that a login lacked a majority.
+    pub(crate) async fn status_without_login(&self, error: &Error) -> Option<StatusResponse> {
+        if !(self.has_password() && error.is_late()) {
+            return None;
+        }
+        Some(MetricsPage(self.page("/metrics").await.ok()?).status())
+    }
+
+    /// Whether calls need a login with a password.
+    pub(crate) fn has_password(&self) -> bool {
+        matches!(self.credentials, Credentials::Password { .. })
+    }
+
+    /// Logs in if there is a password, so that the next call is timed without the login.
+    pub(crate) async fn log_in(&self) -> Result<(), Error> {
+        if self.has_password() {
+            self.within_timeout(self.session(None)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The settings that the flags give, except for the credentials.
+fn builder(flags: &GlobalFlags) -> Result<Builder, Error> {
+    tls::check_files(flags)?;
+    if flags.endpoints.iter().all(|text| text.trim().is_empty()) {
+        return Err(Error::NoEndpoints);
+    }
+    let mut builder = quorate_client::Client::builder(&flags.endpoints)
+        .timeout(flags.command_timeout)
+        .connect_timeout(flags.dial_timeout)
+        .keepalive(flags.keepalive_time, flags.keepalive_timeout)
+        // Commands such as `endpoint status` must work without a majority.
+        .wait_for_leader(false);
+    if tls::is_wanted(flags) {
+        builder = builder.tls(tls::settings(flags)?);
+    }
+    if let Ok(bytes @ 1..) = usize::try_from(flags.max_request_bytes) {
+        builder = builder.request_bytes_max(bytes);
+    }
+    if let Ok(bytes @ 1..) = usize::try_from(flags.max_recv_bytes) {
+        builder = builder.response_bytes_max(bytes);
+    }
+    Ok(builder)
+}

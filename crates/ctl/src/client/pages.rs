@@ -1,0 +1,82 @@
+//! Reads many keys: a range in pages, or a list.
+
+use std::ffi::OsString;
+
+use bytes::Bytes;
+use quorate_client::raw;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::client::range::key_range;
+use crate::client::{Client, Repeat, Session};
+use crate::error::Error;
+
+/// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
+const KEYS_PER_TXN: usize = 100;
+
+/// Reads the given keys with their values and leases; [`Pages::of_prefix`] returns neither. Missing keys are `None`.
+pub(crate) async fn read_keys(
+    client: &Client,
+    keys: &[Bytes],
+) -> Result<Vec<Option<KeyValue>>, Error> {
+    let limit = client.response_bytes_max();
+    let mut found = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(KEYS_PER_TXN) {
+        let get = |key: &Bytes| {
+            let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+            RequestOp { request: Some(Request::RequestRange(request)) }
+        };
+        let request =
+            TxnRequest { success: keys.iter().map(get).collect(), ..TxnRequest::default() };
+        let call = |session: Session, request| async move {
+            KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
+        };
+        let response = client.call(Repeat::Safe, &request, call).await?;
+        found.extend(response.responses.into_iter().map(|operation| match operation.response {
+            Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
+            _ => None,
+        }));
+    }
+    Ok(found)
+}
+
+/// Reads the pages of a range one by one, and explains failures.
+pub(crate) struct Pages<'a> {
+    client: &'a Client,
+    pages: raw::Pages,
+}
+
+impl<'a> Pages<'a> {
+    /// Reads the range of `request`. If its revision is 0, all pages have the revision of the first one.
+    pub(crate) fn new(client: &'a Client, request: RangeRequest) -> Self {
+        Self { client, pages: raw::Pages::new(client, request) }
+    }
+
+    /// Reads all keys that begin with `prefix`, without values.
+    pub(crate) fn of_prefix(client: &'a Client, prefix: &OsString, revision: i64) -> Self {
+        let (key, range_end) = key_range(prefix, None, true, false);
+        let keys_only = true;
+        Self::new(
+            client,
+            RangeRequest { key, range_end, revision, keys_only, ..Default::default() },
+        )
+    }
+
+    /// The revision of the pages; 0 before the first page.
+    pub(crate) fn revision(&self) -> i64 {
+        self.pages.revision()
+    }
+
+    /// The next page; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
+        self.client.explained(self.pages.next()).await
+    }
+
+    /// Continues with `key`, which must not precede the keys read so far.
+    pub(crate) fn skip_to(&mut self, key: Bytes) {
+        self.pages.skip_to(key);
+    }
+}

@@ -1,0 +1,71 @@
+//! Warnings on standard error that say why connections failed.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use quorate_client::Failure;
+
+use crate::client::tls;
+
+/// Explains a closed connection: etcd closes it without an error if the client certificate is revoked.
+const CLOSED: &str = "the server closed the connection; it may have refused the client certificate";
+
+/// The same for a client without a certificate. The connection may close before the client has read the reason.
+const CLOSED_WITHOUT_CERTIFICATE: &str =
+    "the server closed the connection; it may require a client certificate (--cert, --key)";
+
+/// The warnings of one client.
+pub(super) struct Warnings {
+    /// Whether a client certificate is configured.
+    has_certificate: bool,
+    /// Whether failed calls print their likely reason. A refused client certificate is always reported.
+    explains: AtomicBool,
+    /// The warnings printed so far.
+    printed: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Warnings {
+    /// Inherits the setting of `parent`, and does not repeat its warnings.
+    pub(super) fn new(has_certificate: bool, parent: Option<&Warnings>) -> Self {
+        let explains = AtomicBool::new(parent.is_none_or(Warnings::explains));
+        let printed = parent.map(|parent| Arc::clone(&parent.printed)).unwrap_or_default();
+        Self { has_certificate, explains, printed }
+    }
+
+    pub(super) fn explains(&self) -> bool {
+        self.explains.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_explains(&self, explains: bool) {
+        self.explains.store(explains, Ordering::Relaxed);
+    }
+
+    /// Prints a warning, unless it was printed before.
+    pub(super) fn warn(&self, text: &str) {
+        if self.printed.lock().expect("no holder of the lock panics").insert(text.to_owned()) {
+            eprintln!("Warning: {text}");
+        }
+    }
+
+    /// Warns about endpoints that refused the client certificate or disagree about using TLS. After a timeout, also
+    /// warns about unreachable ones.
+    pub(super) fn explain(&self, failures: &[Failure], is_late: bool) {
+        for failure in failures.iter().filter(|failure| failure.is_transport) {
+            let Failure { endpoint, reason, uses_tls, .. } = failure;
+            let closed = match self.has_certificate {
+                true => Some(CLOSED),
+                false => self.explains().then_some(CLOSED_WITHOUT_CERTIFICATE),
+            };
+            let closed = closed.filter(|_| *uses_tls && tls::is_closed(reason));
+            if let Some(problem) = tls::certificate_problem(reason).or(closed) {
+                self.warn(&format!("{endpoint}: {problem}: {reason}"));
+            } else if self.explains() {
+                let unreachable = || is_late.then(|| format!("cannot be reached: {reason}"));
+                if let Some(problem) = tls::mismatch(reason, *uses_tls).or_else(unreachable) {
+                    self.warn(&format!("{endpoint} {problem}"));
+                }
+            }
+        }
+    }
+}
