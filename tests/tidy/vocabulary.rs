@@ -54,6 +54,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("tests/scripts/conformance/", "nobody"),
     ("tests/support/conformance/", "nobody"),
     // A trait of serde.
+    ("crates/client/src/view/tree.rs", "Visitor"),
+    ("crates/client/src/view/tree.rs", "visitor"),
     ("crates/dynamodb/src/tape.rs", "Visitor"),
     // The incarnation of a cluster in the file IDENTITY and in the metadata of calls, since release 0.1.0.
     ("docs/", "`birth`"),

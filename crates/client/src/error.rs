@@ -26,6 +26,9 @@ pub enum Error {
     /// A write was sent, but not confirmed. It may have been applied, or may still be. Contains the cause.
     #[error("the outcome of the write is unknown: {0}")]
     OutcomeUnknown(Box<Error>),
+    /// Other clients kept changing a key until the timeout, so it was not updated.
+    #[error("timed out, because other clients keep changing the key")]
+    Contended,
     /// A watch cannot continue, because the events that it needs next were compacted.
     #[error("the watch has missed events: the history before revision {revision} was compacted")]
     Compacted {

@@ -1,0 +1,210 @@
+//! [`View`], and the task that keeps it current: it reads the prefix, watches it from the next revision, and starts
+//! again if the watch ends.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch::{Receiver, Sender, channel};
+use tokio::time::sleep;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::key_value::{bytes, from_json};
+use crate::transport::connector::RETRY_PAUSE;
+use crate::transport::status;
+use crate::view::snapshot::{Decoded, Snapshot};
+use crate::watch::{Event, Watch};
+
+/// Pause before the prefix is read again after a failure.
+const RELOAD_PAUSE: Duration = Duration::from_secs(1);
+
+/// A decoded copy of the keys with a prefix. A task keeps it current, until the last clone is dropped.
+///
+/// The view survives failovers and compactions. It lags slightly behind the cluster, and keeps its last snapshot while
+/// no member is available.
+#[derive(Debug)]
+pub struct View<T> {
+    state: Receiver<State<T>>,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    snapshot: Arc<Snapshot<T>>,
+    /// Why the cluster refuses to update the snapshot.
+    refusal: Option<Error>,
+}
+
+type Decoder<T> = Box<dyn Fn(&[u8]) -> Result<T, String> + Send + Sync>;
+
+/// Reads and decodes a prefix.
+struct Source<T> {
+    client: Client,
+    prefix: Bytes,
+    decode: Decoder<T>,
+}
+
+impl Client {
+    /// Creates a live view of the keys that begin with `prefix`. Each value is a `T` in JSON.
+    pub async fn view<T>(&self, prefix: impl AsRef<[u8]>) -> Result<View<T>, Error>
+    where
+        T: DeserializeOwned + Send + Sync + 'static,
+    {
+        self.view_with(prefix, from_json::<T>).await
+    }
+
+    /// Creates a live view of keys whose values are plain text. [`Snapshot::deserialize`] makes one struct of them.
+    pub async fn view_text(&self, prefix: impl AsRef<[u8]>) -> Result<View<String>, Error> {
+        self.view_with(prefix, |value| str::from_utf8(value).map(str::to_owned)).await
+    }
+
+    /// Creates a live view whose values are decoded, and perhaps validated, by `decode`.
+    pub async fn view_with<T, E>(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        decode: impl Fn(&[u8]) -> Result<T, E> + Send + Sync + 'static,
+    ) -> Result<View<T>, Error>
+    where
+        T: Send + Sync + 'static,
+        E: Display,
+    {
+        let decode = Box::new(move |value: &[u8]| decode(value).map_err(|error| error.to_string()));
+        let source = Source { client: self.clone(), prefix: bytes(prefix), decode };
+        let (snapshot, watch) = source.load().await?;
+        let (sender, state) = channel(State { snapshot, refusal: None });
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the task belongs to the application's runtime"
+        )]
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                never = source.run(watch, &sender) => match never {},
+            }
+        });
+        Ok(View { state })
+    }
+}
+
+impl<T> View<T> {
+    /// The latest snapshot. This is cheap, and does not contact the cluster.
+    pub fn current(&self) -> Arc<Snapshot<T>> {
+        Arc::clone(&self.state.borrow().snapshot)
+    }
+
+    /// Waits for a snapshot that is newer than the first one, and than those that this method has returned. Revisions
+    /// in quick succession may be combined. Cancel-safe.
+    ///
+    /// Fails if the cluster has begun to refuse the view, for example because a permission was revoked. The view keeps
+    /// trying, so a later call returns a snapshot once it is allowed again.
+    pub async fn changed(&mut self) -> Result<Arc<Snapshot<T>>, Error> {
+        self.state.changed().await.map_err(|_| stopped())?;
+        let state = self.state.borrow_and_update();
+        state.refusal.clone().map_or_else(|| Ok(Arc::clone(&state.snapshot)), Err)
+    }
+
+    /// Waits until the snapshot meets `condition`, which may already be the case. To see a write to the prefix, wait
+    /// for its revision. Fails while the cluster refuses the view. Cancel-safe.
+    pub async fn wait_for(
+        &mut self,
+        mut condition: impl FnMut(&Snapshot<T>) -> bool,
+    ) -> Result<Arc<Snapshot<T>>, Error> {
+        self.state.mark_changed();
+        loop {
+            let snapshot = self.changed().await?;
+            if condition(&snapshot) {
+                return Ok(snapshot);
+            }
+        }
+    }
+}
+
+impl<T> Clone for View<T> {
+    fn clone(&self) -> Self {
+        Self { state: self.state.clone() }
+    }
+}
+
+fn stopped() -> Error {
+    Error::WatchCanceled(
+        "the decoder of the view has panicked, or its runtime has ended".to_owned(),
+    )
+}
+
+impl<T> Source<T> {
+    /// Reads the prefix, and watches it from the next revision.
+    async fn load(&self) -> Result<(Arc<Snapshot<T>>, Watch), Error> {
+        let listing = self.client.get_prefix(&self.prefix).await?;
+        let next = listing.revision + 1;
+        let watch = self.client.watch_prefix(&self.prefix).from_revision(next).await?;
+        let mut snapshot = Snapshot::new(self.prefix.clone(), listing.revision);
+        for kv in listing.kvs {
+            snapshot.set(&kv.key, Some((self.decode)(&kv.value)));
+        }
+        Ok((Arc::new(snapshot), watch))
+    }
+
+    async fn run(&self, mut watch: Watch, state: &Sender<State<T>>) -> Infallible {
+        loop {
+            let ended = self.follow(watch, state).await;
+            sleep(if ended.is_compacted() { RETRY_PAUSE } else { RELOAD_PAUSE }).await;
+            watch = self.reload(state).await;
+        }
+    }
+
+    /// Applies changes until the watch ends.
+    async fn follow(&self, mut watch: Watch, state: &Sender<State<T>>) -> Error {
+        loop {
+            let first = match watch.next().await {
+                Ok(changes) => changes,
+                Err(error) => return error,
+            };
+            let revisions = std::iter::successors(Some(first), |_| watch.next_received());
+            let events = revisions.flat_map(|changes| changes.events);
+            // Decode before taking the lock, for which readers wait.
+            let decoded: Vec<_> = events.map(|event| self.decoded(event)).collect();
+            state.send_modify(|state| {
+                // This copies the names only if a reader still holds the old snapshot.
+                let snapshot = Arc::make_mut(&mut state.snapshot);
+                snapshot.revision = watch.revision();
+                for (key, value) in decoded {
+                    snapshot.set(&key, value);
+                }
+            });
+        }
+    }
+
+    fn decoded(&self, event: Event) -> (Bytes, Decoded<T>) {
+        match event {
+            Event::Put { kv, .. } => (kv.key, Some((self.decode)(&kv.value))),
+            Event::Delete { key, .. } => (key, None),
+        }
+    }
+
+    /// Loads the prefix until that succeeds. Reports the first refusal.
+    async fn reload(&self, state: &Sender<State<T>>) -> Watch {
+        loop {
+            match self.load().await {
+                Ok((snapshot, watch)) => {
+                    state.send_replace(State { snapshot, refusal: None });
+                    return watch;
+                }
+                Err(error) if is_temporary(&error) => {}
+                Err(error) => {
+                    state.send_if_modified(|state| state.refusal.replace(error).is_none());
+                }
+            }
+            sleep(RELOAD_PAUSE).await;
+        }
+    }
+}
+
+fn is_temporary(error: &Error) -> bool {
+    let is_passing = |error| status::is_member_failure(error) || status::is_overloaded(error);
+    matches!(error, Error::Timeout(_))
+        || error.is_compacted()
+        || error.status().is_some_and(is_passing)
+}
