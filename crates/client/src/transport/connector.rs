@@ -9,9 +9,9 @@ use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
 use crate::clock::now;
 use crate::error::{Error, Failure, root_cause};
@@ -169,19 +169,14 @@ impl Connector {
     async fn connect(&self, index: usize, choice: Choice) -> Channel {
         let target = &self.targets[index];
         let mut pause = RETRY_PAUSE;
-        let mut probe_timeout = self.settings.probe_timeout;
         loop {
             match Box::pin(target.endpoint.connect_with_connector(target.dialer.clone())).await {
                 Ok(channel) if choice == Choice::Reachable => return channel,
                 Ok(channel) => {
                     let session = Session::new(channel, index, None);
-                    match session.probe(probe_timeout).await {
-                        Ok(()) => return session.channel,
-                        Err(error) => self.record_probe(index, &error),
+                    if self.is_healthy(&session).await {
+                        return session.channel;
                     }
-                    // Double the timeout, in case the member is just slow.
-                    probe_timeout =
-                        (probe_timeout * 2).min(self.settings.timeout.max(probe_timeout));
                 }
                 Err(error) => {
                     let reason = root_cause(&error);
@@ -192,6 +187,19 @@ impl Connector {
             sleep(pause).await;
             pause = (pause * 2).min(CONNECT_PAUSE_MAX);
         }
+    }
+
+    /// Probes a new connection. A silent member is reported soon, but waited for until the client's timeout: the others
+    /// are tried meanwhile, and if all are slow, new connections would only add to their load.
+    async fn is_healthy(&self, session: &Session) -> bool {
+        for limit in [self.settings.probe_timeout, self.settings.timeout] {
+            let Err(error) = session.probe(limit).await else { return true };
+            self.record_probe(session.endpoint, &error);
+            if error.code() != Code::DeadlineExceeded {
+                break;
+            }
+        }
+        false
     }
 
     async fn authenticated(

@@ -17,8 +17,11 @@ const EARLY_REFUSALS: [&str; 3] = [
 /// `ResourceExhausted` and `OutOfRange` prove nothing: both can mean that the response was too large, and etcd reports
 /// a full database after it has applied the write that filled it.
 pub(crate) fn had_no_effect(status: &Status) -> bool {
+    if is_unsent(status) {
+        return true;
+    }
     if status.source().is_some() {
-        return is_unsent(status);
+        return false;
     }
     let text = status.message();
     match status.code() {
@@ -36,7 +39,8 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
 
 /// Whether the request was never sent, because its connection had been closed and could not be reopened.
 pub(crate) fn is_unsent(status: &Status) -> bool {
-    has_cause::<ConnectError>(status)
+    // tonic's text if the task of the channel has ended with the runtime on which it was connected.
+    has_cause::<ConnectError>(status) || status.message().starts_with("Service was not ready")
 }
 
 /// Whether the member refused the request because it has no leader.
@@ -72,7 +76,7 @@ pub(crate) fn is_unavailable(status: &Status) -> bool {
 /// off, and members that are stopping.
 pub(crate) fn is_member_failure(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::Internal, Code::Cancelled, Code::DeadlineExceeded];
-    status.source().is_some() || codes.contains(&status.code())
+    status.source().is_some() || is_unsent(status) || codes.contains(&status.code())
 }
 
 /// Whether the member gave up waiting for the others.
