@@ -5,6 +5,8 @@
 
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/dependencies.rs"]
+mod dependencies;
 #[path = "tidy/layers.rs"]
 mod layers;
 #[path = "tidy/purity.rs"]
@@ -47,6 +49,7 @@ fn the_repository_follows_the_rules() {
     let mut findings: Vec<Finding> =
         files.iter().flat_map(|(path, text)| check_file(path, text)).collect();
     findings.extend(selections::check(&files));
+    findings.extend(dependencies::check(&files));
     let mut report = String::new();
     for Finding { path, line, rule } in &findings {
         writeln!(report, "{path}:{line}: {rule}").expect("writing to a String cannot fail");

@@ -4,6 +4,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod client;
 mod cluster;
 mod compatibility;
 mod durability;

@@ -1,0 +1,118 @@
+//! Requests while members are killed, hang or lose their majority, and while responses are lost.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Error};
+use rustix::process::Signal;
+
+use super::proxy::{Mode, Proxy};
+use super::setup::{builder, connect, create, follower_in_use, programs, soon};
+use crate::support::cluster::Cluster;
+use crate::support::server::Server;
+
+#[tokio::test]
+async fn requests_and_watches_leave_a_member_that_hangs() {
+    for program in programs() {
+        let cluster = Cluster::start(&program, 3);
+        let hanging = &cluster.members[(cluster.leader().await + 1) % 3];
+        // Each client must notice the failure by itself, so all of them start on the same member.
+        let healthy = cluster.members[cluster.leader().await].endpoint();
+        let proxy = Proxy::start(healthy, 0).await;
+        proxy.set(Mode::Closed);
+        let endpoints = [hanging.endpoint(), &proxy.endpoint];
+        let (reader, watcher) = (connect(endpoints).await, connect(endpoints).await);
+        let impatient = connect(endpoints).await;
+        let mut watch = watcher.watch("k").await.unwrap();
+        proxy.set(Mode::Pass);
+        hanging.signal(Signal::STOP);
+
+        // A new client sends no write to a member that merely accepts connections.
+        let revision = connect(endpoints).await.put("k", "v").await.unwrap();
+        assert_eq!(reader.get("k").await.unwrap().unwrap().mod_revision, revision);
+        assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
+        // Callers that give up before the first probe is due still fail over.
+        let hasty =
+            async || tokio::time::timeout(Duration::from_millis(150), impatient.get("k")).await;
+        soon(async { while hasty().await.is_err() {} }).await;
+    }
+}
+
+#[tokio::test]
+async fn requests_and_watches_leave_a_member_without_a_majority() {
+    for program in programs() {
+        // Two clusters at the same revision stand for the two sides of a partition.
+        let mut minority = Cluster::start(&program, 2);
+        let majority = Server::start_alone(&program);
+        let proxy = Proxy::start(majority.endpoint(), 0).await;
+        proxy.set(Mode::Closed);
+        let endpoints = [minority.members[0].endpoint().to_owned(), proxy.endpoint.clone()];
+        let (client, watcher) = (connect(&endpoints).await, connect(&endpoints).await);
+        let mut watch = watcher.watch("k").await.unwrap();
+        minority.members[1].kill().await;
+        proxy.set(Mode::Pass);
+
+        let revision = connect(&endpoints).await.put("k", "v").await.unwrap();
+        assert_eq!(client.get("k").await.unwrap().unwrap().mod_revision, revision);
+        assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
+
+        // Without an alternative, a write is not even sent.
+        let alone = builder(&endpoints[..1]).timeout(Duration::from_millis(500)).build().unwrap();
+        let error = alone.put("k", "v").await.unwrap_err();
+        assert!(matches!(error, Error::Timeout(_)), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn requests_leave_a_killed_member() {
+    for program in programs() {
+        let mut cluster = Cluster::start(&program, 3);
+        let client = connect(cluster.endpoints()).await;
+        let revision = create(&client, "before").await;
+        let used = follower_in_use(&client, &cluster).await;
+        cluster.members[used].kill().await;
+        assert_eq!(client.get("before").await.unwrap().unwrap().mod_revision, revision);
+        assert_eq!(create(&client, "after").await, revision + 1);
+    }
+}
+
+/// Reads the version of the key `k`, even if a busy machine exceeds the client's short timeout.
+async fn version_of_key(client: &Client) -> i64 {
+    loop {
+        match client.get("k").await {
+            Err(Error::Timeout(_)) => {}
+            result => return result.unwrap().map_or(0, |kv| kv.version),
+        }
+    }
+}
+
+/// Returns the error of a put whose response `proxy` discards. Once the put is applied, the proxy is set to `then`.
+async fn put_unanswered(client: &Client, direct: &Client, proxy: &Proxy, then: Mode) -> Error {
+    let mut watch = direct.watch("k").await.unwrap();
+    proxy.set(Mode::Mute);
+    let (result, ()) = tokio::join!(client.put("k", "v"), async {
+        soon(watch.next()).await.unwrap();
+        proxy.set(then);
+    });
+    result.unwrap_err()
+}
+
+#[tokio::test]
+async fn a_write_whose_response_is_lost_is_not_repeated() {
+    for program in programs() {
+        let server = Server::start_alone(&program);
+        let direct = connect([server.endpoint()]).await;
+        for (version, then) in [(1, Mode::Closed), (2, Mode::Mute)] {
+            let first = Proxy::start(server.endpoint(), 0).await;
+            let second = Proxy::start(server.endpoint(), 0).await;
+            second.set(Mode::Closed);
+            let client = Client::builder([&first.endpoint, &second.endpoint]);
+            let client = client.timeout(Duration::from_secs(3)).build().unwrap();
+            assert_eq!(soon(version_of_key(&client)).await, version - 1);
+            second.set(Mode::Pass);
+
+            let error = put_unanswered(&client, &direct, &first, then).await;
+            assert!(error.is_outcome_unknown(), "{error}");
+            assert_eq!(soon(version_of_key(&client)).await, version);
+        }
+    }
+}
