@@ -22,6 +22,7 @@ pub use bytes::Bytes;
 
 pub use crate::builder::Builder;
 pub use crate::client::Client;
+pub use crate::coordination::{Election, Guard, LeaseSession, Lock};
 pub use crate::error::{Error, Failure};
 pub use crate::key_value::KeyValue;
 pub use crate::kv::{Listing, Swap};

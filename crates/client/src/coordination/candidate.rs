@@ -4,6 +4,9 @@
 //! attached to its lease, and the owner of the oldest key holds the lock. Others wait for the deletion of the key right
 //! before their own, so a release wakes only one of them.
 //!
+//! As with etcd's clients, the next candidate takes over as soon as a key is gone, even if its holder does not know
+//! yet. [`Election`](super::Election) and [`Lock`](super::Lock) wait for the holder.
+//!
 //! Create revisions increase with each holder, so they serve as fencing tokens: a resource that remembers the largest
 //! one can reject a holder that has lost the lock without noticing.
 
@@ -107,10 +110,7 @@ impl<'a> Candidate<'a> {
     ///
     /// etcdctl deletes the key and lets the lease expire. For other clients there is no difference.
     pub async fn leave(&self) -> Result<(), Error> {
-        match lease::revoke(self.client, self.lease).await {
-            Err(Error::Rpc(status)) if status.code() == tonic::Code::NotFound => Ok(()),
-            result => result.map(|_| ()),
-        }
+        lease::discard(self.client, self.lease).await
     }
 
     async fn enter(&self, value: Bytes) -> Result<TxnResponse, Error> {

@@ -1,10 +1,14 @@
-//! The unary calls of the Lease service.
+//! Single calls of the Lease service.
 
+use std::time::Duration;
+
+use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use tonic::{Code, Request, Response, Status};
 
 use crate::client::{Client, Repeat};
 use crate::error::Error;
@@ -12,7 +16,16 @@ use crate::transport::session::Session;
 
 /// Creates a lease; the server chooses its ID.
 pub async fn grant(client: &Client, ttl: i64) -> Result<LeaseGrantResponse, Error> {
-    let request = LeaseGrantRequest { ttl, id: 0 };
+    grant_as(client, 0, ttl).await
+}
+
+/// Creates the lease `id`. Fails with `FailedPrecondition` if it exists.
+pub(super) async fn grant_as(
+    client: &Client,
+    id: i64,
+    ttl: i64,
+) -> Result<LeaseGrantResponse, Error> {
+    let request = LeaseGrantRequest { ttl, id };
     client
         .call(Repeat::Never, &request, |session, request| async move {
             LeaseClient::new(session.channel).lease_grant(request).await
@@ -42,4 +55,60 @@ pub async fn time_to_live(
         lease.lease_time_to_live(request).await
     };
     client.call(Repeat::Safe, &LeaseTimeToLiveRequest { id, keys }, call).await
+}
+
+/// Revokes a lease whose ID is never used again, unless it is gone already.
+pub(super) async fn discard(client: &Client, id: i64) -> Result<(), Error> {
+    let call = |session: Session, request| async move {
+        LeaseClient::new(session.channel).lease_revoke(request).await
+    };
+    match client.call(Repeat::Safe, &LeaseRevokeRequest { id }, call).await {
+        Err(error) if !is_gone(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Renews a lease once. Returns its new TTL, or `None` if it no longer exists.
+pub async fn renew(client: &Client, id: i64) -> Result<Option<Duration>, Error> {
+    let call = |session: Session, request: Request<LeaseKeepAliveRequest>| async move {
+        let request = request.map(|message| stream::iter([message]));
+        let responses = LeaseClient::new(session.channel).lease_keep_alive(request).await?;
+        let response = responses.into_inner().message().await?;
+        response
+            .map(Response::new)
+            .ok_or_else(|| Status::unavailable("the renewal has no response"))
+    };
+    let response = client.call(Repeat::Safe, &LeaseKeepAliveRequest { id }, call).await?;
+    Ok((response.ttl > 0).then(|| duration(response.ttl)))
+}
+
+/// The times of a lease that exists.
+pub(super) struct Lifetime {
+    pub(super) granted: Duration,
+    /// Rounded down to whole seconds.
+    pub(super) left: Duration,
+}
+
+/// Reads the times of a lease; `None` if it does not exist.
+pub(super) async fn inspect(client: &Client, id: i64) -> Result<Option<Lifetime>, Error> {
+    let response = time_to_live(client, id, false).await?;
+    let lifetime =
+        Lifetime { granted: duration(response.granted_ttl), left: duration(response.ttl) };
+    Ok((response.granted_ttl > 0).then_some(lifetime))
+}
+
+/// Whether a request failed because its lease does not exist.
+pub(super) fn is_gone(error: &Error) -> bool {
+    matches!(error, Error::LeaseExpired)
+        || error.status().is_some_and(|status| status.code() == Code::NotFound)
+}
+
+/// A TTL for the API, rounded up.
+pub(super) fn seconds(ttl: Duration) -> i64 {
+    i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
+}
+
+/// A TTL from the API; zero if it is negative.
+pub(super) fn duration(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

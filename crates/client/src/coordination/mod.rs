@@ -1,9 +1,31 @@
 //! Leases, locks and elections.
 //!
-//! - [`lease`]: grants, revokes and inspects leases
-//! - [`keep_alive`]: lease renewals that reconnect
-//! - [`candidate`]: the queue of a lock or an election
+//! [`Election`] and [`Lock`] return a [`Guard`], which carries the fencing token and tells its holder when to stop.
+//! An [`Observer`] follows the leader, and a [`LeaseSession`] keeps a lease alive. They are built on:
+//!
+//! - `campaign`: the protocol that keeps a successor from starting too early
+//! - `queue`: its keys and requests
+//! - `expiry`: the holder's deadline, and renewals
+//! - `task`: the background task
+//!
+//! These modules offer what etcd's own clients do, and no more:
+//!
+//! - [`lease`]: grants, renews, revokes and inspects leases
+//! - [`keep_alive`]: a stream of renewals that reconnects
+//! - [`candidate`]: a place in the queue of a lock or an election
 
+mod campaign;
 pub mod candidate;
+mod election;
+mod expiry;
 pub mod keep_alive;
 pub mod lease;
+mod observer;
+mod queue;
+mod session;
+mod task;
+
+pub use self::election::{Election, Guard, Lock};
+pub use self::expiry::Loss;
+pub use self::observer::{Leader, Observer};
+pub use self::session::LeaseSession;

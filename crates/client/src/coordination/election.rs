@@ -1,0 +1,208 @@
+//! Elections and locks, and the guard of their holder.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::Compare;
+use tokio::sync::{oneshot, watch};
+
+use super::campaign::{Campaign, Term};
+use super::expiry::{Loss, State};
+use super::observer::{Leader, Observer};
+use super::queue::Queue;
+use super::task::Task;
+use crate::client::Client;
+use crate::error::Error;
+
+const TTL_DEFAULT: Duration = Duration::from_secs(10);
+
+/// An election, in which candidates lead in the order of their arrival.
+///
+/// It shares its queue with `quoratectl elect` and etcd's clients, and needs read and write access to the keys that
+/// begin with `NAME/`.
+///
+/// ```no_run
+/// # async fn work(fencing_token: i64) {}
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// let guard = quorate_client::Election::new(&client, "scheduler").campaign("node-1").await?;
+/// tokio::select! {
+///     loss = guard.lost() => eprintln!("no longer the leader: {loss}"),
+///     () = work(guard.fencing_token()) => {}
+/// }
+/// guard.release().await
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Election {
+    queue: Queue,
+    ttl: Duration,
+}
+
+impl Election {
+    /// The election `name`. This sends no request.
+    pub fn new(client: &Client, name: impl AsRef<[u8]>) -> Self {
+        Self { queue: Queue::new(client, name.as_ref()), ttl: TTL_DEFAULT }
+    }
+
+    /// Sets how long a leader that has failed keeps its place; by default 10 seconds. It is rounded up to whole seconds
+    /// and to the cluster's minimum, usually two seconds.
+    #[must_use]
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl, ..self }
+    }
+
+    /// Waits until this candidate leads, and its predecessor has released its guard or passed its deadline. Observers
+    /// see `value`.
+    ///
+    /// Fails if the queue cannot be reached within the client's timeout, or if access is denied. Once in the queue, the
+    /// candidate waits through outages, and joins again if it loses its lease. Drop the future to withdraw.
+    pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Guard, Error> {
+        let guard = self.campaign_until(value, std::future::pending::<()>()).await?;
+        Ok(guard.expect("only the future that never completes can end the campaign"))
+    }
+
+    /// As [`Election::campaign`], but withdraws when `give_up` completes, such as a timer or a shutdown signal. Returns
+    /// `None` once the candidate has left the queue.
+    pub async fn campaign_until(
+        &self,
+        value: impl AsRef<[u8]>,
+        give_up: impl Future,
+    ) -> Result<Option<Guard>, Error> {
+        let value = Bytes::copy_from_slice(value.as_ref());
+        let campaign = Campaign::new(self.queue.clone(), value, self.ttl);
+        let (elected, term) = oneshot::channel();
+        let task = Task::spawn(|stop| campaign.run(elected, stop));
+        let term = tokio::select! {
+            biased;
+            _ = give_up => None,
+            term = term => term.ok(),
+        };
+        let Some(term) = term else { return task.finish().await.map(|()| None) };
+        let changes = term.expiry.subscribe();
+        Ok(Some(Guard { queue: self.queue.clone(), term, changes, task }))
+    }
+
+    /// The current leader. It may still be waiting for its predecessor's deadline.
+    pub async fn leader(&self) -> Result<Option<Leader>, Error> {
+        Ok(self.queue.first().await?.0.map(Leader::new))
+    }
+
+    /// Follows the leader and its value.
+    pub fn observe(&self) -> Observer {
+        Observer::new(self.queue.clone())
+    }
+}
+
+/// A lock: an [`Election`] without values. It shares its queue with `quoratectl lock` and etcd's clients.
+#[derive(Clone, Debug)]
+pub struct Lock(Election);
+
+impl Lock {
+    /// The lock `name`. This sends no request.
+    pub fn new(client: &Client, name: impl AsRef<[u8]>) -> Self {
+        Self(Election::new(client, name))
+    }
+
+    /// See [`Election::ttl`].
+    #[must_use]
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self(self.0.ttl(ttl))
+    }
+
+    /// Waits for the lock; see [`Election::campaign`]. It is not reentrant.
+    pub async fn acquire(&self) -> Result<Guard, Error> {
+        self.0.campaign("").await
+    }
+
+    /// Waits for the lock until `give_up` completes; see [`Election::campaign_until`].
+    pub async fn acquire_until(&self, give_up: impl Future) -> Result<Option<Guard>, Error> {
+        self.0.campaign_until("", give_up).await
+    }
+}
+
+/// A held lock or leadership. A background task renews its lease, so do not block the runtime.
+///
+/// Stop the work when [`Guard::lost`] completes, and then call [`Guard::release`]. Dropping the guard releases it in
+/// the background, so no work may outlive it.
+///
+/// A process can be paused between any check and the action that follows. Where a late action would do harm, let its
+/// target check the [fencing token](Guard::fencing_token).
+#[derive(Debug)]
+#[must_use = "dropping the guard releases it"]
+pub struct Guard {
+    queue: Queue,
+    term: Term,
+    changes: watch::Receiver<State>,
+    task: Task,
+}
+
+impl Guard {
+    /// The create revision of the key. It grows with each holder, so a resource that refuses tokens below the largest
+    /// that it has seen is safe from former holders.
+    pub fn fencing_token(&self) -> i64 {
+        self.term.ticket.token
+    }
+
+    /// A condition for transactions in this cluster, which is true only while the key exists.
+    pub fn fence(&self) -> Compare {
+        self.term.ticket.fence()
+    }
+
+    /// The holder's key in the queue.
+    pub fn key(&self) -> &Bytes {
+        &self.term.ticket.key
+    }
+
+    /// The lease of the key. Other keys that are attached to it vanish with the holder.
+    pub fn lease(&self) -> i64 {
+        self.term.ticket.lease
+    }
+
+    /// The revision of the store when the guard was acquired.
+    pub fn revision(&self) -> i64 {
+        self.term.revision
+    }
+
+    /// The TTL that the cluster has granted.
+    pub fn ttl(&self) -> Duration {
+        self.term.expiry.ttl
+    }
+
+    /// The time until a successor may start without a release. It counts from when the last confirmed renewal was sent,
+    /// and includes time in which the machine was suspended.
+    pub fn time_left(&self) -> Duration {
+        self.term.expiry.time_left()
+    }
+
+    /// The [time left](Guard::time_left) at which the guard counts as lost: a quarter of the TTL.
+    pub fn notice_period(&self) -> Duration {
+        self.term.expiry.notice_period()
+    }
+
+    /// Completes before the lease can expire, or as soon as a revocation is noticed. The work must stop within
+    /// [`Guard::time_left`]. Cancel-safe.
+    pub async fn lost(&self) -> Loss {
+        self.term.expiry.lost().await
+    }
+
+    /// The result of [`Guard::lost`], if that would complete now. A loss is final.
+    pub fn loss(&self) -> Option<Loss> {
+        self.term.expiry.loss()
+    }
+
+    /// Waits for the next renewal or loss, for callers that pass the deadline on. Cancel-safe.
+    pub async fn changed(&mut self) {
+        self.changes.changed().await.expect("the guard keeps a sender");
+    }
+
+    /// Changes the value that observers see. Returns false if the key no longer exists.
+    pub async fn proclaim(&self, value: impl AsRef<[u8]>) -> Result<bool, Error> {
+        self.queue.proclaim(&self.term.ticket, Bytes::copy_from_slice(value.as_ref())).await
+    }
+
+    /// Confirms that the work has stopped, so that the successor starts at once. This helps after a loss, too. If it
+    /// fails, the successor waits for the deadline.
+    pub async fn release(self) -> Result<(), Error> {
+        self.task.finish().await
+    }
+}

@@ -1,0 +1,60 @@
+//! A lease that is renewed in the background.
+
+use std::time::Duration;
+
+use super::expiry::{Expiry, Loss, uptime};
+use super::lease;
+use super::task::Task;
+use crate::client::Client;
+use crate::error::Error;
+
+/// A lease that lives as long as this value. Keys that are attached to it vanish when the process dies, which makes it
+/// the basis of service registration.
+///
+/// Dropping the session revokes the lease in the background.
+#[derive(Debug)]
+pub struct LeaseSession {
+    id: i64,
+    expiry: Expiry,
+    task: Task,
+}
+
+impl LeaseSession {
+    /// Grants a lease. `ttl` is rounded up to whole seconds and to the cluster's minimum, usually two seconds.
+    pub async fn new(client: &Client, ttl: Duration) -> Result<Self, Error> {
+        let sent = uptime();
+        let granted = lease::grant(client, lease::seconds(ttl)).await?;
+        let id = granted.id;
+        let expiry = Expiry::new(sent, lease::duration(granted.ttl));
+        let (client, renewed) = (client.clone(), expiry.clone());
+        let task = Task::spawn(|stop| async move {
+            tokio::select! {
+                _ = stop.clone() => {}
+                () = renewed.maintain(&client, || lease::renew(&client, id)) => drop(stop.await),
+            }
+            lease::discard(&client, id).await
+        });
+        Ok(Self { id, expiry, task })
+    }
+
+    /// The ID of the lease.
+    pub fn id(&self) -> i64 {
+        self.id
+    }
+
+    /// The time until the lease can expire.
+    pub fn time_left(&self) -> Duration {
+        self.expiry.time_left()
+    }
+
+    /// Completes a quarter of the TTL before the lease can expire, or at the first renewal after a revocation. The
+    /// lease is then no longer renewed. Cancel-safe.
+    pub async fn lost(&self) -> Loss {
+        self.expiry.lost().await
+    }
+
+    /// Revokes the lease, which deletes its keys. If this fails, the lease expires.
+    pub async fn revoke(self) -> Result<(), Error> {
+        self.task.finish().await
+    }
+}

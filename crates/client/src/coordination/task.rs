@@ -1,0 +1,40 @@
+//! The background task of a guard or a session, which cleans up when its owner lets go.
+
+use futures_util::FutureExt;
+use futures_util::future::Shared;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::error::Error;
+
+/// Completes when the task should clean up and end.
+pub(super) type Stop = Shared<oneshot::Receiver<()>>;
+
+/// A running task. Dropping it stops the task without waiting.
+#[derive(Debug)]
+pub(super) struct Task {
+    stop: oneshot::Sender<()>,
+    handle: JoinHandle<Result<(), Error>>,
+}
+
+impl Task {
+    /// Runs `work` on the current runtime.
+    pub(super) fn spawn<F>(work: impl FnOnce(Stop) -> F) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        let (stop, stopped) = oneshot::channel();
+        let handle = tokio::runtime::Handle::current().spawn(Box::pin(work(stopped.shared())));
+        Self { stop, handle }
+    }
+
+    /// Stops the task, and returns its result.
+    pub(super) async fn finish(self) -> Result<(), Error> {
+        drop(self.stop);
+        match self.handle.await.map_err(|error| error.try_into_panic()) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_)) => Err(Error::Config("the tokio runtime has shut down".to_owned())),
+        }
+    }
+}
