@@ -40,7 +40,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
-use crate::commands::coordination::{elect, lease, lock, locks};
+use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
 use crate::commands::keys::{browse, diff, edit, follow, kv, transfer, txn, watch};
 use crate::commands::performance::{bench, check};
@@ -105,7 +105,8 @@ enum Verb {
     /// List locks and elections with their holders and waiters
     #[command(long_about = locks::HELP)]
     Locks(locks::LocksArgs),
-    /// Campaign in an election, or observe its leaders
+    /// Campaign in an election, run a program as its leader, or observe it
+    #[command(long_about = elect::HELP)]
     Elect(elect::ElectArgs),
     /// Discard the history before a revision
     Compaction(kv::CompactionArgs),
@@ -199,6 +200,9 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
+    if let Some(code) = supervisor::run_helper() {
+        return code;
+    }
     let mut out = BufWriter::new(io::stdout().lock());
     let result = parse(&mut out).and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
     let result = result.and_then(|()| Ok(out.flush()?));

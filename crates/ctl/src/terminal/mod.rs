@@ -4,7 +4,7 @@
 //! - [`paint`]: colours, plurals, and escaping of untrusted bytes
 //! - [`progress`]: progress indicators
 //! - [`signals`]: SIGINT and SIGTERM
-//! - [`program`]: runs the programs of `watch` and `lock`
+//! - [`program`]: runs the program of `watch`, and describes how a program ended
 
 mod input;
 pub(crate) mod paint;

@@ -1,4 +1,4 @@
-//! Runs programs for `watch` and `lock`, with Go's error texts.
+//! Runs programs, and reports their failures in Go's words.
 
 use std::ffi::OsString;
 use std::io;
@@ -19,15 +19,22 @@ pub(crate) async fn run(words: &[OsString], variables: &[(&str, OsString)]) -> R
     let mut command = Command::new(name);
     command.args(arguments).stdin(Stdio::null());
     command.envs(variables.iter().map(|(name, value)| (name, value)));
-    match command.status().await {
-        Ok(status) if status.success() => Ok(()),
-        // As in etcdctl, the exit code for a signal is 255.
-        Ok(status) => {
-            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255);
-            Err(Error::Program { text: status_text(status), code })
-        }
-        Err(error) => Err(Error::Program { text: start_text(name, &error), code: 1 }),
+    exited(command.status().await.map_err(|error| not_started(name, &error))?)
+}
+
+/// The result of a command whose program has exited with `status`.
+pub(crate) fn exited(status: ExitStatus) -> Result<(), Error> {
+    if status.success() {
+        return Ok(());
     }
+    // As in etcdctl, the exit code for a signal is 255.
+    let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255);
+    Err(Error::Program { text: status_text(status), code })
+}
+
+/// The error of a command whose program `name` could not be started.
+pub(crate) fn not_started(name: &OsString, error: &io::Error) -> Error {
+    Error::Program { text: start_text(name, error), code: 1 }
 }
 
 fn status_text(status: ExitStatus) -> String {

@@ -1,4 +1,4 @@
-//! `elect`: campaigns in an election, or observes its leaders.
+//! `elect`: campaigns in an election, runs a program as its leader, or observes its leaders.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
@@ -16,11 +16,26 @@ use quorate_proto::mvccpb::event::EventType;
 
 use crate::client::Client;
 use crate::client::range::prefix_end;
+use crate::commands::coordination::supervisor::{self, Daemons, Job};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
-use crate::flags::GlobalFlags;
+use crate::flags::{GlobalFlags, parse_int};
 use crate::print::{Output, Printer};
 use crate::terminal::signals::Signals;
+
+/// Long help of `elect`.
+pub(crate) const HELP: &str = "\
+Campaigns in an election, runs a program as its leader, or observes its leaders.
+
+Without PROGRAM, the key and PROPOSAL are printed when this candidate leads, and it resigns on SIGINT or SIGTERM. With \
+PROGRAM, it leads while the program runs, and the exit code is passed on. If the leadership is lost, the program and its \
+children get SIGTERM, then SIGKILL, and are gone before the next leader's program starts; the exit code is then 75.
+
+QUORATE_FENCING_TOKEN in the program's environment is the create revision of the key QUORATE_LOCK_KEY. It grows with \
+each leader. Let the resources that the program writes to refuse smaller ones.";
+
+/// Default of `--ttl` with a program. Without one, it is etcdctl's.
+const PROGRAM_TTL_SECONDS_DEFAULT: i64 = 10;
 
 /// Flags and arguments of `elect`.
 #[derive(Args, Clone, Debug)]
@@ -28,9 +43,43 @@ pub(crate) struct ElectArgs {
     /// Observe the leaders instead of campaigning
     #[arg(short = 'l', long)]
     listen: bool,
+    /// Seconds until a leader that has failed is replaced [default: 10 with a program, otherwise 60]
+    #[arg(long, value_parser = parse_int)]
+    ttl: Option<i64>,
     /// Name of the election, and the value to publish as its leader
     #[arg(value_name = "NAME [PROPOSAL]")]
     arguments: Vec<OsString>,
+    /// A program to run while leading, and its arguments
+    #[arg(last = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+}
+
+impl ElectArgs {
+    /// The name, the proposal and the program. As in etcdctl, `--` may also precede the name or the proposal.
+    fn split(&self) -> Result<(&OsStr, Option<&OsStr>, &[OsString]), Error> {
+        match (self.arguments.as_slice(), self.program.as_slice()) {
+            ([name, proposal], program) => Ok((name, Some(proposal), program)),
+            ([name], []) | ([], [name]) => Ok((name, None, &[])),
+            ([], [name, proposal]) => Ok((name, Some(proposal), &[])),
+            ([name], [proposal]) => {
+                if !proposal.as_bytes().starts_with(b"-") {
+                    let word = proposal.display();
+                    eprintln!(
+                        "Warning: {word} is the proposal; to run it, give a proposal before --"
+                    );
+                }
+                Ok((name, Some(proposal), &[]))
+            }
+            (_, []) => {
+                let text =
+                    "elect takes one election name argument and an optional proposal argument";
+                Err(Error::BadArgs(text.to_owned()))
+            }
+            _ => Err(Error::BadArgs(
+                "elect takes a name and a proposal before -- PROGRAM".to_owned(),
+            )),
+        }
+    }
 }
 
 /// Runs `elect`.
@@ -39,18 +88,23 @@ pub(crate) async fn elect(
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (name, proposal) = match args.arguments.as_slice() {
-        [name] => (name, None),
-        [name, proposal] => (name, Some(proposal)),
-        _ => {
-            let text = "elect takes one election name argument and an optional proposal argument";
-            return Err(Error::BadArgs(text.to_owned()));
-        }
-    };
+    let (name, proposal, words) = args.split()?;
+    let default = if words.is_empty() { TTL_SECONDS_DEFAULT } else { PROGRAM_TTL_SECONDS_DEFAULT };
+    let ttl_seconds = args.ttl.unwrap_or(default);
+    if ttl_seconds <= 0 {
+        return Err(Error::BadArgs("--ttl must be a positive number of seconds".to_owned()));
+    }
     let (client, format) = client_and_format(flags)?;
     let mut printer = printer(format, flags, out);
     match (proposal, args.listen) {
-        (Some(proposal), false) => campaign(&client, name, proposal, &mut printer).await,
+        (Some(proposal), false) if words.is_empty() => {
+            campaign(&client, name, proposal, ttl_seconds, &mut printer).await
+        }
+        (Some(proposal), false) => {
+            let (value, daemons) = (proposal.as_bytes(), Daemons::Stop);
+            let job = Job { name, value, ttl_seconds, words, held: "leadership", daemons };
+            supervisor::run(&client, job).await
+        }
         (None, true) => listen(&client, name, &mut printer).await,
         (Some(_), true) => Err(Error::BadArgs("proposal given but -l is set".to_owned())),
         (None, false) => Err(Error::BadArgs("no proposal argument but -l not set".to_owned())),
@@ -61,17 +115,18 @@ async fn campaign(
     client: &Client,
     name: &OsStr,
     proposal: &OsStr,
+    ttl_seconds: i64,
     printer: &mut Printer<'_>,
 ) -> Result<(), Error> {
-    let candidate =
-        client.explained(Candidate::new(client, name.as_bytes(), TTL_SECONDS_DEFAULT)).await?;
+    let candidate = client.explained(Candidate::new(client, name.as_bytes(), ttl_seconds)).await?;
     let proposal = Bytes::copy_from_slice(proposal.as_bytes());
-    let result = lead(&candidate, proposal, printer).await;
+    let result = lead(client, &candidate, proposal, printer).await;
     let left = client.explained(candidate.leave()).await;
     result.and(left)
 }
 
 async fn lead(
+    client: &Client,
     candidate: &Candidate<'_>,
     proposal: Bytes,
     printer: &mut Printer<'_>,
@@ -81,11 +136,11 @@ async fn lead(
     let mut expired = std::pin::pin!(renewals.run());
     let expiry = || Error::General("elect: session expired".to_owned());
     tokio::select! {
-        header = candidate.wait_for_turn(proposal) => header?,
+        header = client.explained(candidate.wait_for_turn(proposal)) => header?,
         () = &mut expired => return Err(expiry()),
         () = signals.next() => return Err(Error::General("context canceled".to_owned())),
     };
-    let pair = candidate.read().await?;
+    let pair = client.explained(candidate.read()).await?;
     printer.print(&Output::Get(&pair))?;
     printer.out.flush()?;
     tokio::select! {

@@ -7,15 +7,15 @@ use std::os::unix::ffi::OsStrExt;
 use bytes::Bytes;
 use clap::Args;
 use quorate_client::coordination::candidate::{Candidate, TTL_SECONDS_DEFAULT};
-use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::calendar;
+use crate::client::Client;
 use crate::commands::coordination::locks;
+use crate::commands::coordination::supervisor::{self, Daemons, Job};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::print::{Output, Printer};
-use crate::terminal::program;
 use crate::terminal::signals::Signals;
 
 /// Long help of `lock`.
@@ -23,11 +23,12 @@ pub(crate) const HELP: &str = "\
 Acquires a lock and holds it, or runs a program while holding it.
 
 Without COMMAND, the key of the lock is printed when it is acquired, and the lock is released on SIGINT or SIGTERM. \
-With COMMAND, it is held while the program runs, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and the exit \
-code is passed on.
+With COMMAND, it is held while the program runs, and the exit code is passed on. If the lock is lost, the program and \
+its children get SIGTERM, then SIGKILL, and are gone before the next holder's program starts; the exit code is then 75.
 
-The create revision of the key is a fencing token: it grows with each holder. Let the resource that the lock protects \
-refuse smaller ones.";
+QUORATE_FENCING_TOKEN in the program's environment is the create revision of the key QUORATE_LOCK_KEY. It grows with \
+each holder. Let the resource that the lock protects refuse smaller ones. ETCD_LOCK_KEY and ETCD_LOCK_REV are set as by \
+etcdctl.";
 
 /// Flags and arguments of `lock`.
 #[derive(Args, Clone, Debug)]
@@ -55,11 +56,16 @@ pub(crate) async fn lock(
     };
     let (client, format) = client_and_format(flags)?;
     let ttl = if args.ttl > 0 { args.ttl } else { TTL_SECONDS_DEFAULT };
-    let candidate =
-        client.explained(Candidate::new(&client, name.as_bytes(), ttl)).await.map_err(plain)?;
     // Leave the value empty, as etcdctl does, unless --owner is set.
     let value = if args.owner { locks::signature(calendar::now()).into() } else { Bytes::new() };
-    let result = hold(&candidate, value, words, &mut printer(format, flags, out)).await;
+    if !words.is_empty() {
+        let daemons = Daemons::Spare;
+        let job = Job { name, value: &value, ttl_seconds: ttl, words, held: "lock", daemons };
+        return supervisor::run(&client, job).await.map_err(plain);
+    }
+    let candidate =
+        client.explained(Candidate::new(&client, name.as_bytes(), ttl)).await.map_err(plain)?;
+    let result = hold(&client, &candidate, value, &mut printer(format, flags, out)).await;
     let left = client.explained(candidate.leave()).await;
     result.and(left).map_err(plain)
 }
@@ -73,30 +79,20 @@ fn plain(error: Error) -> Error {
 }
 
 async fn hold(
+    client: &Client,
     candidate: &Candidate<'_>,
     value: Bytes,
-    words: &[OsString],
     printer: &mut Printer<'_>,
 ) -> Result<(), Error> {
     let mut signals = Signals::install()?;
     let mut renewals = candidate.keep_alive();
-    let expired = std::pin::pin!(renewals.run());
-    let mut expired = futures_util::FutureExt::fuse(expired);
-    let header = tokio::select! {
-        header = candidate.wait_for_turn(value) => header?,
+    let mut expired = std::pin::pin!(renewals.run());
+    tokio::select! {
+        header = client.explained(candidate.wait_for_turn(value)) => header?,
         () = &mut expired => return Err(Error::General("mutex: session is expired".to_owned())),
         () = signals.next() => return Err(Error::General("context canceled".to_owned())),
     };
-    if !words.is_empty() {
-        let variables = variables(candidate, header);
-        let mut run = std::pin::pin!(program::run(words, &variables));
-        return tokio::select! {
-            result = &mut run => result,
-            // As in etcdctl, the program keeps running after the lease has expired.
-            () = &mut expired => run.await,
-        };
-    }
-    let mut pair = candidate.read().await?;
+    let mut pair = client.explained(candidate.read()).await?;
     if pair.kvs.is_empty() {
         return Err(Error::General("lock lost on init".to_owned()));
     }
@@ -108,12 +104,4 @@ async fn hold(
         () = signals.next() => Ok(()),
         () = &mut expired => Err(Error::General("session expired".to_owned())),
     }
-}
-
-/// Variables for the program. As in etcdctl, existing ones are not replaced.
-fn variables(candidate: &Candidate<'_>, header: ResponseHeader) -> Vec<(&'static str, OsString)> {
-    let key = std::ffi::OsStr::from_bytes(&candidate.key).to_owned();
-    let revision = OsString::from(header.revision.to_string());
-    let all = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)];
-    all.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect()
 }

@@ -1,0 +1,59 @@
+//! The signals that `quoratectl` forwards to the program.
+
+use std::io;
+
+use nix::libc::SI_KERNEL;
+use nix::sys::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SigSet, Signal, raise};
+use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
+
+use super::readable::Readable;
+use crate::terminal::signals::Signals;
+
+const FORWARDED: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+
+/// Signals that are blocked and read from a descriptor. Unlike a handler, this reveals their sender, and the program
+/// still ignores those that `nohup` has disabled.
+pub(super) struct Forwarded(Readable<SignalFd>);
+
+impl Forwarded {
+    /// Blocks the signals. Must be called before any thread is started, which would receive them instead.
+    pub(super) fn block() -> io::Result<Self> {
+        // Shells start background jobs with SIGINT ignored. With a handler here, the program gets the default action.
+        Signals::install()?;
+        let signals: SigSet = FORWARDED.into_iter().collect();
+        signals.thread_block()?;
+        let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
+        Readable::new(SignalFd::with_flags(&signals, flags)?).map(Self)
+    }
+
+    /// Waits for SIGINT or SIGTERM while there is no program yet. Other signals have their usual effect.
+    pub(super) async fn interrupted(&self) -> io::Result<()> {
+        loop {
+            let (signal, _) = self.read().await?;
+            if matches!(signal, SIGINT | SIGTERM) {
+                return Ok(());
+            }
+            SigSet::from(signal).thread_unblock()?;
+            raise(signal)?;
+            SigSet::from(signal).thread_block()?;
+        }
+    }
+
+    /// Waits for a signal to forward. Skips Ctrl-C and Ctrl-\, which the terminal sends to the program itself.
+    pub(super) async fn next(&self) -> io::Result<Signal> {
+        loop {
+            let (signal, details) = self.read().await?;
+            if !(matches!(signal, SIGINT | SIGQUIT) && details.ssi_code == SI_KERNEL) {
+                return Ok(signal);
+            }
+        }
+    }
+
+    async fn read(&self) -> io::Result<(Signal, siginfo)> {
+        let read = |signals: &SignalFd| {
+            signals.read_signal()?.ok_or_else(|| io::Error::from(io::ErrorKind::WouldBlock))
+        };
+        let details = self.0.read(read).await?;
+        Ok((Signal::try_from(details.ssi_signo.cast_signed())?, details))
+    }
+}

@@ -1,0 +1,281 @@
+//! The watchdog: the program's parent, which stops it on time whatever happens to `quoratectl`.
+//!
+//! It uses no network and writes no output, so nothing can block it. It has a session of its own and blocks all
+//! signals, so it is not affected by what a terminal or a shell sends to the job.
+
+use std::ffi::{CString, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{SIGCHLD, SigSet};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group, setsid};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+
+use super::channel::{Channel, Deadlines, Message, Outcome, uptime};
+use super::processes::{self, Process};
+use super::{Daemons, POLL_INTERVAL, helper, launcher};
+
+/// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
+pub(super) const NAME: &str = "lock-watchdog";
+
+/// How long the children of a program that has exited may take to become daemons.
+const DETACH_TIME: Duration = Duration::from_millis(20);
+
+/// Runs the program until it exits or must be stopped, and reports to `quoratectl` when all its processes are gone.
+pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
+    SigSet::all().thread_block()?;
+    nix::sys::prctl::set_name(&CString::new(NAME)?)?;
+    let parent = Channel::to_parent()?;
+    let (Message::Run(deadlines), Some(input)) = parent.receive()? else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let mut watchdog = Watchdog {
+        alarm: Alarm::new()?,
+        program: Program::prepare(words)?,
+        parent: Some(parent),
+        deadlines,
+        daemons,
+    };
+    setsid()?;
+    watchdog.read_messages()?;
+    // If the launcher was killed meanwhile, its exit status is the outcome.
+    watchdog.program.launcher.send(Message::Run(watchdog.deadlines), Some(input.as_fd())).ok();
+    drop(input);
+    let outcome = watchdog.watch()?;
+    watchdog.clean_up(outcome)?;
+    watchdog.parent.map_or(Ok(()), |parent| parent.send(Message::Ended(outcome), None))
+}
+
+struct Watchdog {
+    program: Program,
+    /// `None` once `quoratectl` has exited.
+    parent: Option<Channel>,
+    deadlines: Deadlines,
+    daemons: Daemons,
+    alarm: Alarm,
+}
+
+impl Watchdog {
+    /// Waits until the main process exits, or until the program must be stopped.
+    fn watch(&mut self) -> io::Result<Outcome> {
+        loop {
+            self.program.reap()?;
+            if let Some(status) = self.program.status {
+                return Ok(match self.program.launcher.try_receive() {
+                    Ok(Message::Ended(outcome)) => outcome,
+                    _ => Outcome::Exited(status),
+                });
+            }
+            self.read_messages()?;
+            if uptime() >= self.deadlines.terminate_at {
+                return Ok(Outcome::Stopped);
+            }
+            self.alarm.wait(self.deadlines.terminate_at, self.parent.as_ref())?;
+        }
+    }
+
+    /// Ends the remaining processes: with SIGTERM now, and with SIGKILL at the deadline. Returns when they are gone.
+    fn clean_up(&mut self, outcome: Outcome) -> io::Result<()> {
+        let has_exited = outcome != Outcome::Stopped;
+        self.program.spares_daemons = has_exited && self.daemons == Daemons::Spare;
+        if self.program.spares_daemons && !self.program.processes()?.is_empty() {
+            std::thread::sleep(DETACH_TIME);
+        }
+        // Many programs skip their orderly shutdown on a second SIGTERM.
+        if !(has_exited && self.program.was_terminated) {
+            self.program.signal_all(Signal::TERM)?;
+        }
+        self.program.signal_all(Signal::CONT)?;
+        // Further renewals do not postpone SIGKILL.
+        let mut kill_at = self.deadlines.kill_at;
+        while !self.program.is_gone()? {
+            self.read_messages()?;
+            kill_at = kill_at.min(self.deadlines.kill_at);
+            let now = uptime();
+            let mut wake_at = now + POLL_INTERVAL;
+            if now >= kill_at {
+                self.program.signal_all(Signal::KILL)?;
+            } else {
+                wake_at = wake_at.min(kill_at);
+            }
+            self.alarm.wait(wake_at, self.parent.as_ref())?;
+        }
+        Ok(())
+    }
+
+    fn read_messages(&mut self) -> io::Result<()> {
+        while let Some(parent) = &self.parent {
+            match parent.try_receive() {
+                Ok(Message::Run(deadlines)) => self.deadlines = deadlines,
+                Ok(Message::Signal(number)) => self.program.forward(number)?,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                // `quoratectl` has exited, so the lease will not be renewed again.
+                _ => {
+                    self.parent = None;
+                    self.deadlines.terminate_at = Duration::ZERO;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The processes of the program.
+struct Program {
+    main: Pid,
+    /// The wait status of the main process, once it has exited.
+    status: Option<i32>,
+    launcher: Channel,
+    tripwire: Option<Child>,
+    /// The session in which the program was started.
+    session: i32,
+    /// Whether processes in other sessions no longer count as part of the program.
+    spares_daemons: bool,
+    /// Whether SIGTERM was forwarded.
+    was_terminated: bool,
+}
+
+impl Program {
+    /// Starts the launcher and the tripwire.
+    fn prepare(words: &[OsString]) -> io::Result<Self> {
+        let own = processes::adopt_orphans()?;
+        // At a terminal, the program stays in the job's process group, where it can read input and gets Ctrl-C.
+        let has_terminal = File::open("/dev/tty").is_ok();
+        let (launcher, input) = Channel::pair()?;
+        let main = {
+            let mut command = helper(launcher::NAME);
+            if !has_terminal {
+                command.process_group(0);
+            }
+            Pid::from_child(&command.args(words).stdin(input).spawn()?)
+        };
+        // This fails if the launcher was killed, which `Watchdog::watch` finds out.
+        launcher.receive().ok();
+        let group = match has_terminal {
+            false => Some(main),
+            // A group that `quoratectl` does not lead belongs to the script that started it.
+            true => getppid().filter(|parent| parent.as_raw_pid() == own.group),
+        };
+        Ok(Self {
+            main,
+            status: None,
+            launcher,
+            tripwire: group.and_then(|group| start_tripwire(group, has_terminal)),
+            session: own.session,
+            spares_daemons: false,
+            was_terminated: false,
+        })
+    }
+
+    /// Collects the children that have exited. Returns whether others remain.
+    fn reap(&mut self) -> io::Result<bool> {
+        processes::reap(|pid, status| {
+            if pid == self.main {
+                self.status.get_or_insert(status.as_raw());
+            }
+            self.tripwire.take_if(|tripwire| Pid::from_child(tripwire) == pid);
+        })
+    }
+
+    fn processes(&self) -> io::Result<Vec<Process>> {
+        let tripwire = self.tripwire.as_ref().map(Pid::from_child);
+        processes::descendants(|child| {
+            let is_spared = self.spares_daemons && child.session != self.session;
+            Some(child.pid) != tripwire && !is_spared
+        })
+    }
+
+    /// Whether all processes have exited. Ends the tripwire when only that is left.
+    fn is_gone(&mut self) -> io::Result<bool> {
+        let has_children = self.reap()?;
+        if !self.processes()?.is_empty() {
+            return Ok(false);
+        }
+        if let Some(tripwire) = &mut self.tripwire {
+            tripwire.kill()?;
+            return Ok(false);
+        }
+        // A scan can miss a process that forks and exits meanwhile; `wait` cannot.
+        Ok(!has_children || self.spares_daemons)
+    }
+
+    /// Sends a request to stop to all processes, and any other signal, such as SIGHUP to reload, to the main one.
+    fn forward(&mut self, number: i32) -> io::Result<()> {
+        let Some(signal) = Signal::from_named_raw(number) else { return Ok(()) };
+        self.was_terminated |= signal == Signal::TERM;
+        if signal == Signal::TERM || signal == Signal::INT {
+            return self.signal_all(signal);
+        }
+        if self.status.is_none() {
+            kill_process(self.main, signal).ok();
+        }
+        Ok(())
+    }
+
+    /// Sends a signal to each process once. Ignores those that have exited meanwhile or belong to another user.
+    fn signal_all(&self, signal: Signal) -> io::Result<()> {
+        let (in_group, others): (Vec<Process>, Vec<Process>) =
+            self.processes()?.iter().partition(|process| process.group == self.main.as_raw_pid());
+        // The id of an empty group may be reused.
+        if !in_group.is_empty() {
+            kill_process_group(self.main, signal).ok();
+        }
+        for process in others {
+            kill_process(process.pid, signal).ok();
+        }
+        Ok(())
+    }
+}
+
+/// Starts a process in `group` that kills the group when the watchdog dies, which closes its standard input. It is a
+/// shell, so that it survives when all processes of this executable are killed; `None` on a system without one.
+fn start_tripwire(group: Pid, includes_quoratectl: bool) -> Option<Child> {
+    // Give `quoratectl` a chance to clean up and report the error.
+    let pause = if includes_quoratectl { "sleep 0.1;" } else { "" };
+    let script =
+        format!("trap '' HUP INT QUIT TERM TSTP USR1 USR2; read _; {pause} kill -s KILL 0");
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &script]).env_clear().process_group(group.as_raw_pid());
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
+}
+
+/// What wakes the watchdog besides messages.
+struct Alarm {
+    /// Unlike the timeout of `poll`, it counts the time in which the machine is suspended.
+    timer: OwnedFd,
+    children: SignalFd,
+}
+
+impl Alarm {
+    fn new() -> io::Result<Self> {
+        let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
+        Ok(Self {
+            timer: timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?,
+            children: SignalFd::with_flags(&SIGCHLD.into(), flags)?,
+        })
+    }
+
+    /// Waits until [`uptime`] reaches `time`, a child exits, or `channel` is readable.
+    fn wait(&self, time: Duration, channel: Option<&Channel>) -> io::Result<()> {
+        let it_value = Timespec::try_from(time).map_err(io::Error::other)?;
+        let setting = Itimerspec { it_value, it_interval: Timespec::default() };
+        timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &setting)?;
+        let sources = [self.timer.as_fd(), self.children.as_fd()].into_iter();
+        let sources = sources.chain(channel.map(Channel::as_fd));
+        let mut sources: Vec<PollFd<'_>> =
+            sources.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
+        retry_on_intr(|| poll(&mut sources, None))?;
+        self.children.read_signal()?;
+        Ok(())
+    }
+}
