@@ -3,7 +3,7 @@
 #
 #   deploy/package.sh DIR
 #
-#   DIR/quorate_VERSION_ARCH.deb     server, quoratectl, systemd unit, system user, man pages, completions
+#   DIR/quorate_VERSION_ARCH.deb     server, quoratectl, systemd units, system user, man pages, completions
 #   DIR/quorate-VERSION-image.tar    for `docker load -i`, made by image.sh without a container engine
 #
 # Installing the package neither enables nor starts the service, and an upgrade leaves a running member alone: restart
@@ -34,14 +34,16 @@ umask 022
 root=$scratch/root
 doc=$root/usr/share/doc/quorate
 mkdir -p "$root"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/share/man/man1} "$doc"/examples
-mkdir -p "$root"/etc/{needrestart/conf.d,quorate/tls}
+mkdir -p "$root"/etc/{needrestart/conf.d,quorate/{elect,tls}}
 
 strip --strip-debug -o "$root/usr/bin/quorate" "$server"
 strip --strip-debug -o "$root/usr/bin/quoratectl" "$client"
 chmod 755 "$root"/usr/bin/*
 
-# The unit in the repository is for programs that were copied to /usr/local/bin by hand.
-sed 's,/usr/local/bin/,/usr/bin/,' "$deploy/quorate.service" >"$root/usr/lib/systemd/system/quorate.service"
+# The units in the repository are for programs that were copied to /usr/local/bin by hand.
+for unit in quorate.service quorate-elect@.service; do
+    sed 's,/usr/local/bin/,/usr/bin/,' "$deploy/$unit" >"$root/usr/lib/systemd/system/$unit"
+done
 install -m 644 "$deploy/debian/needrestart.conf" "$root/etc/needrestart/conf.d/quorate.conf"
 
 # A man page: the text in deploy/debian, then the program's own list of flags.

@@ -345,20 +345,22 @@ async fn the_members_of_the_compose_file_form_a_cluster() {
 }
 
 #[test]
-fn systemd_accepts_the_unit() {
+fn systemd_accepts_the_units() {
     if !has("systemd-analyze") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    let unit = folder.path().join("quorate.service");
-    let program = program_under_test().display().to_string();
-    fs::write(&unit, text("quorate.service").replace("/usr/local/bin/quorate", &program)).unwrap();
-    let verified =
-        output(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit)).stderr;
-    let output = String::from_utf8(verified).unwrap();
-    // Keep only the lines about our unit: the output also covers the other units of this machine.
-    let ours: Vec<&str> = output.lines().filter(|line| line.contains("quorate.service")).collect();
-    assert_eq!(ours, [""; 0]);
+    let programs = format!("{}/", quoratectl().parent().unwrap().display());
+    for name in ["quorate.service", "quorate-elect@.service"] {
+        let unit = folder.path().join(name);
+        fs::write(&unit, text(name).replace("/usr/local/bin/", &programs)).unwrap();
+        let verified =
+            output(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit)).stderr;
+        let output = String::from_utf8(verified).unwrap();
+        // Keep only the lines about our unit: the output also covers the other units of this machine.
+        let ours: Vec<&str> = output.lines().filter(|line| line.contains("quorate")).collect();
+        assert_eq!(ours, [""; 0]);
+    }
 }
 
 /// The unit has `Type=notify`, so systemd waits for this notification.
@@ -396,6 +398,7 @@ fn the_package_is_complete() {
         "usr/bin/quorate",
         "usr/bin/quoratectl",
         "usr/lib/systemd/system/quorate.service",
+        "usr/lib/systemd/system/quorate-elect@.service",
         "usr/share/man/man1/quorate.1.gz",
         "usr/share/bash-completion/completions/quoratectl",
         "usr/share/doc/quorate/SECURITY.md",
