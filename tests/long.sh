@@ -6,7 +6,7 @@
 #
 #   slow      the slow tests, which `cargo test` leaves out
 #   sim       2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
-#   faults    kills, power loss, replaced machines and failpoints, many rounds of each
+#   faults    kills, power loss, replaced machines, elections of programs and failpoints, many rounds of each
 #   isolation  every command of every API at its largest size costs no other client its lock
 #   fuzz      random input for every decoder, 30 seconds each: six minutes on two cores
 #   sanitizers  the tests of scripts and their fuzzer, with Lua under ASan and UBSan
@@ -39,6 +39,7 @@ step_faults() {
     QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} run power_loss:: || status=1
     QUORATE_CHANGES=${QUORATE_CHANGES:-50} run replacement:: || status=1
     QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} run --nocapture faults:: || status=1
+    QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} run --nocapture five_candidates || status=1
     tests/run.sh --features=failpoints failpoints:: crashing_entry:: || status=1
     return "$status"
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod compatibility;
 mod durability;
 mod dynamodb;
+mod election;
 mod etcd;
 mod fuzz;
 mod isolation;

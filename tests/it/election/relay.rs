@@ -1,0 +1,90 @@
+//! A TCP relay that holds back all data while a link is cut, as a network partition does.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// The network link of one process.
+#[derive(Clone, Default)]
+pub(super) struct Link(Arc<AtomicBool>);
+
+impl Link {
+    pub(super) fn set_cut(&self, is_cut: bool) {
+        self.0.store(is_cut, Ordering::SeqCst);
+    }
+
+    fn is_cut(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+/// Forwards connections until it is dropped.
+pub(super) struct Relay {
+    address: SocketAddr,
+    is_dropped: Arc<AtomicBool>,
+}
+
+impl Relay {
+    /// Forwards to the URL `target`. `route` returns the links that a connection from a port passes.
+    pub(super) fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + 'static) -> Relay {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };
+        let is_dropped = Arc::clone(&relay.is_dropped);
+        let target = target.trim_start_matches("http://").to_owned();
+        spawn(move || {
+            while let Ok((client, source)) = listener.accept()
+                && !is_dropped.load(Ordering::SeqCst)
+            {
+                let Ok(server) = TcpStream::connect(&target) else { continue };
+                let links = route(source.port());
+                for (from, to) in [(&client, &server), (&server, &client)] {
+                    let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    let (links, is_dropped) = (links.clone(), Arc::clone(&is_dropped));
+                    spawn(move || copy(from, to, &links, &is_dropped));
+                }
+            }
+        });
+        relay
+    }
+
+    /// Forwards to the URL `target` over one link.
+    pub(super) fn with_link(target: &str) -> (Relay, Link) {
+        let link = Link::default();
+        let links = vec![link.clone()];
+        (Relay::start(target, move |_| links.clone()), link)
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.is_dropped.store(true, Ordering::SeqCst);
+        // Wakes the thread that accepts connections.
+        TcpStream::connect(self.address).ok();
+    }
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    thread::Builder::new().name("relay".to_owned()).spawn(work).unwrap();
+}
+
+fn copy(mut from: TcpStream, mut to: TcpStream, links: &[Link], is_dropped: &AtomicBool) {
+    to.set_nodelay(true).ok();
+    let mut buffer = vec![0; 16 * 1024];
+    loop {
+        let length = from.read(&mut buffer).unwrap_or(0);
+        while links.iter().any(Link::is_cut) && !is_dropped.load(Ordering::SeqCst) {
+            thread::sleep(Duration::from_millis(10));
+        }
+        if length == 0 || to.write_all(&buffer[..length]).is_err() {
+            to.shutdown(Shutdown::Both).ok();
+            return;
+        }
+    }
+}
