@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::coordination::{Loss, lease};
-use quorate_client::{Client, Election, LeaseSession, Lock};
+use quorate_client::{Client, Election, LeaseSession, Lock, Op};
 use tokio::time::{sleep, timeout};
 
 use super::contest::{LONG_TTL, SHORT_TTL, TIMEOUT};
@@ -45,7 +45,11 @@ async fn revoked_guard_is_fenced_and_keeps_its_successor_waiting_until_it_is_dro
     let (_server, client) = start().await;
     let lock = Lock::new(&client, "job").ttl(LONG);
     let first = lock.acquire().await.unwrap();
+    let write = client.txn().when(first.fence()).then(Op::put("result", "a"));
+    assert!(write.commit().await.unwrap().succeeded);
     lease::revoke(&client, first.lease()).await.unwrap();
+    let write = client.txn().when(first.fence()).then(Op::put("result", "b"));
+    assert!(!write.commit().await.unwrap().succeeded);
     assert_eq!(soon(first.lost()).await, Loss::Revoked);
     assert!(!first.proclaim("late").await.unwrap());
     assert!(lock.acquire_until(sleep(Duration::from_millis(300))).await.unwrap().is_none());

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::Compare;
 use tokio::sync::{oneshot, watch};
 
 use super::campaign::{Campaign, Term};
@@ -13,6 +12,7 @@ use super::queue::Queue;
 use super::task::Task;
 use crate::client::Client;
 use crate::error::Error;
+use crate::txn::Compare;
 
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -145,7 +145,7 @@ impl Guard {
 
     /// A condition for transactions in this cluster, which is true only while the key exists.
     pub fn fence(&self) -> Compare {
-        self.term.ticket.fence()
+        Compare::create_revision(self.key()).equals(self.fencing_token())
     }
 
     /// The holder's key in the queue.

@@ -78,7 +78,7 @@ impl Notice {
 
 impl Ticket {
     /// True while the key exists.
-    pub(super) fn fence(&self) -> Compare {
+    fn fence(&self) -> Compare {
         created(&self.key, self.token)
     }
 }
