@@ -183,7 +183,20 @@ fn stopped_watchdog_is_continued() {
 }
 
 #[test]
-fn process_group_is_killed_when_neither_quoratectl_nor_the_watchdog_can_act() {
+fn process_group_is_killed_in_time_when_quoratectl_and_the_watchdog_are_stopped() {
+    let (_server, contest) = Contest::alone();
+    let mut first = contest.elect("a", SHORT_TTL, STUBBORN);
+    let term = contest.term(0);
+    let _second = contest.elect("b", SHORT_TTL, POLITE);
+    first.signal(Signal::STOP);
+    kill_process(term.watchdog, Signal::STOP).unwrap();
+    contest.term(1);
+    first.signal(Signal::CONT);
+    assert_eq!(first.exit().0, Some(75));
+}
+
+#[test]
+fn process_group_is_killed_with_the_watchdog() {
     let (_server, contest) = Contest::alone();
     let holder = contest.elect("a", LONG_TTL, STUBBORN);
     let term = contest.term(0);

@@ -31,6 +31,8 @@ pub(super) struct Deadlines {
     pub(super) terminate_at: Duration,
     /// When it gets SIGKILL.
     pub(super) kill_at: Duration,
+    /// When the watchdog counts as failed unless it has sent SIGKILL.
+    pub(super) overdue_at: Duration,
 }
 
 /// How the program ended.
@@ -58,23 +60,29 @@ pub(super) enum Message {
 }
 
 impl Message {
-    fn encode(self) -> [i64; 3] {
+    fn encode(self) -> [i64; 4] {
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
         match self {
-            Self::Run(until) => [0, micros(until.terminate_at), micros(until.kill_at)],
-            Self::Signal(number) => [1, number.into(), 0],
-            Self::Ready => [2, 0, 0],
-            Self::Ended(Outcome::Exited(status)) => [3, status.into(), 0],
-            Self::Ended(Outcome::NotStarted(errno)) => [4, errno.into(), 0],
-            Self::Ended(Outcome::Stopped) => [5, 0, 0],
+            Self::Run(until) => {
+                [0, micros(until.terminate_at), micros(until.kill_at), micros(until.overdue_at)]
+            }
+            Self::Signal(number) => [1, number.into(), 0, 0],
+            Self::Ready => [2, 0, 0, 0],
+            Self::Ended(Outcome::Exited(status)) => [3, status.into(), 0, 0],
+            Self::Ended(Outcome::NotStarted(errno)) => [4, errno.into(), 0, 0],
+            Self::Ended(Outcome::Stopped) => [5, 0, 0, 0],
         }
     }
 
-    fn decode([kind, first, second]: [i64; 3]) -> Option<Self> {
+    fn decode([kind, first, second, third]: [i64; 4]) -> Option<Self> {
         let time = |micros: i64| micros.try_into().ok().map(Duration::from_micros);
         let number = i32::try_from(first).ok();
         Some(match kind {
-            0 => Self::Run(Deadlines { terminate_at: time(first)?, kill_at: time(second)? }),
+            0 => Self::Run(Deadlines {
+                terminate_at: time(first)?,
+                kill_at: time(second)?,
+                overdue_at: time(third)?,
+            }),
             1 => Self::Signal(number?),
             2 => Self::Ready,
             3 => Self::Ended(Outcome::Exited(number?)),
@@ -127,7 +135,7 @@ impl Channel {
     fn receive_with(&self, flags: RecvFlags) -> io::Result<(Message, Option<OwnedFd>)> {
         let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        let mut words = [[0; 8]; 3];
+        let mut words = [[0; 8]; 4];
         let mut buffers = [IoSliceMut::new(words.as_flattened_mut())];
         let flags = flags | RecvFlags::CMSG_CLOEXEC;
         let mut receive = || retry_on_intr(|| recvmsg(&self.0, &mut buffers, &mut control, flags));

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! If the watchdog is killed, the kernel also kills the program's main process, and `quoratectl` inherits and kills
-//! whatever is left. The lock is released only after all processes are gone.
+//! whatever is left. If the watchdog is stopped, a timer of the kernel kills it just before the deadline, with the same
+//! effect. The lock is released only after all processes are gone.
 //!
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
@@ -160,7 +161,7 @@ async fn supervise(
     let inherited = processes::descendants(|_| true)?;
     let watchdog = Watchdog::start(job, guard)?;
     let outcome = loop {
-        let overdue = guard.time_left().saturating_sub(guard.ttl() / 20);
+        let overdue = deadlines(guard).overdue_at.saturating_sub(uptime());
         let message = tokio::select! {
             biased;
             message = watchdog.channel.read(Channel::try_receive) => {
@@ -221,7 +222,8 @@ fn deadlines(guard: &Guard) -> Deadlines {
         Some(_) => Duration::ZERO,
         None => expires_at.saturating_sub(guard.notice_period()),
     };
-    Deadlines { terminate_at, kill_at: expires_at.saturating_sub(guard.ttl() / 10) }
+    let [kill_at, overdue_at] = [10, 20].map(|part| expires_at.saturating_sub(guard.ttl() / part));
+    Deadlines { terminate_at, kill_at, overdue_at }
 }
 
 /// The variables of the program.

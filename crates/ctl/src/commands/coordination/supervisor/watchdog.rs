@@ -11,11 +11,15 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{SIGCHLD, SigSet};
+use nix::sys::signal::{SIGCHLD, SIGKILL, SigEvent, SigSet, SigevNotify};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
+use nix::time::ClockId;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group, setsid};
+use rustix::process::{
+    Pid, Signal, getppid, kill_process, kill_process_group, set_parent_process_death_signal, setsid,
+};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -35,18 +39,22 @@ const DETACH_TIME: Duration = Duration::from_millis(20);
 pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     SigSet::all().thread_block()?;
     nix::sys::prctl::set_name(&CString::new(NAME)?)?;
+    // If this process is stopped, `quoratectl` continues it, even by dying.
+    set_parent_process_death_signal(Some(Signal::CONT))?;
     let parent = Channel::to_parent()?;
     let (Message::Run(deadlines), Some(input)) = parent.receive()? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
     let mut watchdog = Watchdog {
         alarm: Alarm::new()?,
+        fuse: Fuse::new()?,
         program: Program::prepare(words)?,
         parent: Some(parent),
         deadlines,
         daemons,
     };
     setsid()?;
+    watchdog.fuse.set(deadlines.overdue_at)?;
     watchdog.read_messages()?;
     // If the launcher was killed meanwhile, its exit status is the outcome.
     watchdog.program.launcher.send(Message::Run(watchdog.deadlines), Some(input.as_fd())).ok();
@@ -63,6 +71,7 @@ struct Watchdog {
     deadlines: Deadlines,
     daemons: Daemons,
     alarm: Alarm,
+    fuse: Fuse,
 }
 
 impl Watchdog {
@@ -105,6 +114,7 @@ impl Watchdog {
             let mut wake_at = now + POLL_INTERVAL;
             if now >= kill_at {
                 self.program.signal_all(Signal::KILL)?;
+                self.fuse.set(Duration::ZERO)?;
             } else {
                 wake_at = wake_at.min(kill_at);
             }
@@ -116,7 +126,10 @@ impl Watchdog {
     fn read_messages(&mut self) -> io::Result<()> {
         while let Some(parent) = &self.parent {
             match parent.try_receive() {
-                Ok(Message::Run(deadlines)) => self.deadlines = deadlines,
+                Ok(Message::Run(deadlines)) => {
+                    self.deadlines = deadlines;
+                    self.fuse.set(deadlines.overdue_at)?;
+                }
                 Ok(Message::Signal(number)) => self.program.forward(number)?,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // `quoratectl` has exited, so the lease will not be renewed again.
@@ -247,6 +260,21 @@ fn start_tripwire(group: Pid, includes_quoratectl: bool) -> Option<Child> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &script]).env_clear().process_group(group.as_raw_pid());
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
+}
+
+/// A timer by which the kernel kills the watchdog, even while it is stopped. That sets off the tripwire.
+struct Fuse(Timer);
+
+impl Fuse {
+    fn new() -> io::Result<Self> {
+        let kill = SigEvent::new(SigevNotify::SigevSignal { signal: SIGKILL, si_value: 0 });
+        Ok(Self(Timer::new(ClockId::CLOCK_BOOTTIME, kill)?))
+    }
+
+    /// Sets the [`uptime`] at which it fires. Zero disarms it.
+    fn set(&mut self, time: Duration) -> io::Result<()> {
+        Ok(self.0.set(Expiration::OneShot(time.into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
+    }
 }
 
 /// What wakes the watchdog besides messages.
