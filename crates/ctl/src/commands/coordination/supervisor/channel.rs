@@ -6,7 +6,8 @@
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::io::{Errno, retry_on_intr};
@@ -18,6 +19,13 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Room for the descriptor of one message.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(1));
+
+/// The command for a helper process. It runs this executable, even if an upgrade has replaced the file.
+pub(super) fn helper(name: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(name);
+    command
+}
 
 /// The time since boot, including suspensions. All processes of a machine read the same clock.
 pub(super) fn uptime() -> Duration {

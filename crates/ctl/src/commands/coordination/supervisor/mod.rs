@@ -29,8 +29,8 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Command, ExitCode, ExitStatus};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use quorate_client::coordination::Loss;
@@ -39,37 +39,17 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use self::channel::{Channel, Deadlines, Message, Outcome, uptime};
+use self::channel::{Channel, Deadlines, Message, Outcome, helper, uptime};
 use self::readable::Readable;
 use self::signals::Forwarded;
+pub(super) use self::watchdog::Daemons;
+use self::watchdog::POLL_INTERVAL;
 use crate::client::Client;
 use crate::error::Error;
 use crate::terminal::program;
 
 /// The exit code if the program was stopped because the lock was lost: `EX_TEMPFAIL` of sysexits.h.
 const EXIT_LOST: u8 = 75;
-
-/// How often processes that were told to exit are looked for again.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, they are
-/// always stopped with it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Daemons {
-    /// They keep running, since a command may hold a lock to restart a service.
-    Spare,
-    /// They are stopped.
-    Stop,
-}
-
-impl Daemons {
-    fn argument(self) -> &'static str {
-        match self {
-            Self::Spare => "--spare-daemons",
-            Self::Stop => "--stop-daemons",
-        }
-    }
-}
 
 /// A program to run while a lock or a leadership is held.
 pub(super) struct Job<'a> {
@@ -101,13 +81,6 @@ pub(crate) fn run_helper() -> Option<ExitCode> {
     let Err(error) = result else { return Some(ExitCode::SUCCESS) };
     eprintln!("Error: {}: {error}", arguments[0].display());
     Some(ExitCode::FAILURE)
-}
-
-/// The command for a helper process. It runs this executable, even if an upgrade has replaced the file.
-fn helper(name: &str) -> Command {
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(name);
-    command
 }
 
 /// Waits for the lock, runs the job, and releases the lock. `client` must not have been used yet; see

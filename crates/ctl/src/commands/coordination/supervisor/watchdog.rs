@@ -25,15 +25,38 @@ use rustix::time::{
     timerfd_settime,
 };
 
-use super::channel::{Channel, Deadlines, Message, Outcome, uptime};
+use super::channel::{Channel, Deadlines, Message, Outcome, helper, uptime};
+use super::launcher;
 use super::processes::{self, Process};
-use super::{Daemons, POLL_INTERVAL, helper, launcher};
 
 /// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
 pub(super) const NAME: &str = "lock-watchdog";
 
 /// How long the children of a program that has exited may take to become daemons.
 const DETACH_TIME: Duration = Duration::from_millis(20);
+
+/// How often processes that were told to exit are looked for again.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, they are
+/// always stopped with it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Daemons {
+    /// They keep running, since a command may hold a lock to restart a service.
+    Spare,
+    /// They are stopped.
+    Stop,
+}
+
+impl Daemons {
+    /// The watchdog's first argument.
+    pub(super) fn argument(self) -> &'static str {
+        match self {
+            Self::Spare => "--spare-daemons",
+            Self::Stop => "--stop-daemons",
+        }
+    }
+}
 
 /// Runs the program until it exits or must be stopped, and reports to `quoratectl` when all its processes are gone.
 pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
