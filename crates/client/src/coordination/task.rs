@@ -19,12 +19,13 @@ pub(super) struct Task {
 
 impl Task {
     /// Runs `work` on the current runtime.
+    #[expect(clippy::disallowed_methods, reason = "a library runs on its caller's runtime")]
     pub(super) fn spawn<F>(work: impl FnOnce(Stop) -> F) -> Self
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         let (stop, stopped) = oneshot::channel();
-        let handle = tokio::runtime::Handle::current().spawn(Box::pin(work(stopped.shared())));
+        let handle = tokio::spawn(Box::pin(work(stopped.shared())));
         Self { stop, handle }
     }
 
