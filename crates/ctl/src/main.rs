@@ -90,7 +90,7 @@ enum Verb {
     /// Write the keys with a prefix as YAML or JSON
     #[command(long_about = transfer::EXPORT_HELP)]
     Export(transfer::ExportArgs),
-    /// Apply exported files, after showing what changes
+    /// Apply YAML, JSON, .env or Consul files, after showing what changes
     #[command(long_about = transfer::IMPORT_HELP)]
     Import(transfer::ImportArgs),
     /// Print changes of keys as they happen

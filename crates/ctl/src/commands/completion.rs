@@ -256,6 +256,7 @@ impl Line {
                 "consistency" => Source::Words(&["l", "s"]),
                 "order" => Source::Words(&["ASCEND", "DESCEND"]),
                 "sort-by" => Source::Words(&["KEY", "VERSION", "CREATE", "MODIFY", "VALUE"]),
+                "format" => Source::Words(&["yaml", "json", "env", "consul"]),
                 "user" => Source::Users,
                 "lease" => Source::Leases,
                 "prune" | "prefix" => Source::Keys,

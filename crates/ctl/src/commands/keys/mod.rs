@@ -8,12 +8,14 @@
 //! - [`edit`]: the command `edit`
 //! - [`diff`]: the command `diff`
 //! - [`transfer`]: `export` and `import`
+//! - [`path`]: keys as paths
 
 pub(crate) mod browse;
 pub(crate) mod diff;
 pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod kv;
+mod path;
 pub(crate) mod transfer;
 pub(crate) mod txn;
 pub(crate) mod watch;

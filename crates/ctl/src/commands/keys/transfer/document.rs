@@ -1,4 +1,4 @@
-//! The file format of `export` and `import`: a mapping from keys to values, as YAML or JSON.
+//! Writes the files of `export`: a flat mapping from keys to values, as YAML or JSON.
 //!
 //! ```yaml
 //! /app/color: blue
@@ -14,14 +14,12 @@ use std::io::Write;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use saphyr_parser::{Event, Parser, ScanError, Span, StrInput};
 
 use crate::error::Error;
 use crate::terminal::paint::readable;
 
 /// The key of the mapping that wraps a binary value.
-const BASE64: &str = "base64";
+pub(super) const BASE64: &str = "base64";
 
 /// YAML requires a `?` before longer keys. The limit is 1024 characters.
 const PLAIN_KEY_BYTES_MAX: usize = 1000;
@@ -140,93 +138,19 @@ fn is_block(text: &str) -> bool {
         && lines.split('\n').all(|line| line.is_empty() || !line.trim().is_empty())
 }
 
-/// Reads a document. Errors name the line.
-pub(super) fn parse(text: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), line: 1 };
-    loop {
-        match reader.next()? {
-            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
-            Event::MappingStart(..) => break,
-            Event::StreamEnd => return Ok(Vec::new()),
-            _ => return Err(reader.error("expected `key: value`")),
-        }
-    }
-    let mut pairs = Vec::new();
-    while let Some(key) = reader.key()? {
-        let value = reader.value(&key)?;
-        pairs.push((key.into(), value));
-    }
-    loop {
-        match reader.next()? {
-            Event::StreamEnd => return Ok(pairs),
-            Event::DocumentEnd | Event::Nothing => {}
-            _ => return Err(reader.error("only one document per file is supported")),
-        }
-    }
-}
-
-struct Reader<'t> {
-    parser: Parser<'t, StrInput<'t>>,
-    line: usize,
-}
-
-impl<'t> Reader<'t> {
-    fn next(&mut self) -> Result<Event<'t>, String> {
-        match self.parser.next_event() {
-            Some(Ok((event, Span { start, .. }))) => {
-                self.line = start.line();
-                Ok(event)
-            }
-            Some(Err(error)) => Err(describe(&error)),
-            None => Ok(Event::StreamEnd),
-        }
-    }
-
-    fn error(&self, reason: &str) -> String {
-        format!("line {}: {reason}", self.line)
-    }
-
-    /// The next key of a mapping; `None` at its end.
-    fn key(&mut self) -> Result<Option<String>, String> {
-        match self.next()? {
-            Event::MappingEnd => Ok(None),
-            Event::Scalar(text, ..) if text.is_empty() => Err(self.error("the key is empty")),
-            Event::Scalar(text, ..) => Ok(Some(text.into_owned())),
-            _ => Err(self.error("a key must be text")),
-        }
-    }
-
-    /// The value that follows `key`.
-    fn value(&mut self, key: &str) -> Result<Bytes, String> {
-        match self.next()? {
-            Event::Scalar(text, ..) => Ok(text.into_owned().into()),
-            Event::MappingStart(..) => {
-                let expected = format!("the value of {key} must be text or {{{BASE64}: ...}}");
-                if self.key()?.as_deref() != Some(BASE64) {
-                    return Err(self.error(&expected));
-                }
-                let Event::Scalar(text, ..) = self.next()? else {
-                    return Err(self.error(&expected));
-                };
-                let value =
-                    STANDARD.decode(text.trim()).map_err(|error| self.error(&error.to_string()))?;
-                match self.next()? {
-                    Event::MappingEnd => Ok(value.into()),
-                    _ => Err(self.error(&expected)),
-                }
-            }
-            _ => Err(self.error(&format!("the value of {key} must be text"))),
-        }
-    }
-}
-
-fn describe(error: &ScanError) -> String {
-    format!("line {}: {}", error.marker().line(), error.info())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use bytes::Bytes;
+
     use super::*;
+    use crate::commands::keys::transfer::parse::parse;
+
+    fn parsed(text: &str) -> Vec<(Bytes, Bytes)> {
+        let entries = parse(text, Path::new("-"), None, b"").unwrap();
+        entries.keys.into_iter().map(|(key, entry)| (key, entry.value)).collect()
+    }
 
     fn written(style: Style, pairs: &[(&str, &[u8])]) -> String {
         let mut out = Vec::new();
@@ -246,6 +170,11 @@ mod tests {
             "true",
             "No",
             "~",
+            "null",
+            "<<",
+            "a=b",
+            "a//b/",
+            "base64",
             "a: b",
             "# a",
             "- a",
@@ -286,33 +215,29 @@ mod tests {
         pairs.push(("/binary", b"\xff\0"));
         let long = ["/long/".to_owned() + &"x".repeat(5000), "é\"".repeat(800)];
         pairs.extend([(&long[0][..], &b"a\nb"[..]), (&long[1], b"true")]);
-        let expected: Vec<(Bytes, Bytes)> = pairs
+        let mut expected: Vec<(Bytes, Bytes)> = pairs
             .iter()
             .map(|(key, value)| (key.to_string().into(), Bytes::copy_from_slice(value)))
             .collect();
+        expected.sort();
         for style in [Style::Yaml, Style::Json] {
             let text = written(style, &pairs);
-            assert_eq!(parse(&text).unwrap(), expected, "{text}");
+            assert_eq!(parsed(&text), expected, "{text}");
+            // The first key determines which format is detected.
+            for key in texts
+                .into_iter()
+                .filter(|key| !key.is_empty() && printable(key.as_bytes()).is_some())
+            {
+                let text = written(style, &[(key, b"value")]);
+                assert_eq!(parsed(&text), [(key.into(), "value".into())], "{text}");
+            }
         }
-        assert!(parse(&written(Style::Yaml, &[])).unwrap().is_empty());
+        assert!(parsed(&written(Style::Yaml, &[])).is_empty());
     }
 
     #[test]
     fn yaml_is_quoted_only_if_necessary() {
         let text = written(Style::Yaml, &[("/a/b", b"blue"), ("/a/c", b"x\ny\n"), ("/a/d", b"3")]);
         assert_eq!(text, "/a/b: blue\n/a/c: |\n  x\n  y\n/a/d: \"3\"\n");
-    }
-
-    #[test]
-    fn errors_name_the_line() {
-        for (text, reason) in [
-            ("a: b\nc: [1]", "line 2: the value of c must be text"),
-            ("a: {b: c}", "line 1: the value of a must be text or {base64: ...}"),
-            ("- a", "line 1: expected `key: value`"),
-            ("a: b\n---\nc: d", "line 2: only one document per file is supported"),
-        ] {
-            assert_eq!(parse(text).unwrap_err(), reason, "{text}");
-        }
-        assert!(parse("a: 'b").unwrap_err().starts_with("line "));
     }
 }

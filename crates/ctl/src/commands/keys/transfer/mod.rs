@@ -1,9 +1,11 @@
-//! `export` and `import`: keys as a YAML or JSON file, to edit, review and keep in version control.
+//! `export` and `import`: keys as a file, to edit, review and keep in version control.
 //!
-//! - [`document`]: the file format
+//! - [`document`]: the files that `export` writes
+//! - [`parse`]: the files that `import` reads
 //! - [`plan`]: what an import changes, and the transactions that do it
 
 mod document;
+mod parse;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,7 @@ use clap::Args;
 use quorate_etcd_files::text;
 use quorate_proto::etcdserverpb::RangeRequest;
 
+use self::parse::{Entries, FileFormat};
 use self::plan::Plan;
 use crate::client::pages::Pages;
 use crate::client::range::key_range;
@@ -36,12 +39,17 @@ lease are left out, because they would never expire after an import. Use `snapsh
 
 /// Long help of `import`.
 pub(crate) const IMPORT_HELP: &str = "\
-Writes the keys of exported files, after showing what changes and asking for confirmation.
+Writes the keys of files, after showing what changes and asking for confirmation.
 
-FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively. Keys that \
-are not in the files are kept, unless --prune names a prefix. Up to 100 changes are one transaction. If another client \
-changes one of the keys meanwhile, nothing of that transaction is applied.
+It reads YAML, JSON, .env files and the output of `consul kv export`, and detects the format. Nested names are joined \
+with /, and the items of a list are numbered from 0. Numbers and booleans are stored as they are written; null is \
+refused.
 
+FILE may be - for standard input, or a directory, whose .yaml, .yml and .json files are read recursively, or its .env \
+files with --format=env. Keys that are not in the files are kept, unless --prune names a prefix. Up to 100 changes are \
+one transaction. If another client changes one of the keys meanwhile, nothing of that transaction is applied.
+
+  quoratectl import config.yaml --prefix=/app/
   quoratectl export /app/ > app.yaml
   quoratectl import app.yaml --prune=/app/";
 
@@ -59,6 +67,12 @@ pub(crate) struct ExportArgs {
 /// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ImportArgs {
+    /// Put the keys of the files below this prefix
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<OsString>,
+    /// The format of the files; detected by default
+    #[arg(long, ignore_case = true)]
+    format: Option<FileFormat>,
     /// Delete keys that begin with this and are not in the files
     #[arg(long, value_name = "PREFIX")]
     prune: Option<OsString>,
@@ -68,7 +82,7 @@ pub(crate) struct ImportArgs {
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Exported files, directories, or - for standard input
+    /// Files, directories, or - for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 }
@@ -115,7 +129,7 @@ pub(crate) async fn import(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     args.files.iter().try_for_each(crate::local::check)?;
-    let wanted = read_all(&args.files)?;
+    let wanted = read_all(args)?;
     if let Some(prefix) = &args.prune {
         check_prune(&wanted, prefix.as_bytes())?;
     }
@@ -162,40 +176,55 @@ fn confirm() -> Result<bool, Error> {
 }
 
 /// The keys of all files. A key that is in two of them is an error.
-fn read_all(paths: &[PathBuf]) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
+    let mut files = Vec::new();
+    for path in &args.files {
+        files.extend(files_of(path, args.format)?);
+    }
     let mut all = BTreeMap::new();
-    for path in paths {
-        for file in files_of(path)? {
-            let pairs = read(&file)?;
-            for (key, value) in pairs {
-                if all.insert(key.clone(), value).is_some() {
-                    let key = readable(&key);
-                    let text = format!("{}: duplicate key {key}", file.display());
-                    return Err(Error::General(text));
-                }
+    for file in &files {
+        let entries = read(file, args)?;
+        for warning in &entries.warnings {
+            eprintln!("Warning: {}: {warning}", file.display());
+        }
+        for (key, entry) in entries.keys {
+            let line = entry.line;
+            if let Some((first_file, first)) = all.insert(key.clone(), (file, entry)) {
+                return Err(Error::General(format!(
+                    "{}: line {line}: duplicate key {}, first defined on line {} of {}",
+                    file.display(),
+                    readable(&key),
+                    first.line,
+                    first_file.display()
+                )));
             }
         }
     }
-    Ok(all)
+    Ok(all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect())
 }
 
-/// The file itself, or the exported files in a directory and its subdirectories.
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, Error> {
+/// The file itself, or the files to import from a directory and its subdirectories.
+fn files_of(path: &Path, format: Option<FileFormat>) -> Result<Vec<PathBuf>, Error> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
     search(path, &mut BTreeSet::new(), &mut files)?;
+    // A .env file among the others usually holds local secrets, so it is imported only on request.
+    let wants_env = format == Some(FileFormat::Env);
+    files.retain(|file| {
+        FileFormat::of_path(file).is_some_and(|named| (named == FileFormat::Env) == wants_env)
+    });
     if files.is_empty() {
-        let text = format!("{}: no .yaml, .yml or .json files", path.display());
-        return Err(Error::General(text));
+        let kinds = if wants_env { ".env" } else { ".yaml, .yml or .json" };
+        return Err(Error::General(format!("{}: no {kinds} files", path.display())));
     }
     files.sort();
     Ok(files)
 }
 
-/// Adds the exported files below `directory`. Hidden directories, such as `.git`, are skipped. Links are followed, but
-/// no directory is read twice.
+/// Adds the files below `directory`. Hidden directories, such as `.git`, are skipped. Links are followed, but no
+/// directory is read twice.
 fn search(
     directory: &Path,
     seen: &mut BTreeSet<PathBuf>,
@@ -208,21 +237,16 @@ fn search(
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let path = entry.path();
-        if path.is_dir() {
-            if !entry.file_name().as_bytes().starts_with(b".") {
-                search(&path, seen, files)?;
-            }
-            continue;
-        }
-        let kind = path.extension().map(|kind| kind.to_ascii_lowercase());
-        if kind.is_some_and(|kind| kind == "yaml" || kind == "yml" || kind == "json") {
+        if !path.is_dir() {
             files.push(path);
+        } else if !entry.file_name().as_bytes().starts_with(b".") {
+            search(&path, seen, files)?;
         }
     }
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<(Bytes, Bytes)>, Error> {
+fn read(path: &Path, args: &ImportArgs) -> Result<Entries, Error> {
     let bytes = if path == Path::new("-") {
         let mut bytes = Vec::new();
         io::stdin().read_to_end(&mut bytes).map(|_| bytes)
@@ -232,7 +256,8 @@ fn read(path: &Path) -> Result<Vec<(Bytes, Bytes)>, Error> {
     let failed =
         |reason: &dyn std::fmt::Display| Error::General(format!("{}: {reason}", path.display()));
     let text = bytes.and_then(|bytes| text::read(&bytes)).map_err(|error| failed(&error))?;
-    document::parse(&text).map_err(|reason| failed(&reason))
+    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+    parse::parse(&text, path, args.format, prefix).map_err(|problem| failed(&problem))
 }
 
 #[cfg(test)]
@@ -242,14 +267,19 @@ mod tests {
     #[test]
     fn directories_are_read_recursively() {
         let directory = tempfile::tempdir().unwrap();
-        let keys = || read_all(&[directory.path().to_owned()]).map(|all| all.into_keys().collect());
+        let keys = |format| -> Result<Vec<Bytes>, String> {
+            let files = vec![directory.path().to_owned()];
+            let args =
+                ImportArgs { prefix: None, format, prune: None, dry_run: false, yes: false, files };
+            Ok(read_all(&args).map_err(|error| error.to_string())?.into_keys().collect())
+        };
         let write = |name: &str, text: &str| {
             let path = directory.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
         write("README.md", "");
-        let error = keys().map(|keys: Vec<Bytes>| keys).unwrap_err().to_string();
+        let error = keys(None).unwrap_err();
         assert!(error.contains("no .yaml"), "{error}");
         write("a.yaml", "/a: 1");
         write("team/b.YML", "/b: 1");
@@ -257,16 +287,24 @@ mod tests {
         write(".git/d.yaml", "/d: 1");
         // A link to the directory itself.
         std::os::unix::fs::symlink(directory.path(), directory.path().join("team/all")).unwrap();
-        assert_eq!(keys().unwrap(), ["/a", "/b", "/c"]);
+        write(".env", "E=1");
+        assert_eq!(keys(None).unwrap(), ["/a", "/b", "/c"]);
+        assert_eq!(keys(Some(FileFormat::Env)).unwrap(), ["E"]);
+        write("b.yaml", "\n/a: 2");
+        let error = keys(None).unwrap_err();
+        assert!(
+            error.contains("b.yaml: line 2: duplicate key /a, first defined on line 1 of "),
+            "{error}"
+        );
     }
 
     #[test]
     fn prune_needs_a_key_with_the_prefix() {
-        let wanted = |text: &str| document::parse(text).unwrap().into_iter().collect();
-        for text in ["", "{}", "# empty", "/other: 1"] {
-            let error = check_prune(&wanted(text), b"/app/").unwrap_err().to_string();
-            assert!(error.contains("nothing was changed"), "{text}: {error}");
+        let wanted = |key: &'static str| BTreeMap::from([(key.into(), Bytes::new())]);
+        for wanted in [BTreeMap::new(), wanted("/other")] {
+            let error = check_prune(&wanted, b"/app/").unwrap_err().to_string();
+            assert!(error.contains("nothing was changed"), "{error}");
         }
-        check_prune(&wanted("/app/a: 1"), b"/app/").unwrap();
+        check_prune(&wanted("/app/a"), b"/app/").unwrap();
     }
 }

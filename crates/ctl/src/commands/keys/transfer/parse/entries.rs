@@ -1,0 +1,97 @@
+//! The keys and values of one file, each with its line.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::commands::keys::path::directory_prefix;
+use crate::terminal::paint::readable;
+
+/// How much larger than the file its keys and values may be. Aliases repeat values, and nesting repeats names. A file
+/// that grows more is refused.
+const GROWTH_BYTES_MAX: usize = 256 << 20;
+
+/// An error or a warning about a line.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    line: usize,
+    reason: String,
+}
+
+impl Problem {
+    pub(super) fn new(line: usize, reason: impl Into<String>) -> Self {
+        Self { line, reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "line {}: {}", self.line, self.reason)
+    }
+}
+
+/// The value of a key.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) value: Bytes,
+    /// The line that defines it, from 1.
+    pub(crate) line: usize,
+}
+
+/// What a file contains.
+#[derive(Debug)]
+pub(crate) struct Entries {
+    /// The keys, including the prefix.
+    pub(crate) keys: BTreeMap<Bytes, Entry>,
+    /// What is left out, or may not be what the author meant.
+    pub(crate) warnings: Vec<Problem>,
+    prefix: Vec<u8>,
+    bytes_left: usize,
+}
+
+impl Entries {
+    pub(super) fn new(prefix: &[u8], file_bytes: usize) -> Self {
+        Self {
+            keys: BTreeMap::new(),
+            warnings: Vec::new(),
+            prefix: directory_prefix(prefix),
+            bytes_left: file_bytes + GROWTH_BYTES_MAX,
+        }
+    }
+
+    pub(super) fn has_prefix(&self) -> bool {
+        !self.prefix.is_empty()
+    }
+
+    /// Adds the key `name` below the prefix.
+    pub(super) fn add(&mut self, line: usize, name: &str, value: Bytes) -> Result<(), Problem> {
+        let name =
+            if self.prefix.ends_with(b"/") { name.strip_prefix('/').unwrap_or(name) } else { name };
+        let key = Bytes::from([&self.prefix, name.as_bytes()].concat());
+        self.charge(line, key.len() + value.len())?;
+        match self.keys.insert(key.clone(), Entry { value, line }) {
+            Some(first) => Err(duplicate(&key, line, first.line)),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts `bytes` towards [`GROWTH_BYTES_MAX`].
+    pub(super) fn charge(&mut self, line: usize, bytes: usize) -> Result<(), Problem> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
+            let limit = GROWTH_BYTES_MAX >> 20;
+            Problem::new(line, format!("aliases and nesting add more than {limit} MiB to the file"))
+        })?;
+        Ok(())
+    }
+
+    pub(super) fn warn(&mut self, line: usize, reason: impl Into<String>) {
+        self.warnings.push(Problem::new(line, reason));
+    }
+}
+
+/// The error for a key that is defined twice.
+pub(super) fn duplicate(key: &[u8], line: usize, first_line: usize) -> Problem {
+    let key = readable(key);
+    Problem::new(line, format!("duplicate key {key}, first defined on line {first_line}"))
+}

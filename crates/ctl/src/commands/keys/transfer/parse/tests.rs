@@ -1,0 +1,266 @@
+//! Files of every format, as libraries and people write them.
+
+use std::path::Path;
+
+use super::*;
+use crate::fuzz::fuzz;
+use crate::terminal::paint::readable;
+
+/// The keys as `key=value`, then the warnings, separated by ` | `; or the error.
+fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) -> String {
+    match parse(text, Path::new(path), format, prefix.as_bytes()) {
+        Ok(entries) => {
+            let keys = entries.keys.iter();
+            let keys =
+                keys.map(|(key, entry)| format!("{}={}", readable(key), readable(&entry.value)));
+            let warnings = entries.warnings.iter().map(|warning| format!("warning: {warning}"));
+            keys.chain(warnings).collect::<Vec<_>>().join(" | ")
+        }
+        Err(problem) => problem.to_string(),
+    }
+}
+
+/// Checks the outcome of each text on standard input, with the line ends of all systems.
+#[track_caller]
+fn check(cases: &[(&str, &str)]) {
+    for (text, expected) in cases {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = text.replace('\n', end);
+            assert_eq!(outcome_of(&text, "-", None, ""), *expected, "{text:?}");
+        }
+    }
+}
+
+const NULL: &str = "is null; write \"\" for an empty value, or remove the key";
+
+#[test]
+fn json_keeps_strings_and_numbers() {
+    check(&[
+        (r#"{"/app/motd": "Sale \ud83c\udf89"}"#, "/app/motd=Sale 🎉"),
+        (
+            r#"{"a":"\/\\","b":"\"","c":"","d":"null","<<":"\u0000"}"#,
+            r#"<<=\x00 | a=/\ | b=" | c= | d=null"#,
+        ),
+        (
+            r#"{"a": 123456789012345678901234567890, "b": 1.10}"#,
+            "a=123456789012345678901234567890 | b=1.10",
+        ),
+        (r#"{"a": -1E+400, "b": true, "c": NaN}"#, "a=-1E+400 | b=true | c=NaN"),
+        ("{\n\t\"a\": {\n\t\t\"b\": [1, {\"c\": 2}]\n\t}\n}\n", "a/b/0=1 | a/b/1/c=2"),
+        ("// top\n{\"a\": 1, /* b */ \"c\": \"//\", # d\n}", "a=1 | c=//"),
+        ("{\"a\": 1}\n{\"b\": 2}\n", "a=1 | b=2"),
+        (r#"{"a": {"base64": "/w=="}, "b": {"base64": true}}"#, r"a=\xff | b/base64=true"),
+    ]);
+}
+
+#[test]
+fn json_errors_name_the_line() {
+    check(&[
+        ("{\n\"a\": {\n\"b\": null}}", &format!("line 3: the value of a/b {NULL}")),
+        ("{\"a\": 1,\n\"a\": 1}", "line 2: duplicate key a, first defined on line 1"),
+        ("{\"a\": 1\n\"b\": 2}", "line 2: invalid JSON: expected `,` or `}`, found `\"b\": 2}`"),
+        ("{\"a\":\nNone}", "line 2: invalid JSON: expected a value, found `None}`"),
+        (
+            "{\"a\": 1,\n",
+            "line 2: invalid JSON: expected a key in double quotes, found the end of the file",
+        ),
+        ("{\n\"a\": \"b\n}", "line 2: invalid JSON: the string does not end on this line"),
+        ("{\n\"a\": \"C:\\dir\"}", "line 2: invalid JSON: invalid escape"),
+        ("{\n\"a\": \"\\ud83c\"}", "line 2: invalid JSON: unexpected end of hex escape"),
+        ("{\n\"\": 1}", "line 2: the key is empty"),
+        (
+            "{a: 1, // one\n}",
+            "line 1: invalid JSON: expected a key in double quotes, found `a: 1, // one`",
+        ),
+    ]);
+}
+
+#[test]
+fn yaml_is_flattened_and_scalars_keep_their_spelling() {
+    check(&[
+        ("app:\n  color: blue\n  db:\n    host: db1\n", "app/color=blue | app/db/host=db1"),
+        ("/app/:\n  /a: 1\n  b:\n  - x\n  - [y]\n", "/app/a=1 | /app/b/0=x | /app/b/1/0=y"),
+        (
+            "a: 1.10\nb: 007\nc: no\nd: 2024-01-02\ne: True",
+            "a=1.10 | b=007 | c=no | d=2024-01-02 | e=True",
+        ),
+        ("a: 'null'\nb: !!str ~\nc:\nnull: ! x\n80: !!int 1", "80=1 | a=null | b=~ | c= | null=x"),
+        ("a: !!binary |\n  /w\n  ==\nb: {base64: /w==}", r"a=\xff | b=\xff"),
+        ("a: {base64: true}\nb: {base64: x, c: y}", "a/base64=true | b/base64=x | b/c=y"),
+        ("a: |\n  x\n  y\n", r"a=x\ny\n"),
+        ("{a: 1, b: [x]}", "a=1 | b/0=x"),
+        ("---\na: 1\n---\n# none\n---\nb: 2\n...\n", "a=1 | b=2"),
+        ("a: 1\n\u{feff}b: 2\n", "a=1 | b=2"),
+        ("a: 1\nb: []", "a=1 | warning: line 2: b is an empty list, so it has no keys"),
+        ("# nothing\n", ""),
+    ]);
+}
+
+#[test]
+fn aliases_and_merge_keys_are_resolved() {
+    check(&[
+        ("a: &x 1\nb: *x\nc: &y [*x]\nd: *y", "a=1 | b=1 | c/0=1 | d/0=1"),
+        ("a: &a {x: 1, y: 1}\nb:\n  y: 2\n  <<: *a", "a/x=1 | a/y=1 | b/x=1 | b/y=2"),
+        (
+            "a: &a {x: 1}\nb: &b {x: 2, y: 2}\nc: {<<: [*a, *b]}",
+            "a/x=1 | b/x=2 | b/y=2 | c/x=1 | c/y=2",
+        ),
+        // A merge is shallow.
+        ("<<: {a: {x: null}}\na: {y: 1}", "a/y=1"),
+        ("'<<': 1", "<<=1"),
+    ]);
+}
+
+#[test]
+fn yaml_errors_name_the_line() {
+    check(&[
+        ("a:\n  b: ~", &format!("line 2: the value of a/b {NULL}")),
+        ("a:\n- 1\n- null", &format!("line 3: the value of a/1 {NULL}")),
+        ("a: {x: 1}\na: {y: 1}", "line 2: duplicate key a, first defined on line 1"),
+        ("a/b: 1\na:\n  b: 2", "line 3: duplicate key a/b, first defined on line 1"),
+        ("a: 1\n---\na: 2", "line 3: duplicate key a, first defined on line 1"),
+        ("a: 1\nb: !include c", "line 2: the tag !include is not supported"),
+        ("a: !!set {b}", "line 1: the tag !!set is not supported"),
+        ("a: 1\nb: {base64: '?'}", "line 2: the value of b is not base64"),
+        ("a: &a\n  b: *a", "line 2: an alias must refer to a complete value"),
+        ("a: 1\n<<: b", "line 2: << needs a mapping, or a list of mappings"),
+        ("a: 1\nb: {{ c }}", "line 2: a key must be text"),
+        ("- a", "line 1: expected `key: value`; a list needs --prefix"),
+        ("\nwords", "line 2: expected `key: value`"),
+    ]);
+    assert!(outcome_of("a: 1\nb: 'c", "-", None, "").starts_with("line 2: "));
+    assert!(outcome_of("a: 1\n\0b: 2", "-", None, "").starts_with("line 2: found a NUL"));
+}
+
+#[test]
+fn growth_and_depth_are_bounded() {
+    let doubling = |first: &str, count: usize| {
+        let lines = (1..count).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+        format!("a0: &a0 {first}\n{}", lines.collect::<String>())
+    };
+    let chain: String = (1..200).map(|n| format!("a{n}: &a{n} [*a{}]\n", n - 1)).collect();
+    for (text, reason) in [
+        (doubling("x", 64), "aliases add more than 1000000 values"),
+        (
+            doubling(&"x".repeat(100_000), 14),
+            "aliases and nesting add more than 256 MiB to the file",
+        ),
+        (format!("a0: &a0 x\n{chain}"), "nested more than 100 levels deep"),
+        ("{\"a\":".repeat(100_000), "nested more than 100 levels deep"),
+        ("- ".repeat(100_000), "nested more than 100 levels deep"),
+    ] {
+        let outcome = outcome_of(&text, "-", None, "");
+        assert!(outcome.starts_with("line ") && outcome.ends_with(reason), "{outcome:.200}");
+    }
+}
+
+#[test]
+fn env_files_are_read_like_dotenv() {
+    check(&[
+        (
+            "# top\n\nexport A=1\n  B = two words  \nC=\nexport=x",
+            "A=1 | B=two words | C= | export=x",
+        ),
+        ("A=#fff\nB=x#y # note\nC= # note\nD=a=b: c", "A=#fff | B=x#y | C= | D=a=b: c"),
+        (r#"A="a # \"b\" \\ \$c \d" # note"#, r#"A=a # "b" \ $c \d"#),
+        ("A=\"x\\ny\"\nB='x\\ny ${C}'", r"A=x\ny | B=x\ny ${C}"),
+        ("A=\"x\n# y\nZ=z\"\nB='1\n2'\n", r"A=x\n# y\nZ=z | B=1\n2"),
+        (
+            "A='it'\\''s'\nB='it'\"'\"'s'\nC='it\\'s'\nD='C:\\d\\'",
+            r"A=it's | B=it's | C=it's | D=C:\d\",
+        ),
+        ("A={\"b\": null}\nB=null", r#"A={"b": null} | B=null"#),
+        ("A=\"Note: x\"", "A=Note: x"),
+        ("A=${B}", "A=${B} | warning: line 1: ${...} in the value of A is not expanded"),
+        ("A='1\n2'\nB", "line 3: expected NAME=value"),
+        ("A=1\nB=\"x\nC=2", "line 2: the value of B has no closing quote"),
+        ("A=\"x\nB=\"y\"", "line 1: the value of A continues after its closing quote"),
+        ("A=1\n\nA=2", "line 3: duplicate key A, first defined on line 1"),
+    ]);
+    let value =
+        |text| parse(text, Path::new(".env"), None, b"").unwrap().keys[&b"A"[..]].value.clone();
+    assert_eq!(value(r#"A="\n\t""#), "\n\t");
+    assert_eq!(value(r"A='\n\t'"), r"\n\t");
+}
+
+#[test]
+fn consul_exports_are_decoded() {
+    let export = r#"[
+        {"key": "app/", "flags": 0, "value": ""},
+        {"key": "app/color", "flags": 0, "value": "Ymx1ZQ=="},
+        {"key": "app/empty", "flags": 42, "value": null},
+        {"key": "app/full/", "flags": 0, "value": "/w=="}
+    ]"#;
+    let expected = "app/color=blue | app/empty= | app/full/=\\xff | \
+                    warning: line 4: the flags of app/empty (42) are not imported";
+    check(&[
+        (export, expected),
+        (r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"Yg==","ModifyIndex":7}]"#, "a=b"),
+        ("[]", ""),
+        (
+            "[{\"key\": \"a\", \"flags\": 0,\n\"value\": \"b c\"}]",
+            "line 2: the value of a is not base64",
+        ),
+        ("[{\"key\": \"a\", \"flags\": 0, \"value\": \"\"},\n{}]", "line 2: the entry has no key"),
+    ]);
+    let doubtful = r#"[{"key": "a", "value": "Yg=="}]"#;
+    assert!(outcome_of(doubtful, "-", None, "p").contains("add --format=consul"));
+    assert_eq!(outcome_of(doubtful, "-", Some(FileFormat::Consul), "p"), "p/a=b");
+    assert_eq!(
+        outcome_of(doubtful, "-", Some(FileFormat::Json), "p"),
+        "p/0/key=a | p/0/value=Yg=="
+    );
+}
+
+#[test]
+fn file_names_only_settle_doubts() {
+    for (text, path, expected) in [
+        ("a: 1", "keys.json", "a=1"),
+        ("a: 1", "prod.env", "a=1"),
+        (r#"{"a": "\ud83c\udf89"}"#, "keys.yaml", "a=🎉"),
+        (r#"{"a": b}"#, "keys.yaml", "a=b"),
+        ("a=b: c", "keys.YML", "a=b=c"),
+        ("a=b: c", ".env.local", "a=b: c"),
+        ("a=b: c\nd=e", "-", "a=b: c | d=e"),
+        (
+            "a=b: c",
+            "-",
+            "a=b=c | warning: line 1: read as YAML; if this is a .env file, add --format=env",
+        ),
+        ("A\nB=1", ".env", "line 1: expected NAME=value"),
+    ] {
+        assert_eq!(outcome_of(text, path, None, ""), expected, "{path}: {text}");
+    }
+    assert_eq!(outcome_of("a=b: c", "keys.yaml", Some(FileFormat::Env), ""), "a=b: c");
+}
+
+#[test]
+fn prefix_is_joined_with_one_separator() {
+    for (prefix, text, expected) in [
+        ("/app/", "a: 1", "/app/a=1"),
+        ("/app", "a: 1", "/app/a=1"),
+        ("/app/", "/a: 1", "/app/a=1"),
+        ("app:", "A=1", "app:A=1"),
+        ("/app", "[x]", "/app/0=x"),
+        ("/app", "a: 1\n/a: 2", "line 2: duplicate key /app/a, first defined on line 1"),
+    ] {
+        assert_eq!(outcome_of(text, "-", None, prefix), expected);
+    }
+}
+
+#[test]
+fn fuzz_import_files() {
+    let samples = [
+        "a: &a {x: 1, y: [é, !!binary /w==]}\nb:\n  <<: *a\n  z: |\n    text\n---\nc: {base64: /w==}\n",
+        "{\"a\": [1.5e3, true, {\"é\": \"\\ud83c\\udf89\\\\\"}], /* c */ \"b\": {}} // d\n",
+        "[{\"key\": \"a/\", \"flags\": 1, \"value\": \"Yg==\"}]",
+        "export A=\"é\\n\nb\" # c\nB='it'\\''s'\nC=${A} # d\n",
+    ];
+    let samples = samples.map(|text| text.as_bytes().to_vec());
+    fuzz("import_files", "--bin quoratectl fuzz_import_files", &samples, |input, _| {
+        // It must return keys or an error, and not panic.
+        if let Ok(text) = str::from_utf8(input) {
+            drop(parse(text, Path::new("-"), None, b"/p"));
+        }
+    });
+}
