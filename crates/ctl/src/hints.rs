@@ -2,6 +2,8 @@
 //!
 //! The error itself keeps etcdctl's text. A hint follows it on a line of its own.
 
+use std::ffi::OsString;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// All commands by topic, in the order in which new users need them.
@@ -84,6 +86,11 @@ pub(crate) fn for_command_line(error: &clap::Error) -> Option<String> {
     let suggestion = match error.kind() {
         ErrorKind::InvalidSubcommand => {
             let word = best(ContextKind::InvalidSubcommand)?.to_lowercase();
+            if word == "redis" {
+                return Some(
+                    "Use redis-cli, or any other Redis client, for Redis data.".to_owned(),
+                );
+            }
             let known = OTHER_TOOLS.iter().find(|(name, _)| *name == word);
             let similar = || find_anagram(&word).or_else(|| best(ContextKind::SuggestedSubcommand));
             let command = known.map(|(_, ours)| (*ours).to_owned()).or_else(similar)?;
@@ -102,6 +109,24 @@ pub(crate) fn for_subcommand(error: &clap::Error, group: &clap::Command) -> Stri
     }
     let names: Vec<&str> = group.get_subcommands().map(clap::Command::get_name).collect();
     format!("Its commands are: {}.", names.join(", "))
+}
+
+/// A suggestion for an unknown flag of `group` that one of its subcommands has, as in `backup --dir`. `arguments` are
+/// the command line.
+pub(crate) fn for_missing_subcommand(
+    error: &clap::Error,
+    group: &clap::Command,
+    arguments: &[OsString],
+) -> Option<String> {
+    let flag = best(error, ContextKind::InvalidArg)?;
+    if arguments.iter().any(|word| group.find_subcommand(word).is_some()) {
+        return None;
+    }
+    let long = flag.strip_prefix("--")?.split('=').next();
+    let mut subcommands = group.get_subcommands();
+    let inner =
+        subcommands.find(|inner| inner.get_arguments().any(|arg| arg.get_long() == long))?;
+    Some(format!("Did you mean `quoratectl {} {} {flag}`?", group.get_name(), inner.get_name()))
 }
 
 /// The value of `kind` in `error`. If there are several suggestions, returns the last, which clap ranks highest.
@@ -169,6 +194,22 @@ mod tests {
             assert_eq!(hint(line), Some(format!("Did you mean `{command}`?")), "{line:?}");
         }
         assert_eq!(hint(&["xyzzy"]), None);
+        assert!(hint(&["redis"]).unwrap().contains("redis-cli"));
+    }
+
+    #[test]
+    fn flag_without_its_subcommand_suggests_the_subcommand() {
+        let command = flags::with_pflag_syntax(Cli::command());
+        let hint = |line: &str| {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            let error = command.clone().try_get_matches_from(&words).unwrap_err();
+            for_missing_subcommand(&error, command.find_subcommand(&words[1]).unwrap(), &words)
+        };
+        assert_eq!(
+            hint("q backup --dir=b").unwrap(),
+            "Did you mean `quoratectl backup run --dir`?"
+        );
+        assert_eq!(hint("q member list --no-wait"), None);
     }
 
     /// Regression: unknown subcommands printed help and exited with 0.

@@ -239,6 +239,9 @@ fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
     if arguments.is_empty() {
         arguments.push(OsString::from("quoratectl"));
     }
+    if arguments[1..] == ["--version"] {
+        arguments[1] = OsString::from("version");
+    }
     let arguments = flags::verb_first(&command, arguments);
     let parsed = command.clone().try_get_matches_from(&arguments);
     if let Err(error) = parsed {
@@ -247,7 +250,11 @@ fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
             return Err(error);
         }
         if error.use_stderr() && !is_missing_verb(&error) {
-            return Err(flags::usage(&error));
+            let hint = group.and_then(|it| hints::for_missing_subcommand(&error, it, &arguments));
+            return Err(match flags::usage(&error) {
+                Error::Usage { text, .. } if hint.is_some() => Error::Usage { text, hint },
+                error => error,
+            });
         }
         write!(out, "{}", help::simplified(error.render().to_string()))?;
         return Ok(None);
