@@ -144,22 +144,31 @@ impl Watcher {
     /// Waits for the next response: events, progress, or a cancellation because of a compaction. Cancel-safe.
     pub async fn next(&mut self) -> Result<WatchResponse, End> {
         loop {
-            self.start().await.map_err(End::Failed)?;
-            let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
-            let received = tokio::select! {
-                biased;
-                received = open.responses.message() => received,
-                () = &mut open.replaced => Ok(None),
-            };
-            let status = match received {
-                Ok(Some(response)) => return self.take(response),
-                Ok(None) => Status::unavailable("the watch stream has ended"),
-                Err(status) => status,
-            };
-            let session = open.session.clone();
-            *self.state.get_mut() = State::Closed;
-            self.plan.recover(&session, status).map_err(End::Failed)?;
+            if let Some(response) = self.next_or_break().await? {
+                return Ok(response);
+            }
         }
+    }
+
+    /// As [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch, possibly on a
+    /// cluster that was restored from a backup meanwhile. Cancel-safe.
+    pub async fn next_or_break(&mut self) -> Result<Option<WatchResponse>, End> {
+        self.start().await.map_err(End::Failed)?;
+        let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
+        let received = tokio::select! {
+            biased;
+            received = open.responses.message() => received,
+            () = &mut open.replaced => Ok(None),
+        };
+        let status = match received {
+            Ok(Some(response)) => return self.take(response).map(Some),
+            Ok(None) => Status::unavailable("the watch stream has ended"),
+            Err(status) => status,
+        };
+        let session = open.session.clone();
+        *self.state.get_mut() = State::Closed;
+        self.plan.recover(&session, status).map_err(End::Failed)?;
+        Ok(None)
     }
 
     /// Advances the start revision past a response.
