@@ -22,6 +22,7 @@ pub(crate) const TOPICS: [(&str, &[&str]); 6] = [
             "diff",
             "export",
             "import",
+            "sync",
             "compaction",
         ],
     ),

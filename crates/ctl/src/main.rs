@@ -42,7 +42,7 @@ use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
-use crate::commands::keys::{browse, diff, edit, follow, kv, transfer, txn, watch};
+use crate::commands::keys::{browse, diff, edit, follow, kv, sync, transfer, txn, watch};
 use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
 use crate::error::Error;
@@ -93,6 +93,9 @@ enum Verb {
     /// Apply YAML, JSON, .env or Consul files, after showing what changes
     #[command(long_about = transfer::IMPORT_HELP)]
     Import(transfer::ImportArgs),
+    /// Keep files equal to the keys with a prefix
+    #[command(long_about = sync::HELP)]
+    Sync(sync::SyncArgs),
     /// Print changes of keys as they happen
     #[command(long_about = watch::HELP)]
     Watch(watch::WatchArgs),
@@ -305,6 +308,7 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Diff(args) => diff::run(&args, flags, out).await,
         Verb::Export(args) => transfer::export(&args, flags, out).await,
         Verb::Import(args) => transfer::import(&args, flags, out).await,
+        Verb::Sync(args) => sync::run(&args, flags, out).await,
         Verb::Watch(args) => watch::watch(&args, flags, out).await,
         Verb::Lease(args) => lease::run(&args, flags, out).await,
         Verb::Lock(args) => lock::lock(&args, flags, out).await,

@@ -9,4 +9,5 @@ mod operator;
 mod pages;
 mod process;
 mod runbook;
+mod sync;
 mod takeover;

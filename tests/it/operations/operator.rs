@@ -195,6 +195,25 @@ fn exported_keys_are_edited_compared_and_imported() {
 }
 
 #[test]
+fn files_of_other_tools_are_imported_below_a_prefix() {
+    let server = Server::start_alone(&program_under_test());
+    let folder = tempfile::tempdir().unwrap();
+    let import = |name: &str, bytes: &[u8]| {
+        let path = folder.path().join(name);
+        fs::write(&path, bytes).unwrap();
+        ctl(server.endpoint(), &["import", path.to_str().unwrap(), "--prefix=/app", "--yes"]).1
+    };
+    let utf16 = "\u{feff}export NAME='Zoë'\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    assert_eq!(import(".env", &utf16.collect::<Vec<u8>>()), "");
+    assert_eq!(import("a.yaml", b"db:\n  hosts: [a]\n"), "");
+    assert_eq!(import("kv", br#"[{"key": "color", "flags": 0, "value": "Ymx1ZQ=="}]"#), "");
+    let error = import("a.json", b"{\"valid\": 1,\n\"proxy\": null}");
+    assert!(error.contains("a.json: line 2: the value of proxy is null"), "{error}");
+    let (keys, _) = ctl(server.endpoint(), &["export", ""]);
+    assert_eq!(keys, "/app/NAME: Zoë\n/app/color: blue\n/app/db/hosts/0: a\n");
+}
+
+#[test]
 fn locks_are_listed_with_holder_and_waiters() {
     let server = Server::start_alone(&program_under_test());
     let hold = |name: &str| {

@@ -290,7 +290,8 @@ impl Line {
                 0,
             ) => Source::Roles,
             ("lease revoke" | "lease timetolive" | "lease keep-alive", 0) => Source::Leases,
-            ("import", _) => Source::Files,
+            ("sync", 0) => Source::Keys,
+            ("import" | "sync", _) => Source::Files,
             ("zookeeper ls" | "zookeeper get" | "zookeeper stat", 0) => Source::Znodes,
             (
                 "hashkv" | "snapshot save" | "snapshot status" | "snapshot restore"

@@ -8,6 +8,7 @@
 //! - [`edit`]: the command `edit`
 //! - [`diff`]: the command `diff`
 //! - [`transfer`]: `export` and `import`
+//! - [`sync`]: the command `sync`
 //! - [`path`]: keys as paths
 
 pub(crate) mod browse;
@@ -16,6 +17,7 @@ pub(crate) mod edit;
 pub(crate) mod follow;
 pub(crate) mod kv;
 mod path;
+pub(crate) mod sync;
 pub(crate) mod transfer;
 pub(crate) mod txn;
 pub(crate) mod watch;

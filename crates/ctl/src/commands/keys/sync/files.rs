@@ -1,0 +1,191 @@
+//! Which files the keys stand for.
+//!
+//! Only names that stay inside the directory get past this file. The files depend only on the keys that exist, not on
+//! the order in which they were written, so all machines have the same ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+/// The longest file name on Linux.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Longer paths are skipped. Linux accepts 4096 bytes, including the path of the directory.
+const PATH_BYTES_MAX: usize = 2048;
+
+/// Deeper paths are skipped, because removing a tree takes a file descriptor for each level.
+const DEPTH_MAX: usize = 100;
+
+/// A key and its new value; `None` if it was deleted.
+pub(super) type Change = (Bytes, Option<Bytes>);
+
+/// The effect of changes on the files.
+#[derive(Default)]
+pub(super) struct Effect {
+    /// The paths of the files that were created, changed or removed.
+    pub(super) changed: BTreeSet<String>,
+    /// Keys that have no file, and why.
+    pub(super) skipped: Vec<(Bytes, &'static str)>,
+}
+
+/// The files of a prefix, by their relative paths.
+pub(super) struct Files {
+    prefix: Vec<u8>,
+    /// Includes paths that are also directories, which become files when those directories disappear.
+    values: BTreeMap<String, Bytes>,
+}
+
+impl Files {
+    pub(super) fn new(prefix: &[u8]) -> Self {
+        Self { prefix: prefix.to_vec(), values: BTreeMap::new() }
+    }
+
+    /// The number of keys with valid paths.
+    pub(super) fn len(&self) -> usize {
+        self.values.len()
+    }
+
+    /// The content of the file at `path`.
+    pub(super) fn get(&self, path: &str) -> Option<&Bytes> {
+        let value = self.values.get(path)?;
+        let directory = format!("{path}/");
+        let next = self.values.range(directory.clone()..).next();
+        next.is_none_or(|(next, _)| !next.starts_with(&directory)).then_some(value)
+    }
+
+    /// The paths for which [`Files::get`] may return something.
+    pub(super) fn paths(&self) -> BTreeSet<String> {
+        self.values.keys().cloned().collect()
+    }
+
+    /// Applies the changes of one revision, in their order.
+    pub(super) fn apply(&mut self, changes: impl IntoIterator<Item = Change>) -> Effect {
+        let mut effect = Effect::default();
+        let mut values = BTreeMap::new();
+        for (key, value) in changes {
+            match path_of(&key[self.prefix.len()..]) {
+                Ok(path) => drop(values.insert(path.to_owned(), value)),
+                Err(reason) if value.is_some() => effect.skipped.push((key, reason)),
+                Err(_) => {}
+            }
+        }
+        let affected = values.keys().flat_map(|path| parents(path).chain([path.as_str()]));
+        let before: BTreeMap<&str, Option<Bytes>> =
+            affected.map(|path| (path, self.get(path).cloned())).collect();
+        for (path, value) in &values {
+            match value {
+                // A copy, so that one value does not keep a whole response in memory.
+                Some(value) => self.values.insert(path.clone(), Bytes::copy_from_slice(value)),
+                None => self.values.remove(path),
+            };
+        }
+        for (path, old) in before {
+            let new = self.get(path);
+            if new != old.as_ref() {
+                effect.changed.insert(path.to_owned());
+            }
+            let is_hidden = new.is_none() && self.values.contains_key(path);
+            if is_hidden && (old.is_some() || values.contains_key(path)) {
+                effect.skipped.push((self.key_of(path), "other keys make it a directory"));
+            }
+        }
+        effect
+    }
+
+    /// Replaces all keys.
+    pub(super) fn replace(&mut self, keys: BTreeMap<Bytes, Bytes>) -> Effect {
+        let deleted: Vec<Change> =
+            self.values.keys().map(|path| (self.key_of(path), None)).collect();
+        self.apply(
+            deleted.into_iter().chain(keys.into_iter().map(|(key, value)| (key, Some(value)))),
+        )
+    }
+
+    /// Whether [`Files::replace`] with these keys would change nothing.
+    pub(super) fn equals(&self, keys: &BTreeMap<Bytes, Bytes>) -> bool {
+        let valid = keys
+            .iter()
+            .filter_map(|(key, value)| Some((path_of(&key[self.prefix.len()..]).ok()?, value)));
+        valid.eq(self.values.iter().map(|(path, value)| (path.as_str(), value)))
+    }
+
+    fn key_of(&self, path: &str) -> Bytes {
+        [&self.prefix, path.as_bytes()].concat().into()
+    }
+}
+
+/// The directories that lead to `path`, from the outermost.
+pub(super) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
+    path.match_indices('/').map(|(end, _)| &path[..end])
+}
+
+/// The rest of a key as a relative path, or the reason why it is not one.
+fn path_of(rest: &[u8]) -> Result<&str, &'static str> {
+    let path = str::from_utf8(rest).map_err(|_| "it is not UTF-8")?;
+    if path.len() > PATH_BYTES_MAX || parents(path).count() >= DEPTH_MAX {
+        return Err("the path is too long");
+    }
+    for name in path.split('/') {
+        match name {
+            "" if path.starts_with('/') => return Err("the path would be absolute"),
+            "" => return Err("a name in the path is empty"),
+            "." | ".." => return Err("the path contains . or .."),
+            _ if name.contains('\0') => return Err("it contains a NUL character"),
+            _ if name.len() > NAME_BYTES_MAX => return Err("a name in the path is too long"),
+            _ => {}
+        }
+    }
+    Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsafe_paths_are_refused() {
+        let long =
+            ["x".repeat(256), "x/".repeat(100) + "x", ("x".repeat(200) + "/").repeat(11) + "x"];
+        let paths = [
+            "",
+            "/etc/passwd",
+            "..",
+            "../a",
+            "a/../../b",
+            "a/..",
+            ".",
+            "./a",
+            "a//b",
+            "a/",
+            "a\0b",
+        ];
+        for path in paths.into_iter().chain(long.iter().map(String::as_str)) {
+            assert!(path_of(path.as_bytes()).is_err(), "{path}");
+        }
+        assert!(path_of(b"a\xff").is_err());
+        for path in
+            ["a", "a/b", "...", "..data", ".env", "a\\..\\b", "é b", "-rf", &"x".repeat(255)]
+        {
+            assert_eq!(path_of(path.as_bytes()), Ok(path));
+        }
+    }
+
+    #[test]
+    fn directory_hides_a_key_until_it_is_empty() {
+        let mut files = Files::new(b"/p/");
+        let mut apply = |key: &'static str, value: Option<&'static str>| {
+            let effect = files.apply([(key.into(), value.map(Bytes::from))]);
+            (
+                Vec::from_iter(effect.changed).join(" "),
+                effect.skipped.len(),
+                files.get("a").cloned(),
+            )
+        };
+        assert_eq!(apply("/p/a", Some("1")), ("a".to_owned(), 0, Some("1".into())));
+        assert_eq!(apply("/p/a.b", Some("1")), ("a.b".to_owned(), 0, Some("1".into())));
+        assert_eq!(apply("/p/a/b/c", Some("2")), ("a a/b/c".to_owned(), 1, None));
+        assert_eq!(apply("/p/a/b/c", Some("3")), ("a/b/c".to_owned(), 0, None));
+        assert_eq!(apply("/p/a", Some("4")), (String::new(), 1, None));
+        assert_eq!(apply("/p/a/b/c", None), ("a a/b/c".to_owned(), 0, Some("4".into())));
+    }
+}

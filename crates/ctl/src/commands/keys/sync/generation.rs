@@ -1,0 +1,189 @@
+//! A generation: a tree of files for one revision.
+//!
+//! Generations share unchanged files as hard links, so a file is never modified, only replaced.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use super::files::{Files, parents};
+use super::link::{fsync, set_directory_mode};
+use crate::error::at;
+
+/// With more files and directories to flush, one flush of the whole file system is faster.
+const FSYNCS_MAX: usize = 100;
+
+/// The names of generations begin with this.
+const NAME_START: &str = "rev-";
+
+/// Where unchanged files can be linked from.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// The generation of the previous revision, and the paths that have changed since.
+    Current(&'a Path, &'a BTreeSet<String>),
+    /// The generation of an earlier process, if there was one. Its files have to be compared.
+    Unknown(Option<&'a Path>),
+}
+
+/// A tree of files.
+pub(super) struct Generation {
+    pub(super) path: PathBuf,
+    /// The paths at which the tree may differ from the files.
+    pub(super) stale: BTreeSet<String>,
+    /// The permissions of its files.
+    mode: u32,
+    /// Whether it was never updated, so that there is nothing to remove.
+    is_empty: bool,
+    /// Files and directories whose changes may not be on disk yet.
+    unflushed: HashSet<PathBuf>,
+}
+
+impl Generation {
+    /// Creates an empty generation in `store`, in which all files are stale.
+    pub(super) fn create(store: &Path, files: &Files, mode: u32) -> io::Result<Self> {
+        let path = store.join(unique_name("spare"));
+        let mut generation =
+            Self { path, stale: files.paths(), mode, is_empty: true, unflushed: HashSet::new() };
+        generation.create_directory(generation.path.clone())?;
+        Ok(generation)
+    }
+
+    /// Whether `path` has the name of a generation.
+    pub(super) fn is_at(path: &Path) -> bool {
+        path.file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(NAME_START.as_bytes()))
+    }
+
+    /// Gives it a name that no generation had before. A reader that resolved the link earlier then gets errors rather
+    /// than files of another revision.
+    pub(super) fn rename(&mut self, label: &str) -> io::Result<()> {
+        let path = self.path.with_file_name(unique_name(label));
+        fs::rename(&self.path, &path).map_err(at(&self.path))?;
+        self.path = path;
+        Ok(())
+    }
+
+    /// Makes the tree equal to `files`, durably. No reader may be using it.
+    pub(super) fn update(&mut self, files: &Files, origin: Origin<'_>) -> io::Result<()> {
+        let stale = std::mem::take(&mut self.stale);
+        // Remove first, because a file may take the place of a directory, or the reverse.
+        if !std::mem::take(&mut self.is_empty) {
+            stale.iter().try_for_each(|path| self.remove(path))?;
+        }
+        let mut directories = HashSet::new();
+        for path in &stale {
+            let Some(content) = files.get(path) else { continue };
+            for parent in parents(path).filter(|parent| directories.insert(*parent)) {
+                if !self.has_directory(parent) {
+                    self.create_directory(self.path.join(parent))?;
+                }
+            }
+            self.add(path, content, origin)?;
+        }
+        self.flush()
+    }
+
+    /// False for a symbolic link, which could lead out of the tree.
+    fn has_directory(&self, path: &str) -> bool {
+        fs::symlink_metadata(self.path.join(path)).is_ok_and(|metadata| metadata.is_dir())
+    }
+
+    fn create_directory(&mut self, path: PathBuf) -> io::Result<()> {
+        // Those who may read the files may list and enter the directories.
+        let readers = self.mode & 0o044;
+        let mode = 0o700 | readers | (readers >> 2);
+        fs::DirBuilder::new().mode(mode).create(&path).map_err(at(&path))?;
+        set_directory_mode(&path, mode)?;
+        self.touch_parent(&path);
+        self.unflushed.insert(path);
+        Ok(())
+    }
+
+    /// Removes the file at `path` if there is one, and the directories that this leaves empty.
+    fn remove(&mut self, path: &str) -> io::Result<()> {
+        if !parents(path).all(|parent| self.has_directory(parent)) || self.has_directory(path) {
+            return Ok(());
+        }
+        let mut removed = self.path.join(path);
+        match fs::remove_file(&removed) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            result => result.map_err(at(&removed))?,
+        }
+        for parent in parents(path).rev().map(|parent| self.path.join(parent)) {
+            if fs::remove_dir(&parent).is_err() {
+                break;
+            }
+            self.unflushed.remove(&parent);
+            removed = parent;
+        }
+        self.touch_parent(&removed);
+        Ok(())
+    }
+
+    fn add(&mut self, path: &str, content: &[u8], origin: Origin<'_>) -> io::Result<()> {
+        let target = self.path.join(path);
+        self.touch_parent(&target);
+        let original = match origin {
+            Origin::Current(current, changed) => {
+                (!changed.contains(path)).then(|| current.join(path))
+            }
+            Origin::Unknown(earlier) => earlier
+                .map(|earlier| earlier.join(path))
+                .filter(|file| self.is_equal(file, content)),
+        };
+        // If the original is gone, or the file system has no hard links, write a copy.
+        if original.is_some_and(|original| fs::hard_link(original, &target).is_ok()) {
+            return Ok(());
+        }
+        let write = || {
+            let mut file =
+                File::options().write(true).create_new(true).mode(self.mode).open(&target)?;
+            file.set_permissions(Permissions::from_mode(self.mode))?;
+            file.write_all(content)
+        };
+        write().map_err(at(&target))?;
+        self.unflushed.insert(target);
+        Ok(())
+    }
+
+    fn is_equal(&self, file: &Path, content: &[u8]) -> bool {
+        let is_similar = fs::symlink_metadata(file).is_ok_and(|metadata| {
+            metadata.is_file()
+                && metadata.mode() & 0o7777 == self.mode
+                && metadata.len() == content.len() as u64
+        });
+        is_similar && fs::read(file).is_ok_and(|found| found == content)
+    }
+
+    fn touch_parent(&mut self, path: &Path) {
+        if let Some(parent) = path.parent().filter(|parent| !self.unflushed.contains(*parent)) {
+            self.unflushed.insert(parent.to_owned());
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let paths = std::mem::take(&mut self.unflushed);
+        if paths.len() <= FSYNCS_MAX {
+            return paths.iter().try_for_each(|path| fsync(path));
+        }
+        File::open(&self.path)
+            .and_then(|root| Ok(rustix::fs::syncfs(root)?))
+            .map_err(at(&self.path))
+    }
+}
+
+/// Deletes the generation at `path`. For readers that use this path, all files disappear at once.
+pub(super) fn delete(path: &Path) -> io::Result<()> {
+    let renamed = path.with_file_name(unique_name("deleted"));
+    match fs::rename(path, &renamed) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result.and_then(|()| fs::remove_dir_all(&renamed)).map_err(at(path)),
+    }
+}
+
+/// The random part is needed because revisions repeat after a restart or a restore.
+fn unique_name(label: &str) -> String {
+    format!("{NAME_START}{label}-{:08x}", fastrand::u32(..))
+}

@@ -1,0 +1,204 @@
+//! The directory on a real file system, without a cluster.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::directory::Directory;
+use super::files::Files;
+
+/// What `sync` does between the cluster and the command.
+struct Subject {
+    files: Files,
+    directory: Directory,
+}
+
+impl Subject {
+    fn open(path: &Path, mode: u32) -> Self {
+        Self { files: Files::new(b""), directory: Directory::open(path, mode).unwrap() }
+    }
+
+    /// Publishes one revision. An empty value deletes its key.
+    fn write(&mut self, changes: &[(&str, &str)]) {
+        let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+        let changes = changes
+            .iter()
+            .map(|(key, value)| (bytes(key), (!value.is_empty()).then(|| bytes(value))));
+        let effect = self.files.apply(changes);
+        self.directory.publish(1, &self.files, &effect.changed).unwrap();
+    }
+
+    fn expire(&mut self) {
+        self.directory.expire(&self.files).unwrap();
+    }
+}
+
+/// The files below `root` with their content. Fails on empty subdirectories.
+fn contents(root: &Path) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(root).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if entry.file_type().unwrap().is_dir() {
+            let inner = contents(&entry.path());
+            assert!(!inner.is_empty(), "{name} is empty");
+            found.extend(inner.into_iter().map(|(path, text)| (format!("{name}/{path}"), text)));
+        } else {
+            found.insert(name, fs::read_to_string(entry.path()).unwrap());
+        }
+    }
+    found
+}
+
+fn listing(root: &Path) -> String {
+    let files: Vec<String> =
+        contents(root).iter().map(|(path, text)| format!("{path}={text}")).collect();
+    files.join(" ")
+}
+
+fn scratch() -> (tempfile::TempDir, PathBuf) {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("config");
+    (parent, path)
+}
+
+fn refusal(path: &Path) -> String {
+    Directory::open(path, 0o644).err().expect("the path is refused").to_string()
+}
+
+#[test]
+fn random_revisions_are_exact_and_replaced_ones_stay_intact() {
+    let seed =
+        std::env::var("QUORATE_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
+    eprintln!("QUORATE_SEED={seed}");
+    let mut random = fastrand::Rng::with_seed(seed);
+    let (_parent, path) = scratch();
+    let mut subject = Subject::open(&path, 0o644);
+    let mut keys = BTreeMap::new();
+    let mut readers: Vec<(PathBuf, BTreeMap<String, String>)> = Vec::new();
+    let names = ["a", "a.b", "a/b", "a/b/c", "a/b/d", "a/c", "b", "b/a/a", "../x", "a//b"];
+    for _ in 0..100 {
+        let count = random.usize(1..4);
+        let change =
+            |_| (names[random.usize(..names.len())], ["", "", "1", "2"][random.usize(..4)]);
+        let changes: Vec<_> = (0..count).map(change).collect();
+        subject.write(&changes);
+        keys.extend(changes);
+        keys.retain(|key, value| !value.is_empty() && !["../x", "a//b"].contains(key));
+        let is_file = |key: &str| !keys.keys().any(|other| other.starts_with(&format!("{key}/")));
+        let files = keys.iter().filter(|(key, _)| is_file(key));
+        let expected = files.map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        readers.push((path.canonicalize().unwrap(), expected));
+        // A resolved path has its own revision, or is gone.
+        readers.retain(|(resolved, _)| resolved.exists());
+        for (resolved, expected) in &readers {
+            assert_eq!(contents(resolved), *expected);
+        }
+        (0..random.usize(..3)).for_each(|_| subject.expire());
+    }
+}
+
+#[test]
+fn change_touches_only_its_file_when_there_is_a_spare() {
+    let (_parent, path) = scratch();
+    let mut subject = Subject::open(&path, 0o644);
+    subject.write(&[("same/a", "1"), ("changed", "1")]);
+    subject.directory.add_spare(&subject.files).unwrap();
+    // Each new link changes the time of the last status change.
+    let status = || {
+        let file = fs::metadata(path.join("same/a")).unwrap();
+        (file.ino(), file.ctime(), file.ctime_nsec(), file.nlink())
+    };
+    let before = status();
+    for value in ["2", "3", "4"] {
+        subject.write(&[("changed", value)]);
+        assert_eq!(status(), before);
+        subject.expire();
+    }
+    assert_eq!(listing(&path), "changed=4 same/a=1");
+}
+
+#[test]
+fn old_values_disappear_after_the_grace_period() {
+    let (parent, path) = scratch();
+    let mut subject = Subject::open(&path, 0o644);
+    (0..10).for_each(|number| subject.write(&[("secret", &format!("value {number}"))]));
+    let store = parent.path().join(".config.sync");
+    assert_eq!(contents(&store).len(), 11, "ten generations and the lock");
+    while subject.directory.next_expiry().is_some() {
+        subject.expire();
+    }
+    let mut left = contents(&store);
+    left.remove("lock");
+    assert!(left.len() <= 5 && left.values().all(|text| text == "value 9"), "{left:?}");
+}
+
+#[test]
+fn restart_repairs_files_and_keeps_equal_ones() {
+    let (parent, path) = scratch();
+    let mut subject = Subject::open(&path, 0o644);
+    subject.write(&[("same", "1"), ("edited", "1"), ("deleted", "1")]);
+    assert!(refusal(&path).contains("another sync"));
+    let inode = fs::metadata(path.join("same")).unwrap().ino();
+    drop(subject);
+    fs::write(path.join("edited"), "2").unwrap();
+    let store = parent.path().join(".config.sync");
+    fs::create_dir_all(store.join("rev-spare-0/half")).unwrap();
+    symlink("nowhere", store.join("next")).unwrap();
+    let mut subject = Subject::open(&path, 0o644);
+    assert_eq!(listing(&path), "deleted=1 edited=2 same=1", "nothing changes before a revision");
+    subject.write(&[("same", "1"), ("edited", "1")]);
+    assert_eq!(listing(&path), "edited=1 same=1");
+    assert_eq!(fs::metadata(path.join("same")).unwrap().ino(), inode);
+    subject.expire();
+    assert_eq!(fs::read_dir(store).unwrap().count(), 2, "one generation and the lock");
+}
+
+#[test]
+fn foreign_files_are_never_replaced() {
+    let (parent, path) = scratch();
+    fs::create_dir(&path).unwrap();
+    fs::write(path.join("mine"), "1").unwrap();
+    symlink(&path, parent.path().join("link")).unwrap();
+    assert!(refusal(&path).contains("contains files that sync did not write"));
+    assert!(refusal(&path.join("mine")).contains("is not a directory"));
+    assert!(refusal(&parent.path().join("link/")).contains("is a symbolic link"));
+    assert!(refusal(&path.join("..")).contains("cannot be replaced"));
+    assert_eq!(fs::read_dir(&parent).unwrap().count(), 2, "a refusal creates nothing");
+    Subject::open(&path.join("new/current/"), 0o644).write(&[("a", "2")]);
+    assert_eq!(listing(&path.join("new/current")), "a=2");
+    assert_eq!(fs::read(path.join("mine")).unwrap(), b"1");
+}
+
+#[test]
+fn links_in_the_directory_are_not_followed() {
+    let (_parent, path) = scratch();
+    let outside = tempfile::tempdir().unwrap();
+    fs::write(outside.path().join("a"), "mine").unwrap();
+    let mut subject = Subject::open(&path, 0o644);
+    subject.write(&[("x", "1")]);
+    symlink(outside.path(), path.join("link")).unwrap();
+    subject.write(&[("x", "2")]);
+    subject.expire();
+    subject.write(&[("link/a", "1"), ("link/b", "1")]);
+    assert_eq!(listing(&path), "link/a=1 link/b=1 x=2");
+    assert_eq!(listing(outside.path()), "a=mine");
+}
+
+#[test]
+fn modes_protect_files_and_directories() {
+    let (parent, path) = scratch();
+    let mode = |path: PathBuf| fs::metadata(path).unwrap().mode() & 0o777;
+    fs::create_dir(&path).unwrap();
+    fs::set_permissions(&path, Permissions::from_mode(0o750)).unwrap();
+    for (file, directory) in [(0o644, 0o755), (0o640, 0o750), (0o400, 0o700)] {
+        Subject::open(&path, file).write(&[("a/b", "1")]);
+        assert_eq!(
+            [path.join("a/b"), path.join("a"), path.clone()].map(mode),
+            [file, directory, directory]
+        );
+        assert_eq!(mode(parent.path().join(".config.sync")), 0o750, "that of the empty directory");
+    }
+}
