@@ -111,6 +111,23 @@ mod tests {
     }
 
     #[test]
+    fn reference_lists_every_command_and_subcommand() {
+        let page = include_str!("../../../docs/quoratectl.md");
+        let row = |name: &str| page.lines().find(|line| line.starts_with(&format!("| `{name}` |")));
+        for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+            let name = command.get_name();
+            assert!(command.has_subcommands() || row(name).is_some(), "{name} is missing");
+            for inner in command.get_subcommands().map(Command::get_name) {
+                let is_in_group = row(name).is_some_and(|row| row.contains(&format!("`{inner}`")));
+                assert!(
+                    is_in_group || row(&format!("{name} {inner}")).is_some(),
+                    "{name} {inner} is missing"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn notation_is_simplified() {
         let text = "Usage: get [OPTIONS] [KEY [RANGE_END]]...\n  [KEY [RANGE_END]]...  A key\n  --prefix[=<PREFIX>]  All";
         let expected =
