@@ -7,25 +7,9 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// All commands by topic, in the order in which new users need them.
-pub(crate) const TOPICS: [(&str, &[&str]); 6] = [
-    (
-        "Keys",
-        &[
-            "get",
-            "put",
-            "del",
-            "txn",
-            "watch",
-            "ls",
-            "tree",
-            "edit",
-            "diff",
-            "export",
-            "import",
-            "sync",
-            "compaction",
-        ],
-    ),
+pub(crate) const TOPICS: [(&str, &[&str]); 7] = [
+    ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit", "diff", "compaction"]),
+    ("Files", &["export", "import", "sync"]),
     ("Coordination", &["lock", "locks", "elect", "lease"]),
     ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
     ("Access", &["auth", "user", "role", "cert", "dynamodb"]),

@@ -138,7 +138,7 @@ impl Directory {
             return Ok(());
         };
         match retired.generation {
-            Some(mut spare) if self.spares.len() < SPARES_MAX && retired.path.exists() => {
+            Some(mut spare) if self.spares.len() < SPARES_MAX && spare.is_intact() => {
                 spare.rename("spare")?;
                 self.spares.push(spare);
             }
@@ -159,7 +159,7 @@ impl Directory {
     }
 }
 
-/// Updates a spare. If that fails, for example because another program has put something into it, it is deleted.
+/// Updates a spare. If that fails, it is deleted, and a new generation has to show whether the cause persists.
 fn updated(
     mut spare: Generation,
     files: &Files,

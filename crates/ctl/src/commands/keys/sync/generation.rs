@@ -2,11 +2,12 @@
 //!
 //! Generations share unchanged files as hard links, so a file is never modified, only replaced.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use super::files::{Files, parents};
 use super::link::{fsync, set_directory_mode};
@@ -38,14 +39,22 @@ pub(super) struct Generation {
     is_empty: bool,
     /// Files and directories whose changes may not be on disk yet.
     unflushed: HashSet<PathBuf>,
+    /// The modification time of each directory after the last update, by its relative path.
+    modified: HashMap<PathBuf, SystemTime>,
 }
 
 impl Generation {
     /// Creates an empty generation in `store`, in which all files are stale.
     pub(super) fn create(store: &Path, files: &Files, mode: u32) -> io::Result<Self> {
         let path = store.join(unique_name("spare"));
-        let mut generation =
-            Self { path, stale: files.paths(), mode, is_empty: true, unflushed: HashSet::new() };
+        let mut generation = Self {
+            path,
+            stale: files.paths(),
+            mode,
+            is_empty: true,
+            unflushed: HashSet::new(),
+            modified: HashMap::new(),
+        };
         generation.create_directory(generation.path.clone())?;
         Ok(generation)
     }
@@ -54,6 +63,14 @@ impl Generation {
     pub(super) fn is_at(path: &Path) -> bool {
         path.file_name()
             .is_some_and(|name| name.as_encoded_bytes().starts_with(NAME_START.as_bytes()))
+    }
+
+    /// False if another program has added, removed or renamed files since the last update.
+    pub(super) fn is_intact(&self) -> bool {
+        self.modified.iter().all(|(path, time)| {
+            let found = fs::symlink_metadata(self.path.join(path)).and_then(|it| it.modified());
+            found.is_ok_and(|found| found == *time)
+        })
     }
 
     /// Gives it a name that no generation had before. A reader that resolved the link earlier then gets errors rather
@@ -77,7 +94,9 @@ impl Generation {
             let Some(content) = files.get(path) else { continue };
             for parent in parents(path).filter(|parent| directories.insert(*parent)) {
                 if !self.has_directory(parent) {
-                    self.create_directory(self.path.join(parent))?;
+                    let directory = self.path.join(parent);
+                    self.touch_parent(&directory);
+                    self.create_directory(directory)?;
                 }
             }
             self.add(path, content, origin)?;
@@ -96,7 +115,6 @@ impl Generation {
         let mode = 0o700 | readers | (readers >> 2);
         fs::DirBuilder::new().mode(mode).create(&path).map_err(at(&path))?;
         set_directory_mode(&path, mode)?;
-        self.touch_parent(&path);
         self.unflushed.insert(path);
         Ok(())
     }
@@ -111,12 +129,14 @@ impl Generation {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             result => result.map_err(at(&removed))?,
         }
-        for parent in parents(path).rev().map(|parent| self.path.join(parent)) {
-            if fs::remove_dir(&parent).is_err() {
+        for parent in parents(path).rev() {
+            let directory = self.path.join(parent);
+            if fs::remove_dir(&directory).is_err() {
                 break;
             }
-            self.unflushed.remove(&parent);
-            removed = parent;
+            self.unflushed.remove(&directory);
+            self.modified.remove(Path::new(parent));
+            removed = directory;
         }
         self.touch_parent(&removed);
         Ok(())
@@ -165,6 +185,13 @@ impl Generation {
 
     fn flush(&mut self) -> io::Result<()> {
         let paths = std::mem::take(&mut self.unflushed);
+        for path in &paths {
+            let metadata = fs::symlink_metadata(path).map_err(at(path))?;
+            if metadata.is_dir() {
+                let relative = path.strip_prefix(&self.path).expect("it is in this generation");
+                self.modified.insert(relative.to_owned(), metadata.modified()?);
+            }
+        }
         if paths.len() <= FSYNCS_MAX {
             return paths.iter().try_for_each(|path| fsync(path));
         }

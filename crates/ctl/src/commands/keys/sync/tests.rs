@@ -188,6 +188,21 @@ fn links_in_the_directory_are_not_followed() {
 }
 
 #[test]
+fn generation_that_was_tampered_with_is_not_reused() {
+    let (_parent, path) = scratch();
+    let mut subject = Subject::open(&path, 0o644);
+    subject.write(&[("a/b", "1"), ("x", "1")]);
+    fs::remove_file(path.join("a/b")).unwrap();
+    // The clock of the file system may not have ticked since the update.
+    fs::File::open(path.join("a")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    for value in ["2", "3"] {
+        subject.write(&[("x", value)]);
+        assert_eq!(listing(&path), format!("a/b=1 x={value}"));
+        subject.expire();
+    }
+}
+
+#[test]
 fn modes_protect_files_and_directories() {
     let (parent, path) = scratch();
     let mode = |path: PathBuf| fs::metadata(path).unwrap().mode() & 0o777;
