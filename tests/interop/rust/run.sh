@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs coordination.rs and examples/leader_election.rs with the Rust client etcd-client.
+# Runs coordination.rs and leader_election.rs with the Rust client etcd-client.
 #
 # That crate needs protoc at build time; protoc/ next to this script replaces it.
 set -u
@@ -24,5 +24,5 @@ fi
 cargo build --quiet --locked -p quorate-interop-protoc || exit 1
 PROTOC=$target/debug/protoc cargo build --quiet --locked || exit 1
 "$target/debug/coordination" "$1" || exit 1
-# The example is kept simple and has no TLS support.
+# leader_election.rs has no TLS support.
 [ "${1#https:}" != "$1" ] || exec "$target/debug/leader_election" "$1"
