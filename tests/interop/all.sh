@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the programs and runs every client test against them: plain, with TLS and users, with Redis clients, and with a
-# browser.
+# Builds the programs and runs every client test against them: plain, with TLS and users, with the examples, with clients
+# of the other APIs, and with a browser.
 #
 #   tests/interop/all.sh dev        as built by `cargo test`, or built now if they are missing
 #   tests/interop/all.sh release    as users run them
@@ -23,6 +23,7 @@ start_members "$programs/quorate" "$scratch" 1
 tests/interop/run.sh "$endpoints"
 stop_members
 tests/interop/secure.sh "$programs"
+tests/interop/examples.sh "$programs"
 tests/interop/redis.sh "$programs"
 tests/interop/zookeeper.sh "$programs"
 tests/interop/dynamodb.sh "$programs"
