@@ -62,7 +62,7 @@ async def lead(channel: grpc.aio.Channel, lease: int) -> str:
         except grpc.aio.AioRpcError as error:
             print(f"report {number} may not have been written: {error.details()}", file=sys.stderr)
         await asyncio.sleep(1)
-    return "stopped: the write was refused: no longer the leader"
+    return "stopped: the write was refused"
 
 
 async def main() -> str | None:

@@ -71,7 +71,7 @@ func lead(ctx context.Context, session *concurrency.Session) error {
 		if err != nil {
 			log.Printf("report %d may not have been written: %v", number, err)
 		} else if !response.Succeeded {
-			return errors.New("the write was refused: no longer the leader")
+			return errors.New("the write was refused")
 		} else {
 			fmt.Println("wrote report", number)
 		}

@@ -3,6 +3,7 @@
 check.py QUORATECTL ENDPOINTS LANGUAGE...
 """
 
+import base64
 import contextlib
 import json
 import os
@@ -92,7 +93,8 @@ def ctl(*arguments: str, stdin: str = "", endpoints: str = ENDPOINTS) -> str:
 
 def candidate_tokens() -> list[int]:
     kvs = json.loads(ctl("get", "--prefix", "/elections/reports/", "-w", "json")).get("kvs", [])
-    return sorted(kv["create_revision"] for kv in kvs)
+    # quorate-client briefly writes the key `term`, which is not a candidate.
+    return [kv["create_revision"] for kv in kvs if not base64.b64decode(kv["key"]).endswith(b"/term")]
 
 
 def join_election(language: str, network: Network) -> tuple[Example, int]:
