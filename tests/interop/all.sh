@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the programs and runs every client test against them: plain, with TLS and users, with the examples, with clients
-# of the other APIs, and with a browser.
+# Builds the programs and runs every client test against them: plain, with TLS and users, with the examples, with
+# clients of the other APIs, and with a browser.
 #
 #   tests/interop/all.sh dev        as built by `cargo test`, or built now if they are missing
 #   tests/interop/all.sh release    as users run them

@@ -76,13 +76,16 @@ class Network:
     ) -> None:
         with contextlib.suppress(OSError):
             pending = client.recv(PREFACE_BYTES, socket.MSG_WAITALL)
+            awaits_message = False
             for header, payload in frames(client):
                 pending += header + payload
                 delay = self.delay
                 if header[3] == DATA:
                     self.last_used = member
                 # The deadline of a call starts with its headers, so they have to be delayed with the message.
-                if delay and header[3] == HEADERS:
+                if header[3] in (HEADERS, DATA):
+                    awaits_message = header[3] == HEADERS
+                if delay and awaits_message:
                     continue
                 if delay and delay.text in payload:
                     self.delay = None
