@@ -33,6 +33,8 @@ pub trait Described {
     const TABLE: Option<&'static Message> = None;
 }
 
+impl Described for crate::reflection::ServerReflectionRequest {}
+
 /// The type of a field. etcd's messages use no other types.
 #[derive(Clone, Copy)]
 pub enum Kind {

@@ -1,4 +1,4 @@
-//! The messages of etcd's API and Quorate's own, generated from the `.proto` files in this crate.
+//! The messages of etcd's API and Quorate's own, generated from the `.proto` files in `proto/`.
 //!
 //! The types are in `generated/`, so that a build needs no protobuf compiler. After a change of a `.proto` file,
 //! `QUORATE_BLESS=1 cargo test -p quorate-proto` generates them again; without that the test fails. Every `bytes` field
@@ -13,6 +13,7 @@
 )]
 
 pub mod describe;
+pub mod descriptors;
 
 /// The stored pair and its event.
 pub mod mvccpb {
@@ -37,6 +38,11 @@ pub mod v3lockpb {
 /// Server-side elections.
 pub mod v3electionpb {
     include!("generated/v3electionpb.rs");
+}
+
+/// gRPC's server reflection.
+pub mod reflection {
+    include!("generated/grpc.reflection.v1.rs");
 }
 
 /// Our own messages.

@@ -1,4 +1,4 @@
-//! The generated types are those of the `.proto` files.
+//! The generated types and descriptors are those of the `.proto` files.
 //!
 //! `QUORATE_BLESS=1` generates them again.
 
@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use prost_types::{DescriptorProto, FileDescriptorSet};
+use prost::Message;
+use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
 /// Compiled with protox, so that `protoc` is not needed.
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "etcd/kv.proto",
     "etcd/auth.proto",
     "etcd/rpc.proto",
@@ -18,6 +19,23 @@ const FILES: [&str; 8] = [
     "quorate/command.proto",
     "quorate/operate.proto",
     "quorate/peer.proto",
+    REFLECTION,
+];
+
+const REFLECTION: &str = "grpc/reflection/v1/reflection.proto";
+
+/// The earlier version of [`REFLECTION`]. It differs only in its name, so it is derived from that file.
+const REFLECTION_ALPHA: &str = "grpc/reflection/v1alpha/reflection.proto";
+
+/// The files with the services of the client port. Reflection describes these and their imports.
+const REFLECTED: [&str; 7] = [
+    "etcd/rpc.proto",
+    "etcd/lock.proto",
+    "etcd/election.proto",
+    "quorate/operate.proto",
+    "grpc/health/v1/health.proto",
+    REFLECTION,
+    REFLECTION_ALPHA,
 ];
 
 /// The packages that have tables: those of etcd.
@@ -143,24 +161,88 @@ fn values(name: &str, files: &FileDescriptorSet) -> Vec<(String, i32)> {
     found.value.iter().map(|value| (value.name().to_owned(), value.number())).collect()
 }
 
+/// Writes the descriptors of the [`REFLECTED`] files to `out`, with the table of `quorate_proto::descriptors`.
+fn write_descriptors(sources: &Path, out: &Path) {
+    let derived = tempfile::tempdir().expect("a scratch directory");
+    let alpha = derived.path().join(REFLECTION_ALPHA);
+    fs::create_dir_all(alpha.parent().expect("a directory")).expect("it can be created");
+    let text = fs::read_to_string(sources.join(REFLECTION)).expect("it can be read");
+    fs::write(alpha, text.replace("v1;", "v1alpha;").replace("v1\";", "v1alpha\";"))
+        .expect("it can be written");
+    let files =
+        protox::compile(REFLECTED, [sources, derived.path()]).expect("the files are well formed");
+    let mut table = String::from("// This file is made by tests/fresh.rs.\n&[\n");
+    for mut file in files.file {
+        // Keep only the locations with comments, which tools show. The others would double the size.
+        let source = file.source_code_info.as_mut().expect("protox includes it");
+        source.location.retain(|location| location.leading_comments.is_some());
+        let encoded = format!("{}.binpb", file.package());
+        fs::write(out.join(&encoded), file.encode_to_vec()).expect("it can be written");
+        let symbols: String =
+            symbols(&file).iter().map(|it| format!("        {it:?},\n")).collect();
+        table += &format!(
+            "    File {{ name: {:?}, imports: &{:?}, encoded: include_bytes!({encoded:?}), \
+             symbols: &[\n{symbols}    ] }},\n",
+            file.name(),
+            file.dependency,
+        );
+    }
+    fs::write(out.join("descriptors.rs"), table + "]\n").expect("it can be written");
+}
+
+/// The full names of everything that `file` declares.
+fn symbols(file: &FileDescriptorProto) -> BTreeSet<String> {
+    let mut symbols = BTreeSet::new();
+    for service in &file.service {
+        let name = format!("{}.{}", file.package(), service.name());
+        symbols.extend(service.method.iter().map(|method| format!("{name}.{}", method.name())));
+        symbols.insert(name);
+    }
+    add_types(file.package(), &file.message_type, &file.enum_type, &mut symbols);
+    symbols
+}
+
+/// Adds the full names of the types in `scope`, and of everything in them.
+fn add_types(
+    scope: &str,
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    symbols: &mut BTreeSet<String>,
+) {
+    for declared in enums {
+        // In protobuf, the values of an enum are in the same scope as the enum itself.
+        let names = declared.value.iter().map(|value| value.name()).chain([declared.name()]);
+        symbols.extend(names.map(|name| format!("{scope}.{name}")));
+    }
+    for message in messages {
+        let name = format!("{scope}.{}", message.name());
+        let fields = message.field.iter().map(|field| field.name());
+        let oneofs = message.oneof_decl.iter().map(|oneof| oneof.name());
+        symbols.extend(fields.chain(oneofs).map(|inner| format!("{name}.{inner}")));
+        add_types(&name, &message.nested_type, &message.enum_type, symbols);
+        symbols.insert(name);
+    }
+}
+
 #[test]
 fn generated_types_are_fresh() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let fresh = tempfile::tempdir().expect("a scratch directory");
-    let descriptors =
-        protox::compile(FILES, [root.join("../../proto")]).expect("the files are well formed");
+    let sources = root.join("../../proto");
+    write_descriptors(&sources, fresh.path());
+    let descriptors = protox::compile(FILES, [sources]).expect("the files are well formed");
     fs::write(fresh.path().join("tables.rs"), tables(&descriptors)).expect("it can be written");
     let builder = tonic_prost_build::configure().bytes(".").out_dir(fresh.path());
     builder.compile_fds(descriptors).expect("types can be made");
     let kept = root.join("src/generated");
     for file in fs::read_dir(fresh.path()).expect("it can be listed") {
         let name = file.expect("a listed file").file_name();
-        let made = fs::read_to_string(fresh.path().join(&name)).expect("it was just written");
+        let made = fs::read(fresh.path().join(&name)).expect("it was just written");
         let kept = kept.join(&name);
         if std::env::var_os("QUORATE_BLESS").is_some() {
             fs::write(&kept, &made).expect("the repository can be written");
         }
-        let is_fresh = fs::read_to_string(&kept).is_ok_and(|kept| kept == made);
+        let is_fresh = fs::read(&kept).is_ok_and(|kept| kept == made);
         assert!(is_fresh, "{kept:?} is out of date: QUORATE_BLESS=1 cargo test -p quorate-proto");
     }
 }

@@ -2,6 +2,7 @@
 /// Options for adding a user.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserAddOptions {
+    /// The user can log in only with a client certificate.
     #[prost(bool, tag = "1")]
     pub no_password: bool,
 }
@@ -24,6 +25,7 @@ pub struct Permission {
     pub perm_type: i32,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
+    /// The exclusive end of the range. Empty: only `key`. A single zero byte: all keys from `key` on.
     #[prost(bytes = "bytes", tag = "3")]
     pub range_end: ::prost::bytes::Bytes,
 }

@@ -6,32 +6,44 @@ pub struct ResponseHeader {
     pub cluster_id: u64,
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
+    /// The revision of the store when the request took effect. Each write that changes keys raises it by one.
     #[prost(int64, tag = "3")]
     pub revision: i64,
+    /// The member's Raft term, which grows with every election.
     #[prost(uint64, tag = "4")]
     pub raft_term: u64,
 }
 /// Reads the keys in [key, range_end).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeRequest {
+    /// The key, or the first key of the range. Must not be empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
+    /// The exclusive end of the range. Empty: only `key`. A single zero byte: all keys from `key` on. For all keys with a
+    /// prefix, use the prefix with its last byte increased by one.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
+    /// The maximum number of keys to return; 0 means no limit.
     #[prost(int64, tag = "3")]
     pub limit: i64,
+    /// Reads the keys as they were at this revision; 0 means the current one.
     #[prost(int64, tag = "4")]
     pub revision: i64,
+    /// With NONE, keys are in ascending order of `sort_target`.
     #[prost(enumeration = "range_request::SortOrder", tag = "5")]
     pub sort_order: i32,
     #[prost(enumeration = "range_request::SortTarget", tag = "6")]
     pub sort_target: i32,
+    /// Reads this member's state without asking the others. Works without a leader, but may miss recent writes.
     #[prost(bool, tag = "7")]
     pub serializable: bool,
+    /// Omits the values.
     #[prost(bool, tag = "8")]
     pub keys_only: bool,
+    /// Returns only `count`.
     #[prost(bool, tag = "9")]
     pub count_only: bool,
+    /// This field and the next three are inclusive bounds for the revisions of the returned keys; 0 means no bound.
     #[prost(int64, tag = "10")]
     pub min_mod_revision: i64,
     #[prost(int64, tag = "11")]
@@ -135,24 +147,31 @@ pub struct RangeResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub kvs: ::prost::alloc::vec::Vec<super::mvccpb::KeyValue>,
+    /// Whether `limit` has excluded keys.
     #[prost(bool, tag = "3")]
     pub more: bool,
+    /// The number of keys in the range, regardless of the limit and the bounds for revisions.
     #[prost(int64, tag = "4")]
     pub count: i64,
 }
 /// Writes one key and raises the revision by one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutRequest {
+    /// Must not be empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub value: ::prost::bytes::Bytes,
+    /// The lease with which the key is deleted; 0 means none.
     #[prost(int64, tag = "3")]
     pub lease: i64,
+    /// Returns the previous pair.
     #[prost(bool, tag = "4")]
     pub prev_kv: bool,
+    /// Keeps the current value. The key must exist.
     #[prost(bool, tag = "5")]
     pub ignore_value: bool,
+    /// Keeps the current lease. The key must exist.
     #[prost(bool, tag = "6")]
     pub ignore_lease: bool,
 }
@@ -169,8 +188,10 @@ pub struct PutResponse {
 pub struct DeleteRangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
+    /// As in RangeRequest.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
+    /// Returns the deleted pairs.
     #[prost(bool, tag = "3")]
     pub prev_kv: bool,
 }
@@ -227,14 +248,18 @@ pub mod response_op {
 /// A condition on one key or on every key of a range.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Compare {
+    /// How the key's property must relate to the operand.
     #[prost(enumeration = "compare::CompareResult", tag = "1")]
     pub result: i32,
+    /// The property to compare. For a missing key, the numbers are 0, and every comparison of VALUE is false.
     #[prost(enumeration = "compare::CompareTarget", tag = "2")]
     pub target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     pub key: ::prost::bytes::Bytes,
+    /// As in RangeRequest.
     #[prost(bytes = "bytes", tag = "64")]
     pub range_end: ::prost::bytes::Bytes,
+    /// The operand. Set the field that matches `target`.
     #[prost(oneof = "compare::TargetUnion", tags = "4, 5, 6, 7, 8")]
     pub target_union: ::core::option::Option<compare::TargetUnion>,
 }
@@ -327,6 +352,7 @@ pub mod compare {
             }
         }
     }
+    /// The operand. Set the field that matches `target`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum TargetUnion {
         #[prost(int64, tag = "4")]
@@ -344,8 +370,10 @@ pub mod compare {
 /// Executes `success` if all comparisons hold, otherwise `failure`, in a single revision.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnRequest {
+    /// An empty list holds.
     #[prost(message, repeated, tag = "1")]
     pub compare: ::prost::alloc::vec::Vec<Compare>,
+    /// Executed in order. A list may put a key only once, and must not both put and delete it.
     #[prost(message, repeated, tag = "2")]
     pub success: ::prost::alloc::vec::Vec<RequestOp>,
     #[prost(message, repeated, tag = "3")]
@@ -358,14 +386,17 @@ pub struct TxnResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
+    /// One for each operation of the executed list.
     #[prost(message, repeated, tag = "3")]
     pub responses: ::prost::alloc::vec::Vec<ResponseOp>,
 }
 /// Compacts the history below a revision.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompactionRequest {
+    /// The oldest revision that stays readable.
     #[prost(int64, tag = "1")]
     pub revision: i64,
+    /// Responds only after this member has removed the history from its storage.
     #[prost(bool, tag = "2")]
     pub physical: bool,
 }
@@ -381,6 +412,7 @@ pub struct HashRequest {}
 /// Requests the checksum of the history up to a revision.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashKvRequest {
+    /// 0 means the current revision.
     #[prost(int64, tag = "1")]
     pub revision: i64,
 }
@@ -411,6 +443,7 @@ pub struct SnapshotRequest {}
 pub struct SnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
+    /// The number of bytes of the file that follow this piece.
     #[prost(uint64, tag = "2")]
     pub remaining_bytes: u64,
     #[prost(bytes = "bytes", tag = "3")]
@@ -441,18 +474,25 @@ pub mod watch_request {
 pub struct WatchCreateRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
+    /// As in RangeRequest.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
+    /// The first revision to report; 0 means the next one. To continue a read, use the revision of its header plus one.
     #[prost(int64, tag = "3")]
     pub start_revision: i64,
+    /// Sends a response without events from time to time, whose header has the revision to resume after.
     #[prost(bool, tag = "4")]
     pub progress_notify: bool,
+    /// The types of events to omit.
     #[prost(enumeration = "watch_create_request::FilterType", repeated, tag = "5")]
     pub filters: ::prost::alloc::vec::Vec<i32>,
+    /// Adds the previous pair to each event.
     #[prost(bool, tag = "6")]
     pub prev_kv: bool,
+    /// The watcher's id, which must be unique on this stream; 0 lets the member choose one.
     #[prost(int64, tag = "7")]
     pub watch_id: i64,
+    /// Allows the member to split a large response into several.
     #[prost(bool, tag = "8")]
     pub fragment: bool,
 }
@@ -511,24 +551,31 @@ pub struct WatchResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub watch_id: i64,
+    /// Set in the response to a WatchCreateRequest.
     #[prost(bool, tag = "3")]
     pub created: bool,
+    /// The watcher has ended, and gets no more events.
     #[prost(bool, tag = "4")]
     pub canceled: bool,
+    /// If not 0, the events that the watcher needs were compacted. Read the keys again, and watch from there.
     #[prost(int64, tag = "5")]
     pub compact_revision: i64,
     #[prost(string, tag = "6")]
     pub cancel_reason: ::prost::alloc::string::String,
+    /// More events of the same response follow in the next message.
     #[prost(bool, tag = "7")]
     pub fragment: bool,
+    /// In the order of their revisions. The events of one revision are never split, except into fragments.
     #[prost(message, repeated, tag = "11")]
     pub events: ::prost::alloc::vec::Vec<super::mvccpb::Event>,
 }
 /// Creates a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseGrantRequest {
+    /// The time to live in seconds. It is raised to at least 1.5 election timeouts.
     #[prost(int64, tag = "1")]
     pub ttl: i64,
+    /// 0 lets the member choose an id.
     #[prost(int64, tag = "2")]
     pub id: i64,
 }
@@ -539,8 +586,10 @@ pub struct LeaseGrantResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
+    /// The granted time to live in seconds.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
+    /// Always empty.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
@@ -594,6 +643,7 @@ pub struct LeaseKeepAliveResponse {
 pub struct LeaseTimeToLiveRequest {
     #[prost(int64, tag = "1")]
     pub id: i64,
+    /// Also returns the keys that are attached to the lease.
     #[prost(bool, tag = "2")]
     pub keys: bool,
 }
@@ -604,8 +654,10 @@ pub struct LeaseTimeToLiveResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
+    /// The remaining seconds.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
+    /// The seconds that a renewal restores.
     #[prost(int64, tag = "4")]
     pub granted_ttl: i64,
     #[prost(bytes = "bytes", repeated, tag = "5")]
@@ -631,12 +683,16 @@ pub struct LeaseLeasesResponse {
 pub struct Member {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// Empty until the member has started.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
+    /// Where the other members connect.
     #[prost(string, repeated, tag = "3")]
     pub peer_ur_ls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Where clients connect. Empty until the member has started.
     #[prost(string, repeated, tag = "4")]
     pub client_ur_ls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A learner receives the log, but does not vote.
     #[prost(bool, tag = "5")]
     pub is_learner: bool,
 }
@@ -651,8 +707,10 @@ pub struct MemberAddRequest {
 pub struct MemberAddResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
+    /// The new member.
     #[prost(message, optional, tag = "2")]
     pub member: ::core::option::Option<Member>,
+    /// All members after the change.
     #[prost(message, repeated, tag = "3")]
     pub members: ::prost::alloc::vec::Vec<Member>,
 }
@@ -684,6 +742,7 @@ pub struct MemberUpdateResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberListRequest {
+    /// Waits until this member knows all completed changes.
     #[prost(bool, tag = "1")]
     pub linearizable: bool,
 }
@@ -795,6 +854,7 @@ pub struct AlarmResponse {
 pub struct DowngradeRequest {
     #[prost(enumeration = "downgrade_request::DowngradeAction", tag = "1")]
     pub action: i32,
+    /// A release of etcd, such as 3.6.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
 }
@@ -859,10 +919,13 @@ pub struct StatusRequest {}
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
+    /// The release of etcd whose API the member serves.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
+    /// The size of the storage in bytes.
     #[prost(int64, tag = "3")]
     pub db_size: i64,
+    /// The id of the leader; 0 if the member knows none.
     #[prost(uint64, tag = "4")]
     pub leader: u64,
     #[prost(uint64, tag = "5")]
@@ -871,14 +934,17 @@ pub struct StatusResponse {
     pub raft_term: u64,
     #[prost(uint64, tag = "7")]
     pub raft_applied_index: u64,
+    /// Active alarms and other problems, as text.
     #[prost(string, repeated, tag = "8")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The part of `dbSize` that holds data.
     #[prost(int64, tag = "9")]
     pub db_size_in_use: i64,
     #[prost(bool, tag = "10")]
     pub is_learner: bool,
     #[prost(string, tag = "11")]
     pub storage_version: ::prost::alloc::string::String,
+    /// The size in bytes beyond which writes are refused.
     #[prost(int64, tag = "12")]
     pub db_size_quota: i64,
     #[prost(message, optional, tag = "13")]
@@ -913,6 +979,7 @@ pub struct AuthUserAddRequest {
     pub password: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub options: ::core::option::Option<super::authpb::UserAddOptions>,
+    /// A bcrypt hash in base64, which is used if `password` is empty.
     #[prost(string, tag = "4")]
     pub hashed_password: ::prost::alloc::string::String,
 }
@@ -932,6 +999,7 @@ pub struct AuthUserChangePasswordRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
+    /// As in AuthUserAddRequest.
     #[prost(string, tag = "3")]
     pub hashed_password: ::prost::alloc::string::String,
 }
@@ -970,6 +1038,7 @@ pub struct AuthRoleDeleteRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthRoleGrantPermissionRequest {
+    /// The role.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -1000,6 +1069,7 @@ pub struct AuthStatusResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(bool, tag = "2")]
     pub enabled: bool,
+    /// Grows with every change of users or roles.
     #[prost(uint64, tag = "3")]
     pub auth_revision: u64,
 }
@@ -1007,6 +1077,7 @@ pub struct AuthStatusResponse {
 pub struct AuthenticateResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
+    /// Valid on every member. Authenticate again when a call fails with UNAUTHENTICATED.
     #[prost(string, tag = "2")]
     pub token: ::prost::alloc::string::String,
 }
@@ -1089,11 +1160,14 @@ pub struct RangeStreamResponse {
     #[prost(message, optional, tag = "1")]
     pub range_response: ::core::option::Option<RangeResponse>,
 }
+/// Why the cluster refuses writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AlarmType {
     None = 0,
+    /// The quota is used up.
     Nospace = 1,
+    /// The data of a member differs from that of the others.
     Corrupt = 2,
 }
 impl AlarmType {
@@ -1199,6 +1273,7 @@ pub mod kv_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Reads one key or a range of keys. Linearizable unless `serializable` is set.
         pub async fn range(
             &mut self,
             request: impl tonic::IntoRequest<super::RangeRequest>,
@@ -1217,6 +1292,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Range"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like Range, but splits a long response into several messages of the same revision.
         pub async fn range_stream(
             &mut self,
             request: impl tonic::IntoRequest<super::RangeRequest>,
@@ -1241,6 +1317,7 @@ pub mod kv_client {
                 .insert(GrpcMethod::new("etcdserverpb.KV", "RangeStream"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Creates or replaces one key.
         pub async fn put(
             &mut self,
             request: impl tonic::IntoRequest<super::PutRequest>,
@@ -1259,6 +1336,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Put"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes one key or a range of keys.
         pub async fn delete_range(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRangeRequest>,
@@ -1283,6 +1361,7 @@ pub mod kv_client {
                 .insert(GrpcMethod::new("etcdserverpb.KV", "DeleteRange"));
             self.inner.unary(req, path, codec).await
         }
+        /// Compares keys, and then executes one of two lists of operations, all atomically.
         pub async fn txn(
             &mut self,
             request: impl tonic::IntoRequest<super::TxnRequest>,
@@ -1301,6 +1380,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.KV", "Txn"));
             self.inner.unary(req, path, codec).await
         }
+        /// Discards the history below a revision. Reads and watches of older revisions fail afterwards.
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactionRequest>,
@@ -1337,6 +1417,7 @@ pub mod kv_server {
     /// Generated trait containing gRPC methods that should be implemented for use with KvServer.
     #[async_trait]
     pub trait Kv: std::marker::Send + std::marker::Sync + 'static {
+        /// Reads one key or a range of keys. Linearizable unless `serializable` is set.
         async fn range(
             &self,
             request: tonic::Request<super::RangeRequest>,
@@ -1347,6 +1428,7 @@ pub mod kv_server {
             >
             + std::marker::Send
             + 'static;
+        /// Like Range, but splits a long response into several messages of the same revision.
         async fn range_stream(
             &self,
             request: tonic::Request<super::RangeRequest>,
@@ -1354,10 +1436,12 @@ pub mod kv_server {
             tonic::Response<Self::RangeStreamStream>,
             tonic::Status,
         >;
+        /// Creates or replaces one key.
         async fn put(
             &self,
             request: tonic::Request<super::PutRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status>;
+        /// Deletes one key or a range of keys.
         async fn delete_range(
             &self,
             request: tonic::Request<super::DeleteRangeRequest>,
@@ -1365,10 +1449,12 @@ pub mod kv_server {
             tonic::Response<super::DeleteRangeResponse>,
             tonic::Status,
         >;
+        /// Compares keys, and then executes one of two lists of operations, all atomically.
         async fn txn(
             &self,
             request: tonic::Request<super::TxnRequest>,
         ) -> std::result::Result<tonic::Response<super::TxnResponse>, tonic::Status>;
+        /// Discards the history below a revision. Reads and watches of older revisions fail afterwards.
         async fn compact(
             &self,
             request: tonic::Request<super::CompactionRequest>,
@@ -1836,6 +1922,7 @@ pub mod watch_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Creates and cancels watchers, and delivers the events of each in the order of their revisions.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::WatchRequest>,
@@ -1878,6 +1965,7 @@ pub mod watch_server {
             >
             + std::marker::Send
             + 'static;
+        /// Creates and cancels watchers, and delivers the events of each in the order of their revisions.
         async fn watch(
             &self,
             request: tonic::Request<tonic::Streaming<super::WatchRequest>>,
@@ -2127,6 +2215,7 @@ pub mod lease_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Creates a lease. Keys that are attached to it are deleted when it expires.
         pub async fn lease_grant(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaseGrantRequest>,
@@ -2151,6 +2240,7 @@ pub mod lease_client {
                 .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseGrant"));
             self.inner.unary(req, path, codec).await
         }
+        /// Ends a lease, and deletes its keys in one revision.
         pub async fn lease_revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaseRevokeRequest>,
@@ -2175,6 +2265,7 @@ pub mod lease_client {
                 .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseRevoke"));
             self.inner.unary(req, path, codec).await
         }
+        /// Renews leases: each request restores the full TTL of one lease and gets one response.
         pub async fn lease_keep_alive(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -2201,6 +2292,7 @@ pub mod lease_client {
                 .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseKeepAlive"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Returns the remaining time of a lease and, on request, its keys.
         pub async fn lease_time_to_live(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaseTimeToLiveRequest>,
@@ -2225,6 +2317,7 @@ pub mod lease_client {
                 .insert(GrpcMethod::new("etcdserverpb.Lease", "LeaseTimeToLive"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the ids of all leases.
         pub async fn lease_leases(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaseLeasesRequest>,
@@ -2264,6 +2357,7 @@ pub mod lease_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LeaseServer.
     #[async_trait]
     pub trait Lease: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a lease. Keys that are attached to it are deleted when it expires.
         async fn lease_grant(
             &self,
             request: tonic::Request<super::LeaseGrantRequest>,
@@ -2271,6 +2365,7 @@ pub mod lease_server {
             tonic::Response<super::LeaseGrantResponse>,
             tonic::Status,
         >;
+        /// Ends a lease, and deletes its keys in one revision.
         async fn lease_revoke(
             &self,
             request: tonic::Request<super::LeaseRevokeRequest>,
@@ -2284,6 +2379,7 @@ pub mod lease_server {
             >
             + std::marker::Send
             + 'static;
+        /// Renews leases: each request restores the full TTL of one lease and gets one response.
         async fn lease_keep_alive(
             &self,
             request: tonic::Request<tonic::Streaming<super::LeaseKeepAliveRequest>>,
@@ -2291,6 +2387,7 @@ pub mod lease_server {
             tonic::Response<Self::LeaseKeepAliveStream>,
             tonic::Status,
         >;
+        /// Returns the remaining time of a lease and, on request, its keys.
         async fn lease_time_to_live(
             &self,
             request: tonic::Request<super::LeaseTimeToLiveRequest>,
@@ -2298,6 +2395,7 @@ pub mod lease_server {
             tonic::Response<super::LeaseTimeToLiveResponse>,
             tonic::Status,
         >;
+        /// Lists the ids of all leases.
         async fn lease_leases(
             &self,
             request: tonic::Request<super::LeaseLeasesRequest>,
@@ -2726,6 +2824,7 @@ pub mod cluster_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Adds a member, which has to be started afterwards. A voter votes once it has caught up.
         pub async fn member_add(
             &mut self,
             request: impl tonic::IntoRequest<super::MemberAddRequest>,
@@ -2750,6 +2849,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("etcdserverpb.Cluster", "MemberAdd"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes a member permanently. Its process exits.
         pub async fn member_remove(
             &mut self,
             request: impl tonic::IntoRequest<super::MemberRemoveRequest>,
@@ -2774,6 +2874,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("etcdserverpb.Cluster", "MemberRemove"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes the peer URLs of a member.
         pub async fn member_update(
             &mut self,
             request: impl tonic::IntoRequest<super::MemberUpdateRequest>,
@@ -2798,6 +2899,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("etcdserverpb.Cluster", "MemberUpdate"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists all members with their URLs.
         pub async fn member_list(
             &mut self,
             request: impl tonic::IntoRequest<super::MemberListRequest>,
@@ -2822,6 +2924,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("etcdserverpb.Cluster", "MemberList"));
             self.inner.unary(req, path, codec).await
         }
+        /// Turns a learner that has caught up into a voter.
         pub async fn member_promote(
             &mut self,
             request: impl tonic::IntoRequest<super::MemberPromoteRequest>,
@@ -2861,6 +2964,7 @@ pub mod cluster_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
     #[async_trait]
     pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
+        /// Adds a member, which has to be started afterwards. A voter votes once it has caught up.
         async fn member_add(
             &self,
             request: tonic::Request<super::MemberAddRequest>,
@@ -2868,6 +2972,7 @@ pub mod cluster_server {
             tonic::Response<super::MemberAddResponse>,
             tonic::Status,
         >;
+        /// Removes a member permanently. Its process exits.
         async fn member_remove(
             &self,
             request: tonic::Request<super::MemberRemoveRequest>,
@@ -2875,6 +2980,7 @@ pub mod cluster_server {
             tonic::Response<super::MemberRemoveResponse>,
             tonic::Status,
         >;
+        /// Changes the peer URLs of a member.
         async fn member_update(
             &self,
             request: tonic::Request<super::MemberUpdateRequest>,
@@ -2882,6 +2988,7 @@ pub mod cluster_server {
             tonic::Response<super::MemberUpdateResponse>,
             tonic::Status,
         >;
+        /// Lists all members with their URLs.
         async fn member_list(
             &self,
             request: tonic::Request<super::MemberListRequest>,
@@ -2889,6 +2996,7 @@ pub mod cluster_server {
             tonic::Response<super::MemberListResponse>,
             tonic::Status,
         >;
+        /// Turns a learner that has caught up into a voter.
         async fn member_promote(
             &self,
             request: tonic::Request<super::MemberPromoteRequest>,
@@ -3318,6 +3426,7 @@ pub mod maintenance_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Lists, activates or deactivates the alarms of the cluster.
         pub async fn alarm(
             &mut self,
             request: impl tonic::IntoRequest<super::AlarmRequest>,
@@ -3339,6 +3448,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Alarm"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns this member's version, size and position in the log. Works without a leader.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
@@ -3360,6 +3470,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Status"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns this member's unused space to the file system now instead of later.
         pub async fn defragment(
             &mut self,
             request: impl tonic::IntoRequest<super::DefragmentRequest>,
@@ -3384,6 +3495,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Defragment"));
             self.inner.unary(req, path, codec).await
         }
+        /// Computes a checksum of this member's keys and their history.
         pub async fn hash(
             &mut self,
             request: impl tonic::IntoRequest<super::HashRequest>,
@@ -3405,6 +3517,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Hash"));
             self.inner.unary(req, path, codec).await
         }
+        /// Computes a checksum of the history up to a revision, which is the same on all members.
         pub async fn hash_kv(
             &mut self,
             request: impl tonic::IntoRequest<super::HashKvRequest>,
@@ -3426,6 +3539,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "HashKV"));
             self.inner.unary(req, path, codec).await
         }
+        /// Streams a backup in etcd's file format, followed by its SHA-256.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotRequest>,
@@ -3450,6 +3564,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "Snapshot"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Transfers leadership to another voter. Only the leader accepts it.
         pub async fn move_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveLeaderRequest>,
@@ -3474,6 +3589,7 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("etcdserverpb.Maintenance", "MoveLeader"));
             self.inner.unary(req, path, codec).await
         }
+        /// Holds the cluster's feature level, so that an upgrade can be reverted, or releases it again.
         pub async fn downgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::DowngradeRequest>,
@@ -3513,14 +3629,17 @@ pub mod maintenance_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MaintenanceServer.
     #[async_trait]
     pub trait Maintenance: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists, activates or deactivates the alarms of the cluster.
         async fn alarm(
             &self,
             request: tonic::Request<super::AlarmRequest>,
         ) -> std::result::Result<tonic::Response<super::AlarmResponse>, tonic::Status>;
+        /// Returns this member's version, size and position in the log. Works without a leader.
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>;
+        /// Returns this member's unused space to the file system now instead of later.
         async fn defragment(
             &self,
             request: tonic::Request<super::DefragmentRequest>,
@@ -3528,10 +3647,12 @@ pub mod maintenance_server {
             tonic::Response<super::DefragmentResponse>,
             tonic::Status,
         >;
+        /// Computes a checksum of this member's keys and their history.
         async fn hash(
             &self,
             request: tonic::Request<super::HashRequest>,
         ) -> std::result::Result<tonic::Response<super::HashResponse>, tonic::Status>;
+        /// Computes a checksum of the history up to a revision, which is the same on all members.
         async fn hash_kv(
             &self,
             request: tonic::Request<super::HashKvRequest>,
@@ -3542,10 +3663,12 @@ pub mod maintenance_server {
             >
             + std::marker::Send
             + 'static;
+        /// Streams a backup in etcd's file format, followed by its SHA-256.
         async fn snapshot(
             &self,
             request: tonic::Request<super::SnapshotRequest>,
         ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
+        /// Transfers leadership to another voter. Only the leader accepts it.
         async fn move_leader(
             &self,
             request: tonic::Request<super::MoveLeaderRequest>,
@@ -3553,6 +3676,7 @@ pub mod maintenance_server {
             tonic::Response<super::MoveLeaderResponse>,
             tonic::Status,
         >;
+        /// Holds the cluster's feature level, so that an upgrade can be reverted, or releases it again.
         async fn downgrade(
             &self,
             request: tonic::Request<super::DowngradeRequest>,
@@ -4116,6 +4240,7 @@ pub mod auth_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Requires a login from now on. The user `root` must exist and have the role `root`.
         pub async fn auth_enable(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthEnableRequest>,
@@ -4140,6 +4265,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "AuthEnable"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets every client do everything, and invalidates all tokens.
         pub async fn auth_disable(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthDisableRequest>,
@@ -4164,6 +4290,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "AuthDisable"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns whether authentication is enabled.
         pub async fn auth_status(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthStatusRequest>,
@@ -4188,6 +4315,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "AuthStatus"));
             self.inner.unary(req, path, codec).await
         }
+        /// Exchanges a name and a password for a token, which later calls send as the metadata `token`.
         pub async fn authenticate(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthenticateRequest>,
@@ -4212,6 +4340,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "Authenticate"));
             self.inner.unary(req, path, codec).await
         }
+        /// Creates a user without roles.
         pub async fn user_add(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserAddRequest>,
@@ -4235,6 +4364,7 @@ pub mod auth_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.Auth", "UserAdd"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the roles of a user.
         pub async fn user_get(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserGetRequest>,
@@ -4258,6 +4388,7 @@ pub mod auth_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.Auth", "UserGet"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the names of all users.
         pub async fn user_list(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserListRequest>,
@@ -4282,6 +4413,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "UserList"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a user.
         pub async fn user_delete(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserDeleteRequest>,
@@ -4306,6 +4438,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "UserDelete"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sets a user's password, which invalidates its tokens.
         pub async fn user_change_password(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserChangePasswordRequest>,
@@ -4330,6 +4463,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "UserChangePassword"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives a role to a user.
         pub async fn user_grant_role(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserGrantRoleRequest>,
@@ -4354,6 +4488,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "UserGrantRole"));
             self.inner.unary(req, path, codec).await
         }
+        /// Takes a role from a user.
         pub async fn user_revoke_role(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthUserRevokeRoleRequest>,
@@ -4378,6 +4513,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "UserRevokeRole"));
             self.inner.unary(req, path, codec).await
         }
+        /// Creates a role without permissions.
         pub async fn role_add(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleAddRequest>,
@@ -4401,6 +4537,7 @@ pub mod auth_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.Auth", "RoleAdd"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the permissions of a role.
         pub async fn role_get(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleGetRequest>,
@@ -4424,6 +4561,7 @@ pub mod auth_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdserverpb.Auth", "RoleGet"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the names of all roles.
         pub async fn role_list(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleListRequest>,
@@ -4448,6 +4586,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "RoleList"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a role, and takes it from all users.
         pub async fn role_delete(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleDeleteRequest>,
@@ -4472,6 +4611,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "RoleDelete"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets a role read or write a range of keys. Replaces its permission for the same range.
         pub async fn role_grant_permission(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleGrantPermissionRequest>,
@@ -4496,6 +4636,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "RoleGrantPermission"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes a role's permission for exactly this range.
         pub async fn role_revoke_permission(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthRoleRevokePermissionRequest>,
@@ -4535,6 +4676,7 @@ pub mod auth_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AuthServer.
     #[async_trait]
     pub trait Auth: std::marker::Send + std::marker::Sync + 'static {
+        /// Requires a login from now on. The user `root` must exist and have the role `root`.
         async fn auth_enable(
             &self,
             request: tonic::Request<super::AuthEnableRequest>,
@@ -4542,6 +4684,7 @@ pub mod auth_server {
             tonic::Response<super::AuthEnableResponse>,
             tonic::Status,
         >;
+        /// Lets every client do everything, and invalidates all tokens.
         async fn auth_disable(
             &self,
             request: tonic::Request<super::AuthDisableRequest>,
@@ -4549,6 +4692,7 @@ pub mod auth_server {
             tonic::Response<super::AuthDisableResponse>,
             tonic::Status,
         >;
+        /// Returns whether authentication is enabled.
         async fn auth_status(
             &self,
             request: tonic::Request<super::AuthStatusRequest>,
@@ -4556,6 +4700,7 @@ pub mod auth_server {
             tonic::Response<super::AuthStatusResponse>,
             tonic::Status,
         >;
+        /// Exchanges a name and a password for a token, which later calls send as the metadata `token`.
         async fn authenticate(
             &self,
             request: tonic::Request<super::AuthenticateRequest>,
@@ -4563,6 +4708,7 @@ pub mod auth_server {
             tonic::Response<super::AuthenticateResponse>,
             tonic::Status,
         >;
+        /// Creates a user without roles.
         async fn user_add(
             &self,
             request: tonic::Request<super::AuthUserAddRequest>,
@@ -4570,6 +4716,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserAddResponse>,
             tonic::Status,
         >;
+        /// Returns the roles of a user.
         async fn user_get(
             &self,
             request: tonic::Request<super::AuthUserGetRequest>,
@@ -4577,6 +4724,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserGetResponse>,
             tonic::Status,
         >;
+        /// Lists the names of all users.
         async fn user_list(
             &self,
             request: tonic::Request<super::AuthUserListRequest>,
@@ -4584,6 +4732,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserListResponse>,
             tonic::Status,
         >;
+        /// Deletes a user.
         async fn user_delete(
             &self,
             request: tonic::Request<super::AuthUserDeleteRequest>,
@@ -4591,6 +4740,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserDeleteResponse>,
             tonic::Status,
         >;
+        /// Sets a user's password, which invalidates its tokens.
         async fn user_change_password(
             &self,
             request: tonic::Request<super::AuthUserChangePasswordRequest>,
@@ -4598,6 +4748,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserChangePasswordResponse>,
             tonic::Status,
         >;
+        /// Gives a role to a user.
         async fn user_grant_role(
             &self,
             request: tonic::Request<super::AuthUserGrantRoleRequest>,
@@ -4605,6 +4756,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserGrantRoleResponse>,
             tonic::Status,
         >;
+        /// Takes a role from a user.
         async fn user_revoke_role(
             &self,
             request: tonic::Request<super::AuthUserRevokeRoleRequest>,
@@ -4612,6 +4764,7 @@ pub mod auth_server {
             tonic::Response<super::AuthUserRevokeRoleResponse>,
             tonic::Status,
         >;
+        /// Creates a role without permissions.
         async fn role_add(
             &self,
             request: tonic::Request<super::AuthRoleAddRequest>,
@@ -4619,6 +4772,7 @@ pub mod auth_server {
             tonic::Response<super::AuthRoleAddResponse>,
             tonic::Status,
         >;
+        /// Returns the permissions of a role.
         async fn role_get(
             &self,
             request: tonic::Request<super::AuthRoleGetRequest>,
@@ -4626,6 +4780,7 @@ pub mod auth_server {
             tonic::Response<super::AuthRoleGetResponse>,
             tonic::Status,
         >;
+        /// Lists the names of all roles.
         async fn role_list(
             &self,
             request: tonic::Request<super::AuthRoleListRequest>,
@@ -4633,6 +4788,7 @@ pub mod auth_server {
             tonic::Response<super::AuthRoleListResponse>,
             tonic::Status,
         >;
+        /// Deletes a role, and takes it from all users.
         async fn role_delete(
             &self,
             request: tonic::Request<super::AuthRoleDeleteRequest>,
@@ -4640,6 +4796,7 @@ pub mod auth_server {
             tonic::Response<super::AuthRoleDeleteResponse>,
             tonic::Status,
         >;
+        /// Lets a role read or write a range of keys. Replaces its permission for the same range.
         async fn role_grant_permission(
             &self,
             request: tonic::Request<super::AuthRoleGrantPermissionRequest>,
@@ -4647,6 +4804,7 @@ pub mod auth_server {
             tonic::Response<super::AuthRoleGrantPermissionResponse>,
             tonic::Status,
         >;
+        /// Removes a role's permission for exactly this range.
         async fn role_revoke_permission(
             &self,
             request: tonic::Request<super::AuthRoleRevokePermissionRequest>,

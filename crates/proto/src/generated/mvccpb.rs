@@ -4,14 +4,18 @@
 pub struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
+    /// The revision that created the key. It changes only if the key is deleted and created again.
     #[prost(int64, tag = "2")]
     pub create_revision: i64,
+    /// The revision of the last put.
     #[prost(int64, tag = "3")]
     pub mod_revision: i64,
+    /// The number of puts since the key was created, starting at 1.
     #[prost(int64, tag = "4")]
     pub version: i64,
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
+    /// The lease with which the key is deleted; 0 means none.
     #[prost(int64, tag = "6")]
     pub lease: i64,
 }
@@ -20,8 +24,10 @@ pub struct KeyValue {
 pub struct Event {
     #[prost(enumeration = "event::EventType", tag = "1")]
     pub r#type: i32,
+    /// The pair after the change. For DELETE, it has only `key` and `mod_revision`.
     #[prost(message, optional, tag = "2")]
     pub kv: ::core::option::Option<KeyValue>,
+    /// The pair before the change, if the watcher has requested it.
     #[prost(message, optional, tag = "3")]
     pub prev_kv: ::core::option::Option<KeyValue>,
 }
