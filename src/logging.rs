@@ -15,7 +15,8 @@
 //! | `journal` | output to the systemd journal |
 //! | `date` | calendar dates |
 //!
-//! Fields are escaped but not redacted, so code must never log tokens or the values of keys.
+//! Fields are escaped but not redacted, so code must never log tokens or the values of keys. The field `json_fields`
+//! is inserted as it is: its text is `,"key":value` for fields that [`tracing`] cannot express, such as arrays.
 
 mod date;
 mod journal;
@@ -90,12 +91,20 @@ pub struct LogSettings {
     pub outputs: Vec<LogOutput>,
     /// How the log file is rotated, if it is.
     pub rotation: Option<Rotation>,
+    /// `--quorate-audit-log`: the file to which the member appends a line for each write.
+    pub audit_file: Option<PathBuf>,
 }
 
 impl Default for LogSettings {
     fn default() -> Self {
         let outputs = vec![LogOutput::Stderr];
-        Self { level: LogLevel::Info, format: LogFormat::Json, outputs, rotation: None }
+        Self {
+            level: LogLevel::Info,
+            format: LogFormat::Json,
+            outputs,
+            rotation: None,
+            audit_file: None,
+        }
     }
 }
 
@@ -186,7 +195,7 @@ where
         let mut fields = Fields::default();
         event.record(&mut fields);
         let level = level_word(*event.metadata().level());
-        let ts = Timestamp(since_epoch());
+        let ts = timestamp();
         let caller = Caller(event.metadata());
         match self.format {
             LogFormat::Json => {
@@ -219,6 +228,11 @@ fn since_epoch() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
+/// The current time, in the format of log lines.
+pub fn timestamp() -> impl fmt::Display {
+    Timestamp(since_epoch())
+}
+
 /// The keys that every line has.
 const OWN_KEYS: [&str; 4] = ["level", "ts", "caller", "msg"];
 
@@ -247,6 +261,8 @@ impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "message" {
             self.message.push_str(value);
+        } else if field.name() == "json_fields" {
+            self.rest.push_str(value);
         } else {
             self.push(field, &Json(value));
         }

@@ -4,6 +4,7 @@
 //! exported. Each metric is declared with its name, type and help text: as a [`Family`], or in the registry of the
 //! `prometheus` crate.
 
+mod audit;
 mod calls;
 mod certificates;
 mod client;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use prometheus::core::Collector;
 use prometheus::{Encoder, Histogram, HistogramOpts, Registry, TextEncoder};
 
+pub use self::audit::AuditCounts;
 use self::calls::Calls;
 pub use self::calls::MethodNumber;
 use self::certificates::Certificates;
@@ -82,6 +84,8 @@ pub struct Metrics {
     peers: PeerFamilies,
     /// TLS certificates.
     pub certificates: Certificates,
+    /// The audit log.
+    pub audit: Arc<AuditCounts>,
     /// The memory of all clients.
     pub client_memory: Arc<ClientMemory>,
     /// Connections of Redis clients.
@@ -174,6 +178,7 @@ impl Metrics {
             peers,
             registry,
             certificates: Certificates::default(),
+            audit: Arc::default(),
             client_memory: Arc::default(),
             redis: Arc::default(),
             zookeeper: Arc::default(),
@@ -264,6 +269,7 @@ impl Metrics {
         self.render_counters(&mut text);
         self.render_own(&mut text);
         self.certificates.render(&mut text);
+        self.audit.render(&mut text);
         self.client_memory.render(&mut text);
         self.redis.render(gauges.redis, &mut text);
         self.zookeeper.render(gauges.zookeeper, &mut text);

@@ -37,7 +37,9 @@ pub(super) fn log_settings(values: &Values) -> Result<LogSettings, ConfigError> 
         .bool("enable-log-rotation")
         .then(|| rotation(&values.text("log-rotation-config-json"), &outputs));
     let rotation = rotation.transpose()?;
-    Ok(LogSettings { level: values.level("log-level"), format, outputs, rotation })
+    let audit_file = values.text("quorate-audit-log");
+    let audit_file = (!audit_file.is_empty()).then(|| audit_file.into());
+    Ok(LogSettings { level: values.level("log-level"), format, outputs, rotation, audit_file })
 }
 
 /// Parses `--log-rotation-config-json`. Exactly one of `outputs` must be a file.

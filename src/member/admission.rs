@@ -6,9 +6,10 @@
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures_util::future::Either;
+use futures_util::future::{Either, FutureExt};
 use tokio::sync::oneshot;
 
+use super::audit::AuditedWrite;
 use super::{Client, Error, Member, models};
 use crate::clock;
 use crate::memory::MemoryReservation;
@@ -42,6 +43,7 @@ impl Member {
         client: &'m Client,
         command: Body,
     ) -> impl Future<Output = Result<Admitted, Error>> + use<'m> {
+        let audited = self.audit(client, &command);
         let may_exceed_quota = self.quota.is_exceeded.load(Relaxed)
             && models::counts_for_quota(Api::of_body(&command))
             && properties(&command).adds_data;
@@ -50,9 +52,10 @@ impl Member {
             && !may_take_long
             && let Some(space) = self.try_space(&command)
         {
-            return Either::Left(ready(self.admit_with_space(client, command, space)));
+            let admitted = self.admit_with_space(client, command, space);
+            return Either::Left(ready(record(audited, admitted)));
         }
-        Either::Right(Box::pin(async move {
+        let admitted = async move {
             if may_exceed_quota {
                 self.check_quota().await?;
             }
@@ -64,7 +67,8 @@ impl Member {
                 Space::of(&command, Some(&*state))
             };
             self.admit_with_space(client, command, space.expect("the state is known"))
-        }))
+        };
+        Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
     }
 
     /// The space that `command` needs; `None` if that depends on the state, which is locked.
@@ -123,5 +127,20 @@ impl Member {
         }
         let memory = self.memory.reserve(space.memory_bytes, space.stored_bytes);
         Ok(Reservation { _disk: disk, _memory: Some(Box::new(memory.ok_or(Error::NoMemory)?)) })
+    }
+}
+
+/// Records the refusal or the later outcome of a command, if it is `audited`.
+fn record(
+    audited: Option<Box<AuditedWrite>>,
+    admitted: Result<Admitted, Error>,
+) -> Result<Admitted, Error> {
+    let Some(audited) = audited else { return admitted };
+    match admitted {
+        Ok(admitted) => Ok(Admitted { outcome: audited.follow(admitted.outcome), ..admitted }),
+        Err(error) => {
+            audited.refused(&error);
+            Err(error)
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use super::Worker;
+use super::audit::Note;
 use crate::pb::quorate::command::Command;
 use crate::pb::quorate::command::command::Body;
 use crate::state::{Caller, Credential};
@@ -13,9 +14,9 @@ use crate::state::{Caller, Credential};
 pub struct Client {
     worker: Arc<Worker>,
     caller: Caller,
-    /// The [network](client_network) of the client, if its API provides it. Password checks are scheduled round-robin
-    /// by network.
-    network: Option<IpAddr>,
+    /// The address of the client, if its API provides it.
+    address: Option<IpAddr>,
+    note: Option<Arc<Note>>,
 }
 
 /// The part of an address that identifies a client for per-client limits. An IPv6 host usually has a whole /64 network.
@@ -29,27 +30,40 @@ pub fn client_network(address: IpAddr) -> IpAddr {
 impl Client {
     /// An unauthenticated client on the thread of `worker`.
     pub fn new(worker: Arc<Worker>) -> Client {
-        Client { worker, caller: Caller::Anonymous, network: None }
+        Client { worker, caller: Caller::Anonymous, address: None, note: None }
     }
 
     /// The member itself, for commands of its background tasks.
     pub(super) fn internal(worker: &Arc<Worker>) -> Client {
-        Client { worker: Arc::clone(worker), caller: Caller::Member, network: None }
+        Client { worker: Arc::clone(worker), caller: Caller::Member, address: None, note: None }
     }
 
     /// The same client, authenticated as `caller`.
     pub fn with_caller(&self, caller: Caller) -> Client {
-        Client { worker: Arc::clone(&self.worker), caller, network: self.network }
+        Client { worker: Arc::clone(&self.worker), caller, address: self.address, note: None }
     }
 
     /// The same client, at `address`.
     pub fn with_address(&self, address: Option<IpAddr>) -> Client {
-        Client { network: address.map(client_network), ..self.clone() }
+        Client { address: address.map(|address| address.to_canonical()), ..self.clone() }
     }
 
-    /// The [network](client_network) of the client, if it is known.
+    /// The same client, for a request that `note` describes.
+    pub(super) fn with_note(&self, note: Note) -> Client {
+        Client { note: Some(Arc::new(note)), ..self.clone() }
+    }
+
+    pub(super) fn note(&self) -> Option<&Note> {
+        self.note.as_deref()
+    }
+
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.address
+    }
+
+    /// The [network](client_network) of the client, if it is known. Password checks take turns by network.
     pub(super) fn network(&self) -> Option<IpAddr> {
-        self.network
+        self.address.map(client_network)
     }
 
     /// The worker thread that receives the response.

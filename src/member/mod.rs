@@ -8,6 +8,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `admission` | whether a command may be proposed |
+//! | `audit/` | who changed what: lines in the log, and the audit log |
 //! | `auth/` | passwords and tokens |
 //! | `batching` | when queued writes become a log entry |
 //! | `builder` | creating a member and starting its tasks; notifications from raft |
@@ -57,6 +58,7 @@ use crate::state::Applied;
 use crate::watch::Feed;
 
 mod admission;
+mod audit;
 mod auth;
 mod batching;
 mod builder;
@@ -96,6 +98,7 @@ mod watch;
 pub(crate) mod worker;
 mod zookeeper;
 
+pub use audit::{AuditLog, AuditLogError};
 pub(crate) use auth::hash_password;
 pub use auth::{AuthOptions, Jwt, JwtError, JwtOptions, TokenKind};
 pub use builder::{MemberBuilder, WorkerThread};
@@ -174,6 +177,8 @@ pub struct MemberOptions {
     pub dynamodb_stream_bytes_max: u64,
     /// The quota of znodes, and other settings of the ZooKeeper API.
     pub zookeeper: ZooKeeperOptions,
+    /// `--quorate-audit-log`.
+    pub audit_log: Option<Arc<AuditLog>>,
     /// How clients authenticate.
     pub auth: AuthOptions,
     /// `--auto-compaction-mode` and `--auto-compaction-retention`.

@@ -342,7 +342,7 @@ async fn serve(
     }
     let is_secure = matches!(socket, Socket::Tls(_));
     let builder = for_connection(&services.builder);
-    let api = Arc::new(services.api.charging(memory));
+    let api = Arc::new(services.api.for_connection(from.ip(), memory));
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(user) = &user {
             request.extensions_mut().insert(user.clone());

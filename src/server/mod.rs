@@ -28,7 +28,9 @@ use crate::bootstrap::{
 use crate::config::{self, ClusterState, Config};
 use crate::data_dir::DataDir;
 use crate::identity::{Identity, MemberId};
-use crate::member::{AutoCompaction, Member, MemberOptions, WorkerThread, ZooKeeperOptions};
+use crate::member::{
+    AuditLog, AuditLogError, AutoCompaction, Member, MemberOptions, WorkerThread, ZooKeeperOptions,
+};
 use crate::memory::{self, Account};
 use crate::metrics::Metrics;
 use crate::net::accept::Dispatcher;
@@ -99,6 +101,9 @@ pub enum ServerError {
     /// The keys for JWTs cannot be used.
     #[error(transparent)]
     Auth(#[from] AuthSetupError),
+    /// The audit log cannot be opened.
+    #[error(transparent)]
+    Audit(#[from] AuditLogError),
     /// Raft could not start.
     #[error(transparent)]
     Raft(#[from] crate::raft::StartError),
@@ -170,7 +175,7 @@ impl Server {
             known_level: level::LATEST,
             connector: Arc::new(TcpConnector { tls: tls.calls }),
             metrics: Arc::clone(&metrics),
-            options: member_options(&config)?,
+            options: member_options(&config, &metrics)?,
             node_options: node_options(&config),
             workers,
             forces_new_cluster: config.force_new_cluster,
@@ -240,6 +245,7 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
     connections_ended(stop).await;
     member.stop(transfer_timeout).await;
     connections_ended(stop).await;
+    member.close_audit_log().await;
 }
 
 /// Waits until all client connections have closed, at most for [`CONNECTIONS_PAUSE`]. A connection closes once its last
@@ -341,7 +347,8 @@ fn initial_membership(config: &Config) -> InitialMembership {
     }
 }
 
-fn member_options(config: &Config) -> Result<MemberOptions, AuthSetupError> {
+fn member_options(config: &Config, metrics: &Metrics) -> Result<MemberOptions, ServerError> {
+    let open_audit_log = |path| AuditLog::open(path, &config.name, Arc::clone(&metrics.audit));
     Ok(MemberOptions {
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
@@ -371,6 +378,7 @@ fn member_options(config: &Config) -> Result<MemberOptions, AuthSetupError> {
         compaction_pace: config.compaction_pace,
         corruption_checks: config.corruption_checks,
         auth: auth::options(&config.auth)?,
+        audit_log: config.log.audit_file.as_deref().map(open_audit_log).transpose()?,
         watch_progress_interval: config.watch_progress_notify_interval,
         election_timeout: config.election_timeout,
         // As in etcd: five seconds for disk and network, plus two elections.

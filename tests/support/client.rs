@@ -169,10 +169,20 @@ fn joined(mut body: &str) -> String {
 
 /// The status and the body of the response to a POST of `body`.
 pub(crate) async fn http_post(endpoint: &str, path: &str, body: &str) -> (u16, String) {
+    http_post_with(endpoint, path, "", body).await
+}
+
+/// As [`http_post`], with the extra header lines `more`, each terminated.
+pub(crate) async fn http_post_with(
+    endpoint: &str,
+    path: &str,
+    more: &str,
+    body: &str,
+) -> (u16, String) {
     let address = endpoint.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).await.expect("a member listens");
     let request = format!(
-        "POST {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        "POST {path} HTTP/1.1\r\nhost: {address}\r\n{more}connection: close\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(request.as_bytes()).await.unwrap();

@@ -12,6 +12,7 @@
 //! - `access`: clients on other machines, and web pages. `body`: receiving requests. `errors`: AWS's errors.
 //! - `signing_keys`: verifying signatures.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -176,6 +177,9 @@ impl DynamoDbApi {
                 (self.client.clone(), None)
             }
         };
+        let client = client.with_address(head.extensions.get().map(SocketAddr::ip));
+        let source =
+            self.member.has_audit_log().then(|| (operation(head).to_owned(), body.clone()));
         let request = if is_inline(body.len()) {
             parse(head, body, is_secure, secret.as_deref(), &self.signing_keys)?
         } else {
@@ -183,7 +187,7 @@ impl DynamoDbApi {
             offload(body.len(), move || parse(&head, body, is_secure, secret.as_deref(), &keys))
                 .await?
         };
-        self.member.dynamodb(&client, &request, memory).await.map_err(to_aws_error)
+        self.member.audited_dynamodb(&client, &request, source, memory).await.map_err(to_aws_error)
     }
 
     /// Looks up the access key of the request. Returns a client that acts as the key's user, and the key's secret. The
@@ -251,10 +255,8 @@ fn parse(
     }
     // As in other local development servers, any credentials are accepted while authentication is disabled.
     let signature = signature.ok();
-    let target = header("x-amz-target").unwrap_or_default();
-    let operation = TARGET_PREFIXES.iter().find_map(|prefix| target.strip_prefix(prefix));
     Request::parse(&Call {
-        operation: operation.unwrap_or_default(),
+        operation: operation(head),
         body: &body,
         caller: signature.map_or("", |it| it.access_key()),
         region: signature.map_or(REGION, |it| it.region()),
@@ -263,6 +265,12 @@ fn parse(
         attempt: ATTEMPT_HEADERS.into_iter().find_map(header),
         unix_ms: clock::unix_ms(),
     })
+}
+
+/// The name of the operation; empty if there is none.
+fn operation(head: &Parts) -> &str {
+    let target = head.headers.get("x-amz-target").and_then(|target| target.to_str().ok());
+    TARGET_PREFIXES.iter().find_map(|prefix| target?.strip_prefix(prefix)).unwrap_or_default()
 }
 
 /// The headers whose values are valid text.

@@ -2,12 +2,9 @@
 //!
 //! Permissions are checked by the state; see [`crate::state::auth`].
 
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Extensions;
 use http::request::Parts;
 
 use super::grpc::{self, Call, Code, ReceivedMessage, RequestBody, Status};
@@ -92,17 +89,6 @@ impl Api {
         let received = tokio::time::timeout(UNAUTHENTICATED_TIMEOUT, received).await;
         let received = received.unwrap_or_else(|_| Err(Status::deadline_exceeded()));
         received.map_err(|status| limit.refusal(status))
-    }
-
-    /// Adds the client's address, which is in the extensions of its request. Only logins need the address.
-    pub(super) fn at_address(self: Arc<Self>, request: &Extensions) -> Arc<Api> {
-        match request.get::<SocketAddr>() {
-            Some(from) if self.member.is_auth_enabled() => {
-                let client = self.client.with_address(Some(from.ip()));
-                Arc::new(Api { client, ..Api::clone(&self) })
-            }
-            _ => self,
-        }
     }
 
     /// Authenticates a call of the JSON gateway before its body is received, as for gRPC calls. Returns the maximum

@@ -69,7 +69,7 @@ impl Api {
     async fn add(&self, add: AddMember) -> Result<Bytes, Status> {
         let peer_ur_ls = add.peer_urls.clone();
         let is_learner = add.is_learner;
-        let reply = self.member.change_members(Change::Add(add)).await?;
+        let reply = self.member.change_members_as(&self.client, Change::Add(add)).await?;
         let member = Some(Member { id: reply.added, peer_ur_ls, is_learner, ..Member::default() });
         let header = self.cluster_header();
         let members = reply.members;
@@ -79,7 +79,8 @@ impl Api {
     /// Removes a member. The removed member exits by itself.
     pub(super) async fn member_remove(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberRemoveRequest { id } = grpc::decode(message)?;
-        let members = self.member.change_members(Change::Remove(id)).await?.members;
+        let members =
+            self.member.change_members_as(&self.client, Change::Remove(id)).await?.members;
         Ok(grpc::encode(&MemberRemoveResponse { header: self.cluster_header(), members }))
     }
 
@@ -92,14 +93,16 @@ impl Api {
             return Err(Error::Members(ChangeRefusal::NotFound).into());
         }
         let moved = MoveMember { id, peer_urls: peer_urls(&peer_ur_ls)? };
-        let members = self.member.change_members(Change::Move(moved)).await?.members;
+        let members =
+            self.member.change_members_as(&self.client, Change::Move(moved)).await?.members;
         Ok(grpc::encode(&MemberUpdateResponse { header: self.cluster_header(), members }))
     }
 
     /// Promotes a learner to a voter.
     pub(super) async fn member_promote(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberPromoteRequest { id } = grpc::decode(message)?;
-        let members = self.member.change_members(Change::Promote(id)).await?.members;
+        let members =
+            self.member.change_members_as(&self.client, Change::Promote(id)).await?.members;
         Ok(grpc::encode(&MemberPromoteResponse { header: self.cluster_header(), members }))
     }
 }

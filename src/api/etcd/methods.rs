@@ -97,6 +97,8 @@ methods! {
     HealthCheck Unary Public "grpc.health.v1.Health" "Check" [],
     HealthList Unary Public "grpc.health.v1.Health" "List" [],
     HealthWatch ServerStream Public "grpc.health.v1.Health" "Watch" [],
+    Reflection BidiStream Public "grpc.reflection.v1.ServerReflection" "ServerReflectionInfo" [],
+    ReflectionAlpha BidiStream Public "grpc.reflection.v1alpha.ServerReflection" "ServerReflectionInfo" [],
 }
 
 /// The permission that a method requires if authentication is enabled.
@@ -151,6 +153,8 @@ impl Method {
 
 impl Api {
     /// Handles a unary call. Returns the response message with its prefix.
+    ///
+    /// Rare methods are boxed, so that they do not enlarge the future of every call.
     pub(super) async fn handle_unary(
         &self,
         method: Method,
@@ -206,13 +210,11 @@ impl Api {
             Method::LeaseRevoke => self.lease_revoke(message).await,
             Method::LeaseTimeToLive => Box::pin(self.lease_time_to_live(message)).await,
             Method::LeaseLeases => Box::pin(self.lease_leases(message)).await,
-            Method::Watch
-            | Method::LeaseKeepAlive
-            | Method::RangeStream
-            | Method::Snapshot
-            | Method::Observe
-            | Method::HealthWatch => unreachable!("handled as streams"),
-            // Boxed, so that rare methods do not enlarge the future of every call.
+            Method::Watch | Method::LeaseKeepAlive => unreachable!("handled as streams"),
+            Method::Reflection | Method::ReflectionAlpha => unreachable!("handled as streams"),
+            Method::RangeStream | Method::Snapshot | Method::Observe | Method::HealthWatch => {
+                unreachable!("handled as streams")
+            }
             Method::Lock => Box::pin(self.lock(message)).await,
             Method::Unlock => self.unlock(message).await,
             Method::Campaign => Box::pin(self.campaign(message)).await,

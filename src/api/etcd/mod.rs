@@ -6,11 +6,12 @@
 //! - `serve`: the steps that all calls share.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
 //!   `observe` belongs to `election`, `downgrade` to `maintenance`; `wait_queue` is shared by `lock` and `election`.
-//!   For `quoratectl`: `tables` (DynamoDB access keys and tables) and `rate_limits`.
+//!   For `quoratectl`: `tables` (DynamoDB access keys and tables) and `rate_limits`. For other tools: `reflection`.
 //! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::grpc;
@@ -32,6 +33,7 @@ mod maintenance;
 mod methods;
 mod observe;
 mod rate_limits;
+mod reflection;
 mod serve;
 mod tables;
 mod wait_queue;
@@ -68,9 +70,10 @@ impl Api {
         Api { member, client, credentials, metrics, deadlines, message_bytes_max, memory }
     }
 
-    /// A copy of the API that charges its calls to the connection `memory`.
-    pub(crate) fn charging(&self, memory: &Consumer) -> Api {
-        Api { memory: memory.clone(), ..self.clone() }
+    /// A copy of the API for a connection from `address`, which charges its calls to `memory`.
+    pub(crate) fn for_connection(&self, address: IpAddr, memory: &Consumer) -> Api {
+        let client = self.client.with_address(Some(address));
+        Api { client, memory: memory.clone(), ..self.clone() }
     }
 
     /// The connection that the API belongs to.

@@ -40,10 +40,9 @@ impl Api {
             Ok(call) => call,
             Err(rejection) => return std::future::ready(rejection.response()).left_future(),
         };
-        let api = self.at_address(&head.extensions);
         let uri = head.uri;
         // Return an async block, because an `async fn` would store its arguments twice.
-        async move { api.serve(&call, uri.path(), body).await }.right_future()
+        async move { self.serve(&call, uri.path(), body).await }.right_future()
     }
 
     async fn serve<B: RequestBody>(&self, call: &Call, path: &str, body: B) -> Response<Body> {
@@ -146,7 +145,9 @@ impl Api {
             return Ok(());
         }
         let is_served = match method {
-            Method::Status | Method::Snapshot => true,
+            Method::Status | Method::Snapshot | Method::Reflection | Method::ReflectionAlpha => {
+                true
+            }
             Method::Range => grpc::decode::<RangeRequest>(message.clone())?.serializable,
             _ => false,
         };
@@ -207,6 +208,9 @@ impl Api {
         match method {
             Method::Watch => return self.watch(call, body).map(Reply::Stream),
             Method::LeaseKeepAlive => return self.lease_keep_alive(call, body).map(Reply::Stream),
+            Method::Reflection | Method::ReflectionAlpha => {
+                return self.reflect(call, method, body).map(Reply::Stream);
+            }
             _ => {}
         }
         let is_stream = method.kind() != Kind::Unary;

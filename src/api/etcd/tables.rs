@@ -48,14 +48,15 @@ impl Api {
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
         let CallTablesRequest { operation, parameters } = grpc::decode(message)?;
+        let source = self.member.has_audit_log().then(|| (operation.clone(), parameters.clone()));
         let unix_ms = clock::unix_ms();
         let parsed = grpc::offload(parameters.len(), move || {
             let body = &parameters;
             Request::parse(&Call { operation: &operation, body, unix_ms, ..Call::default() })
         });
         let request = parsed.await.map_err(|refusal| status(refusal.into()))?;
-        let result =
-            self.member.dynamodb(&self.client, &request, memory).await.map_err(status)?.into();
+        let result = self.member.audited_dynamodb(&self.client, &request, source, memory).await;
+        let result = result.map_err(status)?.into();
         let header = Some(self.member.latest_header());
         Ok(grpc::encode(&CallTablesResponse { header, result }))
     }

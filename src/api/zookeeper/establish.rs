@@ -86,7 +86,9 @@ pub(super) async fn open_session(
         read_only: request.read_only.map(|_| false),
     };
     response.encode(&mut connection.output);
-    Ok(Some(Session::new(Arc::clone(api), link, grant, ids, statistics)))
+    let mut session = Session::new(Arc::clone(api), link, grant, ids, statistics);
+    session.client = client.with_address(Some(from.ip()));
+    Ok(Some(session))
 }
 
 fn new_statistics(connection: &Connection, from: SocketAddr) -> Arc<ConnectionStatistics> {

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_dynamodb::{AccessKey, Command};
 
+use super::super::audit::Note;
 use super::super::{Client, Error, Member};
 use super::DynamoDbError;
 
@@ -43,6 +44,7 @@ impl Member {
         let id: String = ID_PREFIX.chars().chain(letters).collect();
         let secret = STANDARD.encode(random::<30>());
         let key = AccessKey { user: user.to_owned(), secret: secret.clone() };
+        let client = &client.with_note(Note::access_key_created(&id, user));
         self.write_dynamodb(client, &Command::set_access_key(id.clone(), key)).await?;
         Ok((id, secret))
     }
@@ -52,6 +54,8 @@ impl Member {
     /// # Errors
     /// If there is none with this id.
     pub async fn delete_access_key(&self, client: &Client, id: &str) -> Result<(), DynamoDbError> {
+        let user = self.access_key(client, id).await?.map(|key| key.user).unwrap_or_default();
+        let client = &client.with_note(Note::access_key_deleted(id, &user));
         self.write_dynamodb(client, &Command::remove_access_key(id.to_owned())).await?;
         Ok(())
     }

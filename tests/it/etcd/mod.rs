@@ -8,6 +8,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod quota;
+mod reflection;
 mod watch;
 mod watch_compaction;
 mod web_tokens;

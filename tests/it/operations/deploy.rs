@@ -402,6 +402,8 @@ fn the_package_is_complete() {
         "usr/share/man/man1/quorate.1.gz",
         "usr/share/bash-completion/completions/quoratectl",
         "usr/share/doc/quorate/SECURITY.md",
+        "usr/share/quorate/proto/etcd/rpc.proto",
+        "usr/share/quorate/proto/quorate/operate.proto",
         "etc/quorate/tls/",
     ] {
         assert!(listed.contains(&format!(" ./{path}\n")), "{path} is missing:\n{listed}");

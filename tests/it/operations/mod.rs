@@ -1,5 +1,6 @@
 //! Tools and procedures for operators.
 
+mod audit;
 pub(crate) mod backup;
 mod console;
 mod ctl;

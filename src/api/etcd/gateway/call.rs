@@ -1,6 +1,5 @@
 //! Executes a request: JSON is converted to a message, [`Api`] handles it, and the response is converted to JSON.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -126,9 +125,6 @@ fn call_head(request: &Parts, method: &describe::Method) -> Result<Parts, Status
     *call.method_mut() = Method::POST;
     *call.uri_mut() = http::Uri::from_static(method.path);
     *call.headers_mut() = metadata::metadata(&request.headers)?;
-    if let Some(from) = request.extensions.get::<SocketAddr>() {
-        call.extensions_mut().insert(*from);
-    }
     Ok(call.into_parts().0)
 }
 

@@ -7,7 +7,6 @@
 //! Unlike in etcd, cookies are not accepted as tokens: browsers send them with requests from any page.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -77,9 +76,6 @@ pub(super) fn upgrade<B>(gateway: &Gateway, mut request: Request<B>) -> Response
     *call.method_mut() = Method::POST;
     *call.uri_mut() = request.uri().clone();
     *call.headers_mut() = fields.clone();
-    if let Some(from) = request.extensions().get::<SocketAddr>() {
-        call.extensions_mut().insert(*from);
-    }
     // Trim the token: browsers differ in the whitespace after the comma.
     if let Some((_, token)) = protocol.split_once("Bearer,")
         && let Ok(token) = HeaderValue::from_str(&format!("{BEARER} {}", token.trim()))

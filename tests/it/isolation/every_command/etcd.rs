@@ -13,6 +13,8 @@ use quorate::pb::etcdserverpb::request_op::Request as Operation;
 use quorate::pb::etcdserverpb::watch_request::RequestUnion;
 use quorate::pb::etcdserverpb::{self as pb, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate::pb::quorate::operate::CallTablesRequest;
+use quorate::pb::reflection::ServerReflectionRequest;
+use quorate::pb::reflection::server_reflection_request::MessageRequest;
 use quorate::pb::{authpb, v3electionpb as election, v3lockpb as lock};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
@@ -59,7 +61,7 @@ impl Case {
 
     fn path(&self) -> String {
         let name = self.name.split(' ').next().unwrap();
-        // A name may be `service/method`. Only the health service needs this: it shares a name with another RPC.
+        // A name may be `service/method`. Health and reflection need this: they share names with other RPCs.
         let (service, name) = name.split_once('/').unwrap_or(("", name));
         let method = METHODS.iter().find(|it| it.name == name && it.service.ends_with(service));
         format!("/{}/{name}", method.unwrap_or_else(|| panic!("there is no RPC {name}")).service)
@@ -138,6 +140,9 @@ fn cases(revision: i64) -> Vec<Case> {
     let value = large();
     let perm = Some(authpb::Permission { key: large(), ..Default::default() });
     let tables = CallTablesRequest { operation: "ListTables".into(), parameters: "{}".into() };
+    let largest_file = MessageRequest::FileByFilename("quorate/operate.proto".into());
+    let reflect =
+        ServerReflectionRequest { message_request: Some(largest_file), ..Default::default() };
     let mut cases = vec![
         streamed(Case::new("Watch", &watch)),
         streamed(Case::new("LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: LEASE })),
@@ -162,6 +167,8 @@ fn cases(revision: i64) -> Vec<Case> {
             &pb::AuthRoleGrantPermissionRequest { name: "role".into(), perm },
         ),
         Case::new("CallTables", &tables),
+        streamed(Case::new("v1.ServerReflection/ServerReflectionInfo", &reflect)),
+        streamed(Case::new("v1alpha.ServerReflection/ServerReflectionInfo", &reflect)),
         first_only(Case::new("Health/Watch", &())),
     ];
     cases.extend(EMPTY.split(' ').map(|name| Case::new(name, &())));

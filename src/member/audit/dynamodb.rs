@@ -1,0 +1,207 @@
+//! The records of DynamoDB requests, which are made from their JSON.
+//!
+//! A command refers to tables by id and has its keys in a private encoding, and a write whose condition fails usually
+//! gets no command at all. So a request is described before it is executed, and its [`Note`] goes with the client.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_dynamodb::{Call, Request, Tables};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::super::range::run_blocking;
+use super::super::{Client, DynamoDbError, Error, Member};
+use super::fields::List;
+use super::record::{Note, Outcome, Record};
+use crate::memory::Charge;
+use crate::state::Api;
+
+/// Larger requests are described on a blocking thread, so that other clients of the worker thread do not wait.
+const INLINE_BYTES_MAX: usize = 64 * 1024;
+
+/// The names of the partition key and the sort key, by table.
+type KeyNames = BTreeMap<String, Vec<String>>;
+
+type Attributes = BTreeMap<String, Scalar>;
+
+/// An attribute, if it has one of the types that keys can have.
+#[derive(Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+struct Scalar {
+    s: Option<String>,
+    n: Option<String>,
+    b: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct WithItem {
+    table_name: Option<String>,
+    item: Attributes,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct WithKey {
+    table_name: Option<String>,
+    key: Attributes,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Batch {
+    request_items: BTreeMap<String, Vec<BatchWrite>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct BatchWrite {
+    put_request: Option<WithItem>,
+    delete_request: Option<WithKey>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Transaction {
+    transact_items: Vec<TransactionWrite>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TransactionWrite {
+    put: Option<WithItem>,
+    update: Option<WithKey>,
+    delete: Option<WithKey>,
+}
+
+impl Member {
+    /// Whether there is an audit log. Only then does [`Member::audited_dynamodb`] need the source of a request.
+    pub fn has_audit_log(&self) -> bool {
+        self.options.audit_log.is_some()
+    }
+
+    /// Like [`Member::dynamodb`], and records a write. `source` is the operation and the JSON of `request`.
+    ///
+    /// # Errors
+    /// See [`DynamoDbError`].
+    pub async fn audited_dynamodb(
+        &self,
+        client: &Client,
+        request: &Request,
+        source: Option<(String, Bytes)>,
+        memory: &mut Charge,
+    ) -> Result<Vec<u8>, DynamoDbError> {
+        let noted = match (request, source) {
+            (Request::Write(_), Some((operation, json))) => {
+                let record = Box::pin(self.describe_dynamodb(request, operation, json)).await?;
+                Some(client.with_note(Note::new(record)))
+            }
+            _ => None,
+        };
+        let client = noted.as_ref().unwrap_or(client);
+        let result = self.dynamodb(client, request, memory).await;
+        if let Err(error) = &result
+            && let Some(mut record) = client.note().and_then(Note::unused)
+        {
+            record.outcome = Outcome::Failed(match error {
+                DynamoDbError::Refused(refusal) => refusal.kind.name().to_owned(),
+                DynamoDbError::Failed(error) => error.to_string(),
+            });
+            self.recorder(client).record(&record);
+        }
+        result
+    }
+
+    async fn describe_dynamodb(
+        &self,
+        request: &Request,
+        operation: String,
+        json: Bytes,
+    ) -> Result<Record, Error> {
+        let tables = request.accesses().into_iter().filter_map(|access| access.table);
+        let mut names: KeyNames = tables.map(|table| (table, Vec::new())).collect();
+        {
+            let state = self.read_state().await;
+            for (table, names) in &mut names {
+                *names = key_names(state.dynamodb(), table).unwrap_or_default();
+            }
+        }
+        let is_small = json.len() <= INLINE_BYTES_MAX;
+        let describe = move || {
+            let mut record = Record::new(Api::DynamoDb, &operation);
+            record.keys = item_keys(&operation, &json, &names).unwrap_or_else(|| {
+                let mut tables = List::default();
+                names.keys().for_each(|table| tables.object(|key| key.text("table", table)));
+                tables
+            });
+            Ok::<_, Error>(record)
+        };
+        if is_small { describe() } else { run_blocking(describe).await }
+    }
+}
+
+/// The names of the key attributes of `table`, the partition key first; `None` if this member does not know the table.
+fn key_names(tables: &Tables, table: &str) -> Option<Vec<String>> {
+    let body = json!({ "TableName": table }).to_string();
+    let call = Call { operation: "DescribeTable", body: body.as_bytes(), ..Call::default() };
+    let Request::Read(read) = Request::parse(&call).ok()? else { return None };
+    let description: Value = serde_json::from_slice(&read.answer(tables).ok()?).ok()?;
+    let schema = description["Table"]["KeySchema"].as_array()?;
+    schema.iter().map(|key| Some(key["AttributeName"].as_str()?.to_owned())).collect()
+}
+
+/// The items that a request writes. `None` for operations on tables, and if the JSON has a parameter twice.
+fn item_keys(operation: &str, json: &[u8], names: &KeyNames) -> Option<List> {
+    let mut keys = List::default();
+    let mut add = |action: &str, table: Option<&String>, attributes: &Attributes| {
+        add_item(&mut keys, action, table.map_or("", String::as_str), attributes, names);
+    };
+    match operation {
+        "PutItem" => {
+            let put: WithItem = serde_json::from_slice(json).ok()?;
+            add("put", put.table_name.as_ref(), &put.item);
+        }
+        "UpdateItem" | "DeleteItem" => {
+            let write: WithKey = serde_json::from_slice(json).ok()?;
+            let action = if operation == "UpdateItem" { "update" } else { "delete" };
+            add(action, write.table_name.as_ref(), &write.key);
+        }
+        "BatchWriteItem" => {
+            for (table, writes) in &serde_json::from_slice::<Batch>(json).ok()?.request_items {
+                for BatchWrite { put_request, delete_request } in writes {
+                    put_request.iter().for_each(|it| add("put", Some(table), &it.item));
+                    delete_request.iter().for_each(|it| add("delete", Some(table), &it.key));
+                }
+            }
+        }
+        "TransactWriteItems" => {
+            let transaction: Transaction = serde_json::from_slice(json).ok()?;
+            for TransactionWrite { put, update, delete } in &transaction.transact_items {
+                put.iter().for_each(|it| add("put", it.table_name.as_ref(), &it.item));
+                update.iter().for_each(|it| add("update", it.table_name.as_ref(), &it.key));
+                delete.iter().for_each(|it| add("delete", it.table_name.as_ref(), &it.key));
+            }
+        }
+        _ => return None,
+    }
+    Some(keys)
+}
+
+/// Adds the key of an item. Its other `attributes` are values, and are left out.
+fn add_item(keys: &mut List, action: &str, table: &str, attributes: &Attributes, names: &KeyNames) {
+    // Requests may name a table by an ARN, such as `arn:aws:dynamodb:REGION:ACCOUNT:table/NAME`.
+    let table = table.splitn(6, ':').nth(5).and_then(|it| it.split('/').nth(1)).unwrap_or(table);
+    keys.object(|key| {
+        key.text("action", action).text("table", table);
+        for (field, name) in
+            ["key", "sort_key"].into_iter().zip(names.get(table).into_iter().flatten())
+        {
+            let Some(Scalar { s, n, b }) = attributes.get(name) else { continue };
+            if let Some(text) = [s, n, b].into_iter().flatten().next() {
+                key.text(field, text);
+            }
+        }
+        key
+    });
+}

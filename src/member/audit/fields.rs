@@ -1,0 +1,125 @@
+//! JSON for texts that clients choose: of bounded size, on one line, and harmless on a terminal.
+
+use std::fmt::{Display, Write as _};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+/// Longer keys and names are cut off.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// A list ends after this many elements, or once its JSON has this size. Further elements are only counted.
+const LIST_LEN_MAX: usize = 128;
+const LIST_BYTES_MAX: usize = 64 * 1024;
+
+/// Members of a JSON object, each as `,"name":value`.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Fields(String);
+
+/// Elements of a JSON array, each with a leading comma.
+#[derive(Debug, Clone, Default)]
+pub(super) struct List {
+    json: String,
+    len: usize,
+    omitted: usize,
+}
+
+impl Fields {
+    /// Adds a string. Bytes that are not UTF-8 are added as `NAME_base64` instead. If the string is cut off,
+    /// `NAME_bytes` has its full length.
+    pub(super) fn text(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> &mut Self {
+        let bytes = bytes.as_ref();
+        match str::from_utf8(bytes) {
+            Ok(text) => {
+                self.plain(name, "");
+                push_string(&mut self.0, text);
+            }
+            Err(_) => {
+                let encoded = STANDARD.encode(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
+                self.plain(&format!("{name}_base64"), format_args!("\"{encoded}\""));
+            }
+        }
+        if bytes.len() > TEXT_BYTES_MAX {
+            self.plain(&format!("{name}_bytes"), bytes.len());
+        }
+        self
+    }
+
+    /// Adds an id as a hexadecimal string, as etcd prints it. Many JSON parsers round numbers of this size.
+    pub(super) fn id(&mut self, name: &str, id: u64) -> &mut Self {
+        self.plain(name, format_args!("\"{id:x}\""))
+    }
+
+    /// Adds a value that is valid JSON as it is displayed, such as a number.
+    pub(super) fn plain(&mut self, name: &str, value: impl Display) -> &mut Self {
+        write!(self.0, ",\"{name}\":{value}").expect("writing to a String cannot fail");
+        self
+    }
+
+    /// Adds an array, and `NAME_omitted` if it is incomplete.
+    pub(super) fn list(&mut self, name: &str, list: &List) -> &mut Self {
+        self.plain(name, format_args!("[{}]", list.json.trim_start_matches(',')));
+        if list.omitted > 0 {
+            self.plain(&format!("{name}_omitted"), list.omitted);
+        }
+        self
+    }
+
+    /// Adds an array of strings.
+    pub(super) fn texts(&mut self, name: &str, texts: &[String]) -> &mut Self {
+        let mut list = List::default();
+        for text in texts {
+            list.push(|json| push_string(json, text));
+        }
+        self.list(name, &list)
+    }
+
+    pub(super) fn extend(&mut self, other: &Fields) -> &mut Self {
+        self.0.push_str(&other.0);
+        self
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl List {
+    /// Adds an object, whose fields `fill` adds.
+    pub(super) fn object(&mut self, fill: impl FnOnce(&mut Fields) -> &mut Fields) {
+        self.push(|json| {
+            let mut fields = Fields::default();
+            json.extend(["{", fill(&mut fields).0.trim_start_matches(','), "}"]);
+        });
+    }
+
+    fn push(&mut self, write: impl FnOnce(&mut String)) {
+        if self.len == LIST_LEN_MAX || self.json.len() >= LIST_BYTES_MAX {
+            self.omitted += 1;
+            return;
+        }
+        self.len += 1;
+        self.json.push(',');
+        write(&mut self.json);
+    }
+}
+
+/// Appends the start of `text` as a JSON string. Escapes more than JSON requires: everything that some program takes
+/// for the end of a line, or that changes how a terminal shows the line.
+fn push_string(json: &mut String, text: &str) {
+    json.push('"');
+    for character in text[..text.floor_char_boundary(TEXT_BYTES_MAX)].chars() {
+        match character {
+            '"' | '\\' => json.extend(['\\', character]),
+            '\0'..='\x1f'
+            | '\x7f'..='\u{9f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2066}'..='\u{2069}' => {
+                write!(json, "\\u{:04x}", u32::from(character))
+                    .expect("writing to a String cannot fail");
+            }
+            _ => json.push(character),
+        }
+    }
+    json.push('"');
+}

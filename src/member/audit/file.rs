@@ -1,0 +1,118 @@
+//! The file of the audit log. It follows its path, so rotation needs no signal, and it survives a full disk.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rustix::fs::OFlags;
+
+use crate::metrics::AuditCounts;
+
+/// The delay after a failed attempt to write.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+pub(super) struct AuditFile {
+    path: PathBuf,
+    /// `None` if the next write has to open it.
+    file: Option<File>,
+    /// Whether the last attempt has failed, so that a lasting failure is logged once.
+    is_failing: bool,
+    counts: Arc<AuditCounts>,
+}
+
+impl AuditFile {
+    /// Opens or creates the file at `path`. A named pipe may get its reader later.
+    pub(super) fn open(path: &Path, counts: Arc<AuditCounts>) -> io::Result<AuditFile> {
+        let is_pipe = fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
+        let file = if is_pipe { None } else { Some(open(path)?) };
+        Ok(AuditFile { path: path.to_owned(), file, is_failing: false, counts })
+    }
+
+    /// Appends whole lines. Blocks until that has succeeded.
+    pub(super) fn write(&mut self, mut lines: &[u8]) {
+        while let Err(error) = self.try_write(&mut lines) {
+            self.failed(&error);
+            self.file = None;
+            std::thread::sleep(RETRY_DELAY);
+        }
+        if std::mem::take(&mut self.is_failing) {
+            tracing::info!("the audit log is written again");
+        }
+    }
+
+    /// Syncs the file to the disk, unless it is a pipe or a device.
+    pub(super) fn sync(&mut self) {
+        if let Some(Err(error)) = self.file.as_ref().map(File::sync_data)
+            && error.kind() != io::ErrorKind::InvalidInput
+        {
+            self.failed(&error);
+        }
+    }
+
+    fn failed(&mut self, error: &io::Error) {
+        self.counts.failures.fetch_add(1, Relaxed);
+        if !std::mem::replace(&mut self.is_failing, true) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot write the audit log");
+        }
+    }
+
+    /// After a failure, `lines` are those that were not written completely.
+    fn try_write(&mut self, lines: &mut &[u8]) -> io::Result<()> {
+        if self.file.as_ref().is_some_and(|file| !is_at(file, &self.path)) {
+            self.sync();
+            self.file = None;
+        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            closed => closed.insert(open(&self.path)?),
+        };
+        let mut written = 0;
+        let error = loop {
+            match file.write(&lines[written..]) {
+                Ok(0) => break io::ErrorKind::WriteZero.into(),
+                Ok(more) if written + more == lines.len() => return Ok(()),
+                Ok(more) => written += more,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => break error,
+            }
+        };
+        let complete = memchr::memrchr(b'\n', &lines[..written]).map_or(0, |end| end + 1);
+        *lines = &lines[complete..];
+        if written > complete {
+            // Remove the incomplete line. If that fails too, the next `open` ends it.
+            let torn = (written - complete) as u64;
+            drop(file.metadata().and_then(|it| file.set_len(it.len().saturating_sub(torn))));
+        }
+        Err(error)
+    }
+}
+
+/// Whether `path` still refers to `file`.
+fn is_at(file: &File, path: &Path) -> bool {
+    match (file.metadata(), fs::metadata(path)) {
+        (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
+        _ => false,
+    }
+}
+
+/// Opens the file for appending. Other users cannot read a new one. Ends a last line that a crash has cut off.
+fn open(path: &Path) -> io::Result<File> {
+    // Do not wait for the reader of a pipe: its absence is a failure that operators should see.
+    let flags = OFlags::NONBLOCK.bits().cast_signed();
+    let mut file =
+        OpenOptions::new().create(true).append(true).mode(0o600).custom_flags(flags).open(path)?;
+    rustix::fs::fcntl_setfl(&file, OFlags::APPEND)?;
+    let found = file.metadata()?;
+    if found.is_file() && found.len() > 0 {
+        let mut last = [0];
+        let read = File::open(path).and_then(|it| it.read_exact_at(&mut last, found.len() - 1));
+        if read.is_ok() && last != *b"\n" {
+            file.write_all(b"\n")?;
+        }
+    }
+    Ok(file)
+}

@@ -1,0 +1,131 @@
+//! Records who changed what: changes of access and members in the member's log, and all writes in the audit log.
+//!
+//! A write is recorded by the member that received it, the only one that knows the client's address. It happens on the
+//! worker thread, on the way of the outcome to the client, so neither `apply` nor a replay of the log takes part. A
+//! task of its own waits for the outcome, because the client may disconnect first.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `command` | what is recorded of each command |
+//! | `access` | changes of users, roles, access keys, rate limits and members, with etcd's messages |
+//! | `redis`, `zookeeper`, `dynamodb` | the writes of these APIs |
+//! | `record`, `fields` | a record and its lines; bounded JSON |
+//! | `log`, `file` | the queue of the audit log; its thread and its file |
+//!
+//! **Invariant:** no record contains a value, a password, its hash, a token or a secret key.
+
+mod access;
+mod command;
+mod dynamodb;
+mod fields;
+mod file;
+mod log;
+mod record;
+mod redis;
+mod zookeeper;
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+pub use log::{AuditLog, AuditLogError};
+pub(super) use record::Note;
+
+use super::{Client, Error, Member, Reply};
+use crate::pb::quorate::command::command::Body;
+use crate::raft::Replica;
+use crate::state::{Applied, Caller};
+use crate::tasks;
+use command::Write;
+use record::{Author, Record};
+
+/// A write that is recorded once its outcome is known.
+pub(super) struct AuditedWrite {
+    recorder: Recorder,
+    write: Write,
+    replica: Arc<Replica>,
+}
+
+/// Writes the records of one request.
+struct Recorder {
+    author: Author,
+    /// The audit log if it is enabled, and the token by which it counts the requests in flight.
+    log: Option<(Arc<AuditLog>, Arc<()>)>,
+}
+
+impl Recorder {
+    fn record(&self, record: &Record) {
+        record.log_outcome(&self.author);
+        if let Some((log, _)) = &self.log {
+            log.append(&record.audit_fields(&self.author));
+        }
+    }
+}
+
+impl Member {
+    /// Starts to record `command`; `None` if it is not recorded.
+    pub(super) fn audit(&self, client: &Client, command: &Body) -> Option<Box<AuditedWrite>> {
+        let is_wanted = self.options.audit_log.is_some()
+            || client.note().is_some()
+            || matches!(command, Body::Auth(_) | Body::RateLimit(_));
+        if !is_wanted || *client.caller() == Caller::Member {
+            return None;
+        }
+        let replica = Arc::clone(self.node.replica());
+        let write = Write::of(command, client, &replica)?;
+        let recorder = self.recorder(client);
+        if let Write::Single(record) | Write::OfUser(record, _) = &write {
+            record.log_request(&recorder.author);
+        }
+        Some(Box::new(AuditedWrite { recorder, write, replica }))
+    }
+
+    fn recorder(&self, client: &Client) -> Recorder {
+        let log = self.options.audit_log.as_ref().map(|log| (Arc::clone(log), log.in_flight()));
+        let user = match client.caller() {
+            Caller::User { name, .. } => Arc::clone(name),
+            Caller::Anonymous | Caller::Member => Arc::default(),
+        };
+        Recorder { author: Author { user, address: client.address() }, log }
+    }
+
+    /// Ends the audit log, and waits briefly until its records are in the file. Call it after [`Member::stop`].
+    pub async fn close_audit_log(&self) {
+        if let Some(log) = &self.options.audit_log {
+            log.close().await;
+        }
+    }
+}
+
+impl AuditedWrite {
+    /// Records that the write was not admitted.
+    pub(super) fn refused(self, error: &Error) {
+        self.finish(Err(error));
+    }
+
+    /// Records the write when `outcome` arrives, and then passes it to the returned receiver.
+    pub(super) fn follow(
+        mut self: Box<Self>,
+        outcome: oneshot::Receiver<Reply>,
+    ) -> oneshot::Receiver<Reply> {
+        let (sender, receiver) = oneshot::channel();
+        // The queue of the proposer limits the number of these tasks, and the request timeout their duration.
+        tasks::spawn("audit", async move {
+            let reply = outcome.await.unwrap_or(Err(Error::Stopped));
+            if let (Write::OfUser(record, roles), Ok(Applied { outcome: Ok(_), .. })) =
+                (&mut self.write, &reply)
+            {
+                roles.add_to(record, self.replica.state.read_for_client().await.auth());
+            }
+            self.finish(reply.as_ref());
+            // The receiver is gone if the client disconnected.
+            sender.send(reply).ok();
+        });
+        receiver
+    }
+
+    fn finish(self, reply: Result<&Applied, &Error>) {
+        let AuditedWrite { recorder, write, .. } = self;
+        write.records(reply, &mut |record| recorder.record(&record));
+    }
+}

@@ -1,0 +1,158 @@
+//! A record of one operation, and its lines in the member's log and in the audit log.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::super::Error;
+use super::fields::{Fields, List};
+use crate::pb::quorate::peer::ChangeRefusal;
+use crate::state::Api;
+
+/// The client that sent a request.
+pub(super) struct Author {
+    /// Empty without a login.
+    pub(super) user: Arc<str>,
+    pub(super) address: Option<IpAddr>,
+}
+
+/// How an operation ended. The texts are errors that quote nothing of the request.
+#[derive(Debug, Clone)]
+pub(super) enum Outcome {
+    Ok,
+    Failed(String),
+    /// The operation may have taken effect, or may still do so.
+    Unknown(String),
+}
+
+/// An operation of a client.
+#[derive(Debug, Clone)]
+pub(super) struct Record {
+    api: Api,
+    /// The name that its API has for it.
+    operation: String,
+    /// The user, for an API whose users are not those of the cluster.
+    pub(super) user: Option<String>,
+    pub(super) keys: List,
+    pub(super) details: Fields,
+    /// For a change of access or members: the message for the member's log if it succeeds.
+    pub(super) message: Option<&'static str>,
+    pub(super) outcome: Outcome,
+}
+
+/// The record for a DynamoDB command, whose encoding only the state can read. It is attached to the client.
+pub(in crate::member) struct Note {
+    record: Record,
+    is_used: AtomicBool,
+}
+
+impl From<&Error> for Outcome {
+    fn from(error: &Error) -> Outcome {
+        match error {
+            Error::LeaderChanged
+            | Error::Timeout
+            | Error::TimeoutLeaderFailure
+            | Error::Members(ChangeRefusal::None | ChangeRefusal::Unknown)
+            | Error::Stopped
+            | Error::Storage(_) => Outcome::Unknown(error.to_string()),
+            Error::Request(_)
+            | Error::NoLeader
+            | Error::TimeoutNoLeader
+            | Error::TimeoutApplied
+            | Error::NotLeader
+            | Error::BadLeaderTransferee
+            | Error::TimeoutLeaderTransfer
+            | Error::NotCapable
+            | Error::Members(_)
+            | Error::NotSupportedForLearner
+            | Error::Password(_)
+            | Error::TooManyRequests
+            | Error::TooExpensive
+            | Error::NoMemory
+            | Error::OutOfMemory(_) => Outcome::Failed(error.to_string()),
+        }
+    }
+}
+
+impl Note {
+    pub(super) fn new(record: Record) -> Note {
+        Note { record, is_used: AtomicBool::new(false) }
+    }
+
+    /// The record, for a command that is proposed.
+    pub(super) fn record(&self) -> Record {
+        self.is_used.store(true, Relaxed);
+        self.record.clone()
+    }
+
+    /// The record, if no command was proposed with it.
+    pub(super) fn unused(&self) -> Option<Record> {
+        (!self.is_used.load(Relaxed)).then(|| self.record.clone())
+    }
+}
+
+impl Record {
+    pub(super) fn new(api: Api, operation: impl Into<String>) -> Record {
+        Record {
+            api,
+            operation: operation.into(),
+            user: None,
+            keys: List::default(),
+            details: Fields::default(),
+            message: None,
+            outcome: Outcome::Ok,
+        }
+    }
+
+    /// Logs a change of access before it is proposed, so that it leaves a trace even if this member crashes before it
+    /// learns the outcome.
+    pub(super) fn log_request(&self, author: &Author) {
+        if self.message.is_some() {
+            let fields = self.log_fields(author);
+            tracing::info!(json_fields = fields.as_str(), "received a request to change access");
+        }
+    }
+
+    /// Logs the outcome of a change of access.
+    pub(super) fn log_outcome(&self, author: &Author) {
+        let Some(message) = self.message else { return };
+        let fields = self.log_fields(author);
+        let json_fields = fields.as_str();
+        match &self.outcome {
+            Outcome::Ok => tracing::info!(json_fields, "{message}"),
+            Outcome::Failed(error) => {
+                tracing::warn!(json_fields, %error, "refused a request to change access");
+            }
+            Outcome::Unknown(error) => {
+                tracing::warn!(json_fields, %error, "a request to change access may have taken effect");
+            }
+        }
+    }
+
+    fn log_fields(&self, author: &Author) -> Fields {
+        let mut fields = self.details.clone();
+        fields.text("operation", &self.operation).text("by-user", &*author.user);
+        if let Some(address) = author.address {
+            fields.text("by-address", address.to_string());
+        }
+        fields
+    }
+
+    /// The fields of its line in the audit log.
+    pub(super) fn audit_fields(&self, author: &Author) -> Fields {
+        let mut fields = Fields::default();
+        fields.text("api", self.api.name());
+        fields.text("user", self.user.as_deref().unwrap_or(&author.user));
+        if let Some(address) = author.address {
+            fields.text("address", address.to_string());
+        }
+        fields.text("operation", &self.operation).list("keys", &self.keys);
+        match &self.outcome {
+            Outcome::Ok => fields.text("result", "ok"),
+            Outcome::Failed(error) => fields.text("result", "failed").text("error", error),
+            Outcome::Unknown(error) => fields.text("result", "unknown").text("error", error),
+        };
+        fields.extend(&self.details);
+        fields
+    }
+}
