@@ -239,6 +239,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} closes or refuses connections for lack of memory or file descriptors."
           action: "The log names the client or its API. Fix the client, or raise --quorate-client-memory-bytes or ulimit -n."
+      - alert: QuorateAuditLogFailing
+        expr: >-
+          increase(quorate_audit_failures_total{job="quorate"}[15m]) > 0
+          or increase(quorate_audit_lost_total{job="quorate"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log, or drops records."
+          action: "Check the disk of --quorate-audit-log. The member continues by itself."
       - alert: QuorateMemoryNearLimit
         expr: >-
           process_resident_memory_bytes{job="quorate"} / on (instance) group_left ()

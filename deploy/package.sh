@@ -3,7 +3,7 @@
 #
 #   deploy/package.sh DIR
 #
-#   DIR/quorate_VERSION_ARCH.deb     server, quoratectl, systemd units, system user, man pages, completions
+#   DIR/quorate_VERSION_ARCH.deb     both programs, systemd units, system user, man pages, completions, .proto files
 #   DIR/quorate-VERSION-image.tar    for `docker load -i`, made by image.sh without a container engine
 #
 # Installing the package neither enables nor starts the service, and an upgrade leaves a running member alone: restart
@@ -72,6 +72,10 @@ install -m 644 "$repository"/docs/*.md "$repository/SECURITY.md" "$doc"
 # Rewrites the links, because the package has all pages in one directory.
 sed -i -e 's,](\.\./SECURITY,](SECURITY,g' -e 's,](docs/,](,g' "$doc"/*.md
 cp -r "$deploy"/{alerts.yaml,prometheus.yml,grafana,kubernetes,compose.yaml} "$doc/examples"
+
+# The client API. The other .proto files are internal, or part of every gRPC library.
+install -D -m 644 -t "$root/usr/share/quorate/proto/etcd" "$repository"/proto/etcd/*.proto
+install -D -m 644 -t "$root/usr/share/quorate/proto/quorate" "$repository/proto/quorate/operate.proto"
 
 # The newest symbol version that the programs use sets the minimum version of libc. Static programs need none.
 depends=passwd
