@@ -24,6 +24,7 @@ tests/interop/run.sh "$endpoints"
 stop_members
 tests/interop/secure.sh "$programs"
 tests/interop/examples.sh "$programs"
+tests/interop/grpc.sh "$programs"
 tests/interop/redis.sh "$programs"
 tests/interop/zookeeper.sh "$programs"
 tests/interop/dynamodb.sh "$programs"
