@@ -7,6 +7,12 @@
 //!
 //! A data model is deterministic: the same entries give the same data, replies and records on every member. It reads no
 //! clock, draws no random numbers from outside and iterates over no `HashMap`.
+//!
+//! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes.
+
+mod recent;
+
+pub use recent::{RecentRequests, RequestId};
 
 /// Where a record is stored. Records are loaded in the order of their slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,9 +3,7 @@
 //!
 //! A request is forgotten after its lifetime on the cluster's clock. Adding a request also discards a few old ones.
 
-use std::collections::BTreeMap;
-
-use quorate_data_model::{Slot, Stored, Writer};
+use quorate_data_model::{RecentRequests, Slot, Stored, Writer};
 
 use super::records::{self, gone};
 use crate::codec::{Reader, put_number};
@@ -21,7 +19,6 @@ const EVICTED_BESIDE: usize = 1000;
 /// A request that was executed.
 #[derive(Debug)]
 struct Executed {
-    time_ms: u64,
     stored: Stored,
     /// The hash of a transaction's content, or the result of a write.
     content: Box<[u8]>,
@@ -32,32 +29,21 @@ struct Executed {
 pub(crate) struct Recent {
     /// The kind of their records.
     kind: u8,
-    lifetime_ms: u64,
     count_max: usize,
     bytes_max: usize,
-    requests: BTreeMap<Digest, Executed>,
-    /// The ids by the slots of their records, which increase with time.
-    order: BTreeMap<u64, Digest>,
+    /// Their sequence numbers are the slots of their records.
+    requests: RecentRequests<Executed>,
     bytes: usize,
 }
 
 impl Recent {
     pub(crate) fn new(kind: u8, lifetime_ms: u64, count_max: usize, bytes_max: usize) -> Recent {
-        Recent {
-            kind,
-            lifetime_ms,
-            count_max,
-            bytes_max,
-            requests: BTreeMap::new(),
-            order: BTreeMap::new(),
-            bytes: 0,
-        }
+        Recent { kind, count_max, bytes_max, requests: RecentRequests::new(lifetime_ms), bytes: 0 }
     }
 
     /// The content of a request that was executed less than a lifetime before `now_ms`.
     pub(crate) fn get(&self, id: &Digest, now_ms: u64) -> Option<&[u8]> {
-        let request = self.requests.get(id)?;
-        (now_ms < request.time_ms + self.lifetime_ms).then_some(&request.content)
+        self.requests.get(id, now_ms).map(|request| &*request.content)
     }
 
     /// Whether the limit is reached and no request can be forgotten at `now_ms`.
@@ -71,8 +57,7 @@ impl Recent {
 
     /// Whether the oldest request can be forgotten.
     pub(crate) fn has_old(&self, now_ms: u64) -> bool {
-        let oldest = self.order.first_key_value().and_then(|(_, id)| self.requests.get(id));
-        oldest.is_some_and(|request| now_ms >= request.time_ms + self.lifetime_ms)
+        self.requests.has_old(now_ms)
     }
 
     /// Adds a request. If the limit is reached, the oldest ones are forgotten.
@@ -90,7 +75,7 @@ impl Recent {
         record.extend_from_slice(&content);
         let before = self.remove(&id);
         let stored = writer.write(before, record);
-        self.insert(id, Executed { time_ms: now_ms, stored, content: content.into() });
+        self.insert(id, now_ms, Executed { stored, content: content.into() });
     }
 
     /// Forgets up to `count` requests that are older than their lifetime.
@@ -104,23 +89,20 @@ impl Recent {
     }
 
     fn forget_first(&mut self, writer: &mut Writer) {
-        let Some((_, id)) = self.order.first_key_value() else { return };
-        let id = *id;
+        let Some((_, id)) = self.requests.first() else { return };
         if let Some(stored) = self.remove(&id) {
             writer.delete(stored, || gone(self.kind, &id));
         }
     }
 
-    fn insert(&mut self, id: Digest, request: Executed) {
+    fn insert(&mut self, id: Digest, time_ms: u64, request: Executed) {
         self.bytes += request.content.len();
-        self.order.insert(request.stored.0.main, id);
-        self.requests.insert(id, request);
+        self.requests.insert(id, request.stored.0.main, time_ms, request);
     }
 
     fn remove(&mut self, id: &Digest) -> Option<Stored> {
         let request = self.requests.remove(id)?;
         self.bytes -= request.content.len();
-        self.order.remove(&request.stored.0.main);
         Some(request.stored)
     }
 
@@ -131,7 +113,7 @@ impl Recent {
         let before = self.remove(&id);
         let time_ms = reader.number()?;
         let stored = (slot, u32::try_from(record.len()).ok()?);
-        self.insert(id, Executed { time_ms, stored, content: reader.rest().into() });
+        self.insert(id, time_ms, Executed { stored, content: reader.rest().into() });
         Some(before)
     }
 
