@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::audit::AuditedWrite;
 use super::{Client, Error, Member, models};
 use crate::clock;
+use crate::level::V0_4;
 use crate::memory::MemoryReservation;
 use crate::pb::quorate::command::command::Body;
 use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES, Store};
@@ -85,7 +86,8 @@ impl Member {
         mut command: Body,
         space: Space,
     ) -> Result<Admitted, Error> {
-        if properties(&command).level > self.node.peers().version().cluster_version().level {
+        let level = self.node.peers().version().cluster_version().level;
+        if properties(&command).level > level || client.has_request_id() && level < V0_4 {
             return Err(Error::NotCapable);
         }
         // A user over its limit can still release its locks, and root can still lift its own limit.
@@ -94,7 +96,10 @@ impl Member {
         {
             return Err(Error::TooManyRequests);
         }
-        let reservation = self.reserve(&mut command, space)?;
+        let reservation = match client.has_request_id() {
+            false => self.reserve(&mut command, space)?,
+            true => Some(self.reserve_with_request_id(&command, space)?),
+        };
         let outcome = self.proposer.submit(client.worker().id, client.command(command))?;
         Ok(Admitted { outcome, _reservation: reservation })
     }
@@ -117,6 +122,17 @@ impl Member {
             }
         }
         reservation.map(Some)
+    }
+
+    /// Reserves `space`, and room for the response to a request with an id.
+    fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
+        self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
+            // Tell the client if the command fits without its id, as every deletion does.
+            if space.stored_bytes > 0 {
+                self.reserve_fixed(space)?;
+            }
+            Err(RequestError::TooManyRequestIds.into())
+        })
     }
 
     fn reserve_fixed(&self, space: Space) -> Result<Reservation, Error> {

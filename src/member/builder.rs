@@ -19,7 +19,7 @@ use super::quota::Quota;
 use super::rate_limiter::RateLimiter;
 use super::read_rounds::ReadRounds;
 use super::redis::{LocalRedisState, PubSub, RedisClock};
-use super::wall_clock::WallClock;
+use super::wall_clock::{self, WallClock};
 use super::worker::WorkerMessage;
 use super::zookeeper::LocalZooKeeperState;
 use super::{Client, Member, MemberOptions, OperationCounts, Worker};
@@ -168,6 +168,7 @@ impl MemberBuilder {
         });
         let client = Client::internal(&self.workers[0]);
         tasks::spawn("periodic-tasks", Arc::clone(&member).run_periodic_tasks(client.clone()));
+        tasks::spawn("time-of-day", wall_clock::follow_majority(Arc::clone(&member.node)));
         tasks::spawn("quota", Arc::clone(&member).monitor_quota(client.clone()));
         tasks::spawn("corruption", Arc::clone(&member).compare_members(client.clone()));
         tasks::spawn("auto-compaction", Arc::clone(&member).auto_compact(client));

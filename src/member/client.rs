@@ -3,6 +3,9 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
 use super::Worker;
 use super::audit::Note;
 use crate::pb::quorate::command::Command;
@@ -17,6 +20,8 @@ pub struct Client {
     /// The address of the client, if its API provides it.
     address: Option<IpAddr>,
     note: Option<Arc<Note>>,
+    /// See [`Command::request`]; empty unless the current request has an id.
+    request: Bytes,
 }
 
 /// The part of an address that identifies a client for per-client limits. An IPv6 host usually has a whole /64 network.
@@ -30,17 +35,18 @@ pub fn client_network(address: IpAddr) -> IpAddr {
 impl Client {
     /// An unauthenticated client on the thread of `worker`.
     pub fn new(worker: Arc<Worker>) -> Client {
-        Client { worker, caller: Caller::Anonymous, address: None, note: None }
+        let (address, note, request) = Default::default();
+        Client { worker, caller: Caller::Anonymous, address, note, request }
     }
 
     /// The member itself, for commands of its background tasks.
     pub(super) fn internal(worker: &Arc<Worker>) -> Client {
-        Client { worker: Arc::clone(worker), caller: Caller::Member, address: None, note: None }
+        Client { caller: Caller::Member, ..Client::new(Arc::clone(worker)) }
     }
 
     /// The same client, authenticated as `caller`.
     pub fn with_caller(&self, caller: Caller) -> Client {
-        Client { worker: Arc::clone(&self.worker), caller, address: self.address, note: None }
+        Client { caller, address: self.address, ..Client::new(Arc::clone(&self.worker)) }
     }
 
     /// The same client, at `address`.
@@ -51,6 +57,21 @@ impl Client {
     /// The same client, for a request that `note` describes.
     pub(super) fn with_note(&self, note: Note) -> Client {
         Client { note: Some(Arc::new(note)), ..self.clone() }
+    }
+
+    /// The same client, for a write that must take effect once, however often it is sent with this `id`. `content`
+    /// consists of everything that makes up the request.
+    pub fn with_request_id(&self, id: &[u8], content: &[&[u8]]) -> Client {
+        let user: &str = match &self.caller {
+            Caller::User { name, .. } => name,
+            Caller::Anonymous | Caller::Member => "",
+        };
+        let request = [digest(&[user.as_bytes(), id]), digest(content)].concat().into();
+        Client { request, ..self.clone() }
+    }
+
+    pub(super) fn has_request_id(&self) -> bool {
+        !self.request.is_empty()
     }
 
     pub(super) fn note(&self) -> Option<&Note> {
@@ -78,7 +99,7 @@ impl Client {
 
     /// Creates a command with `body` and the caller's credentials.
     pub(super) fn command(&self, body: Body) -> Command {
-        let command = Command::from(body);
+        let command = Command { request: self.request.clone(), ..Command::from(body) };
         match &self.caller {
             Caller::Anonymous => command,
             Caller::Member => Command { is_own: true, ..command },
@@ -98,6 +119,16 @@ impl Client {
             }
         }
     }
+}
+
+/// Hashes each part with its length, so that `["ab", "c"]` and `["a", "bc"]` differ.
+fn digest(parts: &[&[u8]]) -> [u8; 16] {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    *hasher.finalize().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 #[cfg(test)]

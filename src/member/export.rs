@@ -96,6 +96,9 @@ const MODELS_STEP_BYTES: usize = 2 * 1024 * 1024;
 /// The name of the bucket with the leases.
 const LEASES: &str = "lease";
 
+/// The name of the bucket with the times and authors of revisions. etcd and earlier releases ignore it.
+pub(crate) const STAMPS_BUCKET: &str = "quorate_stamps";
+
 /// Names of the large buckets, in file order.
 const MODELS: &str = "quorate";
 const HISTORY: &str = "key";
@@ -262,13 +265,19 @@ impl SnapshotFile {
     fn plan(member: Arc<Member>) -> Result<SnapshotFile, Error> {
         // Lock once for all parts, so that no entry is applied between them. Locking twice could also deadlock
         // with a writer that waits for the first lock.
-        let (mut small, leases, history, models) = {
+        let (mut small, leases, stamps, history, models) = {
             let state = member.state();
             let leases: Vec<LeaseInfo> = state.leases().collect();
-            (member.small_buckets(&state), leases, Export::new(&state), state.export_models())
+            let (history, models) = (Export::new(&state), state.export_models());
+            (member.small_buckets(&state), leases, state.export_stamps(), history, models)
         };
         if let Some((_, pairs)) = small.iter_mut().find(|(name, _)| *name == LEASES) {
             *pairs = encode_leases(leases);
+        }
+        if !stamps.is_empty() {
+            let pair =
+                |(number, block): (i64, Bytes)| (number.to_be_bytes().to_vec(), block.to_vec());
+            small.push((STAMPS_BUCKET, stamps.into_iter().map(pair).collect()));
         }
         let mut sources = Sources { member, history, models };
         let mut large = Vec::new();

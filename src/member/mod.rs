@@ -12,6 +12,7 @@
 //! | `auth/` | passwords and tokens |
 //! | `batching` | when queued writes become a log entry |
 //! | `builder` | creating a member and starting its tasks; notifications from raft |
+//! | `changes` | the history of keys for clients, and rollbacks |
 //! | `client` | the identity of a caller |
 //! | `compact` | removing compacted history |
 //! | `corruption` | comparing the members' data |
@@ -62,6 +63,7 @@ mod audit;
 mod auth;
 mod batching;
 mod builder;
+mod changes;
 mod client;
 mod compact;
 mod coordination;
@@ -107,6 +109,7 @@ pub use coordination::{Contender, Coordination, LeaseOverview};
 pub use counts::OperationCounts;
 pub use dynamodb::DynamoDbError;
 pub use error::Error;
+pub(crate) use export::STAMPS_BUCKET;
 pub use export::SnapshotFile;
 pub use info::{QueuePosition, Size};
 pub use lessor::{KeepAlive, LeaseCounts};

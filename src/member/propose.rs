@@ -400,7 +400,7 @@ impl Proposer {
         if groups.is_empty() {
             return None;
         }
-        let proposal = Proposal { time_unix_ms: 0, groups };
+        let proposal = Proposal { groups, ..Proposal::default() };
         let deadline = clock::now() + self.request_timeout;
         Some(Attempt { proposal, bytes, local_sequence, applied, forwarded, deadline, term })
     }

@@ -105,7 +105,7 @@ mod tests {
         let commands = (0..500).flat_map(|number| [put(number), put(number)]).collect();
         let groups = vec![Group { epoch: 1, commands, ..Group::default() }];
         let usage = Usage::default();
-        usage.applied(&Proposal { time_unix_ms: 0, groups }, Duration::from_secs(1));
+        usage.applied(&Proposal { groups, ..Proposal::default() }, Duration::from_secs(1));
         let writes = usage.writes();
         assert_eq!(writes.len(), USERS_MAX + 1);
         assert!(writes.iter().all(|writes| writes.user.len() <= NAME_BYTES_MAX));

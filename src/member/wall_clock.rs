@@ -1,5 +1,7 @@
-//! The time of day on which the majority of the members' wall clocks agree, so that one wrong clock expires no data.
+//! The time of day on which the majority of the members' wall clocks agree, so that one wrong clock expires no data
+//! and misdates no revision.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -10,6 +12,15 @@ use crate::raft::{Node, Store};
 
 /// How long other members may take to report their time.
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Every member compares the clocks at this interval, so that it knows the time when it becomes the leader.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The interval at which it retries a failed comparison, and checks its own clock for a jump.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A change of the wall clock by more than this, compared with monotonic time, is a jump.
+const JUMP_MS_MIN: u64 = 100;
 
 /// The wall clock of the majority.
 #[derive(Debug, Default)]
@@ -30,25 +41,57 @@ impl WallClock {
         self.unix_ms()
     }
 
-    /// Determines the time of the majority. If the number of clocks is even, the time of day in the state is added as
-    /// a tie-breaker.
+    /// Determines the time of the majority of the members that respond.
     pub(super) async fn poll_peers(&self, node: &Node) {
-        let others = node.peers().responsive(node.members());
-        let ahead_ms = others.into_iter().map(|id| async move {
-            let began = clock::now();
-            let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
-            let latency = (clock::now() - began) / 2;
-            let latency_ms = i64::try_from(latency.as_millis()).unwrap_or(0);
-            Some(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed() + latency_ms)
-        });
-        let mut ahead_ms: Vec<i64> = join_all(ahead_ms).await.into_iter().flatten().collect();
-        ahead_ms.push(0);
-        if ahead_ms.len().is_multiple_of(2) {
-            let applied_ms = applied_unix_ms(node).await;
-            ahead_ms.push(applied_ms.wrapping_sub(clock::unix_ms()).cast_signed());
-        }
-        self.others_ahead_ms.store(median(ahead_ms), Relaxed);
+        let ahead_ms = median_ahead_ms(node, poll(node).await).await;
+        self.others_ahead_ms.store(ahead_ms, Relaxed);
     }
+}
+
+/// Keeps the time of day of `node` at that of the majority, until the member stops.
+pub(super) async fn follow_majority(node: Arc<Node>) {
+    let time_of_day = &node.replica().time_of_day;
+    let ahead_now_ms = || time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed();
+    let mut agreed = None;
+    loop {
+        let is_current = agreed.is_some_and(|(at, ahead_ms): (_, i64)| {
+            clock::now() < at + POLL_INTERVAL && ahead_ms.abs_diff(ahead_now_ms()) <= JUMP_MS_MIN
+        });
+        if !is_current && node.leader().is_some() {
+            let others = poll(&node).await;
+            let voters = node.members().iter().filter(|member| member.is_voter).count();
+            if others.len() >= voters / 2 {
+                let ahead_ms = median_ahead_ms(&node, others).await;
+                time_of_day.set(clock::unix_ms().saturating_add_signed(ahead_ms));
+                agreed = Some((clock::now(), ahead_ms));
+            }
+        }
+        node.wait_leader_change(CHECK_INTERVAL).await;
+    }
+}
+
+/// How far the wall clock of each other member that responds is ahead of this member's.
+async fn poll(node: &Node) -> Vec<i64> {
+    let others = node.peers().responsive(node.members());
+    let ahead_ms = others.into_iter().map(|id| async move {
+        let began = clock::now();
+        let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
+        let latency = (clock::now() - began) / 2;
+        let latency_ms = i64::try_from(latency.as_millis()).unwrap_or(0);
+        Some(unix_ms.wrapping_sub(clock::unix_ms()).cast_signed() + latency_ms)
+    });
+    join_all(ahead_ms).await.into_iter().flatten().collect()
+}
+
+/// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the time of
+/// day in the state is added as a tie-breaker.
+async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>) -> i64 {
+    ahead_ms.push(0);
+    if ahead_ms.len().is_multiple_of(2) {
+        let applied_ms = applied_unix_ms(node).await;
+        ahead_ms.push(applied_ms.wrapping_sub(clock::unix_ms()).cast_signed());
+    }
+    median(ahead_ms)
 }
 
 /// The median of the offsets.

@@ -37,6 +37,7 @@
 //! - `read_index`: the index that must be applied before a linearizable read
 //! - `sole_member`: when a member may read its state without a read round
 //! - `cluster_clock`: the clock that all members share, for leases and expiry
+//! - `time_of_day`: the time that is stored with revisions
 //! - `network/`: openraft's outgoing calls
 //! - `service`: answers the calls of other members
 //! - `deferred`: sends responses that no member waits for together with later ones
@@ -87,6 +88,7 @@ mod sole_member;
 mod state_dir;
 mod state_lock;
 mod state_machine;
+mod time_of_day;
 pub mod types;
 
 pub use cluster_clock::ClusterClock;

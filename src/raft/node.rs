@@ -275,6 +275,12 @@ impl Node {
         self.replica.clock.timestamp(leadership.term, clock::now(), clock::unix_ms)
     }
 
+    /// The time of day for a new entry; 0 below the feature level that stores it.
+    pub fn time_of_day_ms(&self) -> u64 {
+        let is_stored = self.peers().version().cluster_version().level >= crate::level::V0_4;
+        if is_stored { self.replica.time_of_day.unix_ms() } else { 0 }
+    }
+
     /// Like [`Node::timestamp_ms`], but a new leader waits until it has caught up, at most until `deadline`.
     pub async fn wait_timestamp_ms(&self, deadline: Instant) -> Option<u64> {
         if let Some(timestamp) = self.timestamp_ms() {

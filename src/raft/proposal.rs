@@ -95,7 +95,7 @@ mod tests {
         let raise = RaiseLevel { level, release: "9.1.0".to_owned(), incarnation: 5 };
         let command = Command::from(Body::RaiseLevel(raise));
         let group = Group { commands: vec![command], ..Group::default() };
-        Proposal { time_unix_ms: 7, groups: vec![group] }
+        Proposal { time_unix_ms: 7, groups: vec![group], time_of_day_ms: 0 }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::peers::Peers;
 use super::snapshot::SnapshotSpace;
 use super::sole_member::SoleMember;
 use super::state_lock::StateLock;
+use super::time_of_day::TimeOfDay;
 use super::types::StoredMembership;
 use super::{Observer, StateDir, Store};
 use crate::clock;
@@ -32,6 +33,7 @@ pub struct Replica {
     pub state_options: Options,
     /// The clock that all members share.
     pub clock: ClusterClock,
+    pub(crate) time_of_day: TimeOfDay,
     pub(crate) log: LogStore,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) state_dir: Arc<dyn StateDir>,
@@ -78,6 +80,7 @@ impl Replica {
             state: StateLock::new(parts.state),
             state_options: parts.state_options,
             clock: ClusterClock::new(member_id, state_ms, clock::now()),
+            time_of_day: TimeOfDay::default(),
             log: parts.log,
             observer: parts.observer,
             snapshot_space: Arc::new(SnapshotSpace::new(Arc::clone(&disk.state))),

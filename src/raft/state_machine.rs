@@ -184,6 +184,7 @@ fn apply_commands(
 ) -> io::Result<()> {
     let began = clock::now();
     state.limit_results(replica.observer.outcome_bytes_max());
+    state.set_time_of_day(proposal.time_of_day_ms);
     let commands = commands_of(replica, proposal);
     let before = |position| {
         before(position);

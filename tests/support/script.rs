@@ -191,6 +191,8 @@ fn response(response: &Response, indent: &str) -> String {
             format!("lease {} {what}\n", expiry.id)
         }
         Response::Compact
+        | Response::Rollback(_)
+        | Response::Repeated(_)
         | Response::Cluster
         | Response::Auth
         | Response::Alarm(_)

@@ -1,4 +1,4 @@
-//! Tables that describe etcd's messages, for code that translates messages without knowing their types.
+//! Tables that describe the API's messages, for code that translates messages without knowing their types.
 //!
 //! The JSON gateway uses them. They are generated from the `.proto` files together with the types, so they always
 //! contain all fields. They need no initialization and no further crate.
@@ -29,13 +29,13 @@ pub struct Field {
 
 /// A type that was generated from a message.
 pub trait Described {
-    /// The message's table; `None` for messages that are not etcd's.
+    /// The message's table; `None` for the messages of reflection.
     const TABLE: Option<&'static Message> = None;
 }
 
 impl Described for crate::reflection::ServerReflectionRequest {}
 
-/// The type of a field. etcd's messages use no other types.
+/// The type of a field. The API uses no other types.
 #[derive(Clone, Copy)]
 pub enum Kind {
     /// `bool`.

@@ -38,11 +38,12 @@ const REFLECTED: [&str; 7] = [
     REFLECTION_ALPHA,
 ];
 
-/// The packages that have tables: those of etcd.
-const DESCRIBED: [&str; 5] = ["mvccpb", "authpb", "etcdserverpb", "v3lockpb", "v3electionpb"];
+/// The packages that have tables.
+const DESCRIBED: [&str; 6] =
+    ["mvccpb", "authpb", "etcdserverpb", "v3lockpb", "v3electionpb", "quorate.operate"];
 
-/// The package of Quorate's own RPCs for clients, which have no tables.
-const OPERATE: &str = "quorate.operate";
+/// The service in these packages that the JSON gateway does not serve.
+const OPERATE: &str = "Operate";
 
 /// The source of the tables of `quorate_proto::describe`.
 fn tables(files: &FileDescriptorSet) -> String {
@@ -63,6 +64,9 @@ fn tables(files: &FileDescriptorSet) -> String {
                     "impl Described for {} {{ const TABLE: Option<&'static Message> = Some(&{request}); }}\n",
                     rust_type(method.input_type())
                 ));
+                if service.name() == OPERATE {
+                    continue;
+                }
                 let takes = method.client_streaming();
                 let answers = method.server_streaming();
                 methods += &format!(
@@ -72,14 +76,7 @@ fn tables(files: &FileDescriptorSet) -> String {
             }
         }
     }
-    for file in files.file.iter().filter(|file| file.package() == OPERATE) {
-        for method in file.service.iter().flat_map(|service| &service.method) {
-            let request = method.input_type().rsplit('.').next().expect("a name");
-            requests
-                .insert(format!("impl Described for crate::quorate::operate::{request} {{}}\n"));
-        }
-    }
-    text + "/// Every method of etcd's services.\npub static METHODS: &[Method] = &[\n"
+    text + "/// The methods of etcd's services and of `History`.\npub static METHODS: &[Method] = &[\n"
         + &methods
         + "];\n"
         + &requests.into_iter().collect::<String>()
@@ -87,7 +84,8 @@ fn tables(files: &FileDescriptorSet) -> String {
 
 /// The Rust type of the message `name`: of several consecutive capitals, only the first stays a capital.
 fn rust_type(name: &str) -> String {
-    let (package, name) = name[1..].split_once('.').expect("a package and a name");
+    let (package, name) = name[1..].rsplit_once('.').expect("a package and a name");
+    let package = package.replace('.', "::");
     let letters: Vec<char> = name.chars().collect();
     let is_capital = |at: usize| letters.get(at).is_none_or(char::is_ascii_uppercase);
     let letter = |at: usize| match at > 0 && is_capital(at - 1) && is_capital(at + 1) {

@@ -9,14 +9,14 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{Command, LeaseRenew};
 use quorate_storage::{Backend, StorageError};
 
-use crate::State;
 use crate::auth::Access;
 use crate::cost::kv::KvEstimate;
 use crate::error::RequestError;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
-use crate::kv::{check, txn};
+use crate::kv::{check, rollback, txn};
 use crate::level::{Level, V0_2, V0_3, V0_4};
 use crate::response::{OpResult, Response};
+use crate::{KeyRange, State};
 
 /// The API through which a client has sent a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +46,7 @@ impl Api {
             Body::Put(_)
             | Body::DeleteRange(_)
             | Body::Txn(_)
+            | Body::Rollback(_)
             | Body::Compact(_)
             | Body::LeaseGrant(_)
             | Body::LeaseRenew(_)
@@ -114,6 +115,7 @@ pub fn properties(command: &Body) -> CommandProperties {
             let changes_data = !quorate_dynamodb::Command::is_upkeep(command);
             CommandProperties { changes_data, ..since(V0_3) }
         }
+        Body::Rollback(_) => CommandProperties { level: V0_4, adds_data: true, changes_data: true },
         Body::RateLimit(_) => since(V0_4),
         Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) => since(V0_2),
     }
@@ -134,6 +136,8 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         Body::Put(request) => Some(Access::Put(request)),
         Body::DeleteRange(request) => Some(Access::Delete(request)),
         Body::Txn(request) => Some(Access::Txn(request)),
+        // The keys that it writes are checked during its execution.
+        Body::Rollback(it) => Some(Access::Read(KeyRange::new(&it.key, &it.range_end))),
         Body::LeaseGrant(_) => Some(Access::Any),
         Body::LeaseRevoke(request) => Some(Access::Lease(request.id)),
         Body::Compact(_) | Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) | Body::RateLimit(_) => Some(Access::Root),
@@ -157,6 +161,7 @@ pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c 
         Body::Put(request) => kv.put(request),
         Body::DeleteRange(request) => kv.delete_range(request),
         Body::Txn(request) => kv.txn(request),
+        Body::Rollback(request) => kv.rollback(request),
         Body::LeaseRevoke(request) => state.lease_cost(request.id),
         Body::LeaseExpire(lease) => state.lease_cost(lease.id),
         Body::Redis(commands) => state.redis_commands_cost(commands),
@@ -191,6 +196,9 @@ pub(crate) fn execute<B: Backend>(
         Some(Body::Txn(request)) => state
             .in_txn(pending, changes, |txn| txn::execute(txn, request))?
             .map(|result| Response::Operation(OpResult::Txn(result))),
+        Some(Body::Rollback(request)) => state
+            .in_txn(pending, changes, |txn| rollback::execute(txn, command, request))?
+            .map(Response::Rollback),
         Some(Body::Compact(request)) => state.apply_compact(request, pending),
         Some(Body::PublishMember(member)) => Ok(state.publish_member(member, pending)),
         Some(Body::LeaseGrant(request)) => {

@@ -1,7 +1,7 @@
 //! Refusals: the errors that are part of the replicated result.
 //!
 //! Every member refuses the same command with the same error, and a refused command changes nothing. Clients compare
-//! the texts, so they are etcd's. The gRPC status codes are in `src/api/etcd/errors.rs`.
+//! the texts, so they are etcd's where etcd has the error. The gRPC status codes are in `src/api/etcd/errors.rs`.
 
 use super::auth::AuthError;
 
@@ -61,4 +61,27 @@ pub enum RequestError {
     /// The encoded request is larger than `--max-request-bytes`.
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
+    /// The user has recently sent another request with this id.
+    #[error("the request id was already used for another request")]
+    RequestIdReused,
+    /// There is no room to keep the id. The request can be sent without one.
+    #[error("too many request ids; retry later, or without one")]
+    TooManyRequestIds,
+    /// The store's revision at a time is compacted, or has no time.
+    #[error(
+        "the revision at that time is unknown: it was compacted, or written before times were recorded"
+    )]
+    TimeUnknown,
+    /// A rollback to a revision below 1, or above the one that the client has seen.
+    #[error("the revision to restore must be between 1 and the revision that was seen")]
+    RollbackRevision,
+    /// A key has changed since the client saw the difference.
+    #[error("a key of the range has changed in the meantime; nothing was rolled back")]
+    RollbackOutdated,
+    /// A rollback beyond [`ROLLBACK_BYTES_MAX`](crate::ROLLBACK_BYTES_MAX).
+    #[error(
+        "the rollback is too large: the old and current pairs of the changed keys, plus 256 bytes for each key, \
+         exceed 32 MiB; choose a narrower range"
+    )]
+    RollbackTooLarge,
 }

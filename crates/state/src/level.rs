@@ -51,7 +51,11 @@ pub const LEVELS: &[(&str, &str)] = &[
          Redis's keys",
     ),
     ("0.3.0", "corrected results of commands, chiefly Redis's; bounded work for each log entry"),
-    ("0.4.0", "limits that keep the clients of one API from harming the others"),
+    (
+        "0.4.0",
+        "limits that keep the clients of one API from harming the others; times and authors of revisions; \
+         rollbacks; request ids",
+    ),
 ];
 
 /// The latest feature level, which this release supports.

@@ -18,6 +18,8 @@
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
 //! | `cost` | estimates of the time and the disk space that a command needs |
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
+//! | `stamps` | the time and the author of each revision |
+//! | `requests` | writes with a request id, which take effect once |
 //! | `lease` | leases and their keys |
 //! | `compact` | deletion of history |
 //! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
@@ -46,10 +48,14 @@ mod mvcc;
 mod open;
 mod rate_limits;
 mod records;
+mod requests;
 pub mod response;
 pub mod revision;
 mod schema;
 pub mod snapshot;
+mod stamps;
+#[cfg(test)]
+mod testing;
 
 pub use auth::{Access, Auth, AuthError, Caller, Credential};
 pub use command::{Api, CommandProperties, properties, requests_in};
@@ -58,6 +64,7 @@ pub use compact::pins::Pin;
 pub use cost::scans::has_many_scans;
 pub use cost::space::Space;
 pub use error::RequestError;
+pub use kv::change_list::ChangeList;
 pub use kv::creation::CreatedKey;
 pub use kv::encoded_kvs::FetchedPair;
 pub use kv::event::{Event, EventKind};
@@ -65,15 +72,18 @@ pub use kv::hash::{HashJob, HashResult};
 pub use kv::history::{History, HistoryLimits};
 pub use kv::key_range::KeyRange;
 pub use kv::range::{RangePlan, SizeLimit};
+pub use kv::rollback::{Difference, ROLLBACK_BYTES_MAX, RollbackPlan};
 pub use kv::txn_read::{TxnPlan, TxnRead};
+pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
 pub use models::dynamodb::read_changes;
 pub use models::kind::ModelKind;
 pub use models::store::ModelExport;
+pub use requests::REQUEST_ID_SECONDS;
 pub use response::{
     Applied, DeleteRangeResult, LeaseExpireResult, LeaseInfo, OpResult, PutResult, RangeResult,
-    Response, TxnOpResult, TxnResult,
+    Repeated, Response, RollbackResult, TxnOpResult, TxnResult,
 };
 pub use revision::{Position, Revision};
 pub use snapshot::export::{Export, RecordSizes, SizesStep};
@@ -92,7 +102,9 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Cluster, Command, PublishMember};
 use quorate_storage::{Backend, StorageError};
+use requests::Requests;
 use schema::Progress;
+use stamps::{Author, NewRevision, Stamps};
 
 /// Local settings. They must not influence the result of any command.
 #[derive(Debug, Clone, Copy)]
@@ -117,8 +129,12 @@ pub struct State<B> {
     compaction: Compaction,
     pins: Pins,
     models: Models,
+    stamps: Stamps,
+    requests: Requests,
     /// See [`State::limit_results`].
     result_bytes_max: usize,
+    /// See [`State::set_time_of_day`].
+    time_of_day_ms: u64,
 }
 
 impl<B: Backend> State<B> {
@@ -173,6 +189,11 @@ impl<B: Backend> State<B> {
         self.result_bytes_max = bytes_max;
     }
 
+    /// Sets the time of day of the next entry, for the stamps of its revisions. If it is 0 or not set, they get none.
+    pub fn set_time_of_day(&mut self, unix_ms: u64) {
+        self.time_of_day_ms = unix_ms;
+    }
+
     /// Applies the commands of the log entry at `at` in order, and commits them in one batch.
     ///
     /// A refused command changes nothing, but its entry counts as applied. After an error the member must stop.
@@ -210,6 +231,7 @@ impl<B: Backend> State<B> {
         self.advance(at);
         self.time_unix_ms = self.time_unix_ms.max(time_unix_ms);
         let mut pending = PendingWrites::default();
+        self.requests.forget_old(self.time_unix_ms, &mut pending.metadata);
         let commands = commands.into_iter();
         let mut applied = Vec::with_capacity(commands.size_hint().0);
         for (number, (command, is_awaited)) in commands.enumerate() {
@@ -262,6 +284,9 @@ impl<B: Backend> State<B> {
     fn commit(&mut self, mut pending: PendingWrites) -> Result<(), StorageError> {
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
+        self.time_of_day_ms = 0;
+        self.stamps.finish(&mut pending.metadata);
+        self.requests.finish(&mut pending.metadata);
         self.models.finish(&mut pending.metadata);
         self.backend.commit(pending.into_batch())?;
         // Evict only after the commit: until then, the new pairs exist only in memory.
@@ -282,18 +307,27 @@ impl<B: Backend> State<B> {
     ) -> Result<Applied, StorageError> {
         let before = self.revision;
         let mut changes = Changes::default();
-        if let Some(body) = &command.body
-            && let Err(refusal) = self.authorize(command, body)
-        {
-            let outcome = Err(refusal);
-            let revision = self.revision;
-            return Ok(Applied { outcome, revision, events: Vec::new(), events_omitted: false });
-        }
-        let outcome = command::execute(self, command, pending, &mut changes)?;
+        let outcome = match self.request_key(command) {
+            Some(key) => self.execute_once(key, command, pending, &mut changes)?,
+            None => match self.authorize(command) {
+                Ok(()) => command::execute(self, command, pending, &mut changes)?,
+                Err(refusal) => Err(refusal),
+            },
+        };
         let is_changed = changes.count > 0;
         let raised = i64::from(is_changed);
         assert_eq!(self.revision, before + raised, "a change raises the revision by one");
         assert!(outcome.is_ok() || !is_changed, "a refused command changes nothing");
+        if is_changed && self.time_of_day_ms != 0 && self.level() >= level::V0_4 {
+            let (revision, unix_ms) = (self.revision, self.time_of_day_ms);
+            let new = NewRevision {
+                revision,
+                unix_ms,
+                author: Author::of(command),
+                records: changes.count,
+            };
+            self.stamps.add(new, &mut pending.metadata);
+        }
         let events_omitted = changes.events_omitted();
         let events = changes.events;
         Ok(Applied { outcome, revision: self.revision, events, events_omitted })
@@ -327,8 +361,13 @@ impl<B: Backend> State<B> {
     }
 
     /// Refuses `command` if an alarm is active that forbids it, or if its user lacks the permission.
-    fn authorize(&self, command: &Command, body: &Body) -> Result<(), RequestError> {
+    fn authorize(&self, command: &Command) -> Result<(), RequestError> {
+        let Some(body) = &command.body else { return Ok(()) };
         self.check_alarms(body)?;
+        self.check_permission(command, body)
+    }
+
+    fn check_permission(&self, command: &Command, body: &Body) -> Result<(), RequestError> {
         if self.auth.is_enabled()
             && let Some(access) = command::required_access(body)
         {

@@ -25,6 +25,8 @@ use crate::kv::event::EventKind;
 use crate::kv::partial;
 use crate::level::Level;
 use crate::models::all::Models;
+use crate::requests::Requests;
+use crate::stamps::StampLoader;
 use quorate_proto::quorate::command::{Cluster, PublishMember};
 use quorate_storage::{Backend, Batch, StorageError};
 
@@ -45,7 +47,12 @@ impl<B: Backend> State<B> {
         let compaction = Compaction::new(requested, finished, revision)?;
         partial::roll_back(&*backend, revision)?;
         let mut leases = Leases::read(&*backend)?;
-        let index = load_index(&*backend, options, revision, compaction.requested, &mut leases)?;
+        let mut stamps = StampLoader::read(&*backend)?;
+        let mut note_record = |record: &LoadedRecord| {
+            leases.note_record(&record.key, record.lease);
+            stamps.note_record(record.version.main);
+        };
+        let index = load_index(&*backend, options, revision, requested, &mut note_record)?;
         let cluster = read_cluster(&*backend)?;
         // Data imported from etcd may contain keys whose lease no longer exists. They never expire.
         leases.attach_keys(cluster.inherited)?;
@@ -63,7 +70,10 @@ impl<B: Backend> State<B> {
             compaction,
             pins: Pins::default(),
             models,
+            stamps: stamps.finish(&*backend, revision)?,
+            requests: Requests::read(&*backend)?,
             result_bytes_max: usize::MAX,
+            time_of_day_ms: 0,
             backend,
         })
     }
@@ -128,7 +138,7 @@ fn load_index<B: Backend>(
     options: Options,
     revision: i64,
     compact_revision: i64,
-    leases: &mut Leases,
+    note_record: &mut dyn FnMut(&LoadedRecord),
 ) -> Result<Index, StorageError> {
     // Give the cache only half of its limit for now, because loading needs memory as well.
     let mut index = Index::new(options.value_cache_bytes / 2);
@@ -144,7 +154,7 @@ fn load_index<B: Backend>(
             error = Some(damaged(format!("the record at revision {} is malformed", at.main)));
             return ControlFlow::Break(());
         };
-        leases.note_record(&record.key, record.lease);
+        note_record(&record);
         loaded.push(record);
         loaded_bytes += value.len();
         if loaded.len() == SORTED_RECORDS || loaded_bytes >= SORTED_BYTES {

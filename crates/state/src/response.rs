@@ -30,6 +30,10 @@ pub struct Applied {
 pub enum Response {
     /// An operation on keys.
     Operation(OpResult),
+    /// Keys were restored to an earlier revision.
+    Rollback(RollbackResult),
+    /// The command repeats a request with the same id, and has changed nothing.
+    Repeated(Box<Repeated>),
     /// History below the revision is no longer readable.
     Compact,
     /// The cluster's settings or members were updated.
@@ -65,6 +69,24 @@ impl Response {
             other => other,
         }
     }
+}
+
+/// The result of a rollback.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RollbackResult {
+    /// The number of keys that were put or deleted.
+    pub changed: usize,
+    /// The keys that were left alone because of a lease.
+    pub leased_keys: Vec<Bytes>,
+}
+
+/// The outcome of the first request with an id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Repeated {
+    /// The revision for the response's header.
+    pub revision: i64,
+    /// `None` if the response was too large to keep.
+    pub response: Option<Response>,
 }
 
 /// The result of an operation on keys, which is a command of its own or part of a Txn.

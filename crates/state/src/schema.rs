@@ -14,6 +14,8 @@
 //! mposition                               →  index, term, leader, clock, revision (u64 BE each)
 //! mredis                                  →  metadata of Redis keys
 //! mrenew/ <index: 8 BE> <n: 4 BE>         →  clock, ids of renewed leases (8 BE each), see `lease/renewals.rs`
+//! mrequest/ <index: 8 BE> <n: 4 BE>       →  responses to requests with an id, see `requests/table.rs`
+//! mstamp/ <revision / 128: 8 BE>          →  times and authors of revisions, see `stamps/block.rs`
 //! mzookeeper                              →  metadata of ZooKeeper's tree
 //! k <slot: 8 bytes BE> <sub: 4 bytes BE>  →  <kind: 1 byte> <a Redis key, or a part of a large one>
 //! d <slot> <sub>, l <slot> <sub>          →  a record of the DynamoDB tables or the ZooKeeper tree
@@ -50,6 +52,10 @@ const MEMBER_END: &[u8] = b"mmember0";
 
 const RENEWALS_PREFIX: &[u8] = b"mrenew/";
 const RENEWALS_END: &[u8] = b"mrenew0";
+const REQUESTS_PREFIX: &[u8] = b"mrequest/";
+const REQUESTS_END: &[u8] = b"mrequest0";
+const STAMPS_PREFIX: &[u8] = b"mstamp/";
+const STAMPS_END: &[u8] = b"mstamp0";
 
 /// The first byte of a record's key.
 pub(super) const RECORD_PREFIX: u8 = b'r';
@@ -216,6 +222,37 @@ pub(super) fn decode_renewals(bytes: &[u8]) -> Option<(u64, impl Iterator<Item =
     rest.is_empty().then(|| (u64::from_be_bytes(*time_unix_ms), ids))
 }
 
+/// The storage key for a chunk of the requests with an id in the log entry at `index`.
+pub(super) fn requests_key(index: u64, number: u32) -> Bytes {
+    Bytes::from([REQUESTS_PREFIX, &index.to_be_bytes(), &number.to_be_bytes()].concat())
+}
+
+/// The log index in a [`requests_key`].
+pub(super) fn requests_index(key: &[u8]) -> Option<u64> {
+    let (index, number) = key.strip_prefix(REQUESTS_PREFIX)?.split_first_chunk::<8>()?;
+    (number.len() == 4).then(|| u64::from_be_bytes(*index))
+}
+
+/// The range of all [`requests_key`]s.
+pub(super) const fn requests_keys() -> (&'static [u8], &'static [u8]) {
+    (REQUESTS_PREFIX, REQUESTS_END)
+}
+
+/// The storage key of a block of stamps.
+pub(super) fn stamps_key(number: i64) -> Bytes {
+    Bytes::from([STAMPS_PREFIX, &number.to_be_bytes()].concat())
+}
+
+/// The number in a [`stamps_key`].
+pub(super) fn stamps_number(key: &[u8]) -> Option<i64> {
+    Some(i64::from_be_bytes(key.strip_prefix(STAMPS_PREFIX)?.try_into().ok()?))
+}
+
+/// The range of all [`stamps_key`]s.
+pub(super) const fn stamps_keys() -> (&'static [u8], &'static [u8]) {
+    (STAMPS_PREFIX, STAMPS_END)
+}
+
 /// Above every possible log index and revision: at a million changes per second, reaching it takes 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
@@ -260,6 +297,8 @@ pub(super) fn is_known(key: &[u8]) -> bool {
         || is_of_model(key)
         || lease_id(key).is_some()
         || renewals_index(key).is_some()
+        || requests_index(key).is_some()
+        || stamps_number(key).is_some()
         || auth_pair(key).is_some()
         || key.strip_prefix(MEMBER_PREFIX).is_some_and(|id| id.len() == 8)
 }

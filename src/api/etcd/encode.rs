@@ -11,7 +11,7 @@ use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use super::grpc::{Code, FrameBuilder, PREFIX_BYTES, Status, check_response_size};
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::pb::mvccpb::KeyValue;
-use crate::state::{OpResult, RangeResult, Response, TxnResult};
+use crate::state::{OpResult, RangeResult, Repeated, Response, TxnResult};
 
 /// Capacity for a header and small fields.
 const SMALL_FIELDS_BYTES: usize = 96;
@@ -34,8 +34,10 @@ pub(crate) fn response(
             put_int(frame.buffer(), 2, lease.id);
             put_int(frame.buffer(), 3, lease.ttl_seconds);
         }
+        Response::Repeated(first) => return repeated(header, first, bytes_max),
         // The response consists of a header only, or is encoded by the handler.
         Response::Compact
+        | Response::Rollback(_)
         | Response::Cluster
         | Response::Auth
         | Response::Alarm(_)
@@ -48,6 +50,18 @@ pub(crate) fn response(
         | Response::Unread => {}
     }
     finish(frame, omitted, bytes_max)
+}
+
+/// Encodes the response to the `first` request with an id, for a repetition.
+fn repeated(header: &ResponseHeader, first: &Repeated, bytes_max: usize) -> Result<Bytes, Status> {
+    let revision = first.revision;
+    let Some(kept) = &first.response else {
+        let text = format!(
+            "the request was executed at revision {revision}, but its response was too large to keep"
+        );
+        return Err(Status::new(Code::ResourceExhausted, text));
+    };
+    response(&ResponseHeader { revision, ..*header }, kept, bytes_max)
 }
 
 /// Encodes the response of a Range, of at most `bytes_max` bytes.

@@ -55,13 +55,18 @@ fn request_error_code(error: &RequestError) -> Code {
         | RequestError::TooManyOps
         | RequestError::DuplicateKey
         | RequestError::InvalidSortOption
+        | RequestError::RequestIdReused
+        | RequestError::RollbackRevision
+        | RequestError::RollbackTooLarge
         | RequestError::RequestTooLarge => Code::InvalidArgument,
-        RequestError::Compacted | RequestError::FutureRev | RequestError::LeaseTtlTooLarge => {
-            Code::OutOfRange
-        }
+        RequestError::Compacted
+        | RequestError::FutureRev
+        | RequestError::LeaseTtlTooLarge
+        | RequestError::TimeUnknown => Code::OutOfRange,
         RequestError::LeaseNotFound => Code::NotFound,
         RequestError::LeaseExists | RequestError::DowngradeInProcess => Code::FailedPrecondition,
-        RequestError::NoSpace => Code::ResourceExhausted,
+        RequestError::NoSpace | RequestError::TooManyRequestIds => Code::ResourceExhausted,
+        RequestError::RollbackOutdated => Code::Aborted,
         RequestError::Corrupt => Code::DataLoss,
         RequestError::Auth(refusal) => auth_error_code(refusal),
     }

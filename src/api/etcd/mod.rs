@@ -3,7 +3,8 @@
 //! `methods` lists the RPCs and their handlers. A handler decodes the request, validates it, calls [`Member`] and
 //! encodes the response. Handlers keep no state between calls. Unknown methods result in grpc-go's `Unimplemented`.
 //!
-//! - `serve`: the steps that all calls share.
+//! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat.
+//! - `history`: Quorate's service for changes and rollbacks.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
 //!   `observe` belongs to `election`, `downgrade` to `maintenance`; `wait_queue` is shared by `lock` and `election`.
 //!   For `quoratectl`: `tables` (DynamoDB access keys and tables) and `rate_limits`. For other tools: `reflection`.
@@ -26,6 +27,7 @@ mod election;
 mod encode;
 mod errors;
 pub(crate) mod gateway;
+mod history;
 mod kv;
 mod lease;
 mod lock;
@@ -34,6 +36,7 @@ mod methods;
 mod observe;
 mod rate_limits;
 mod reflection;
+mod request_id;
 mod serve;
 mod tables;
 mod wait_queue;

@@ -187,6 +187,7 @@ impl Api {
         let needs_no_lock = matches!(
             method,
             Method::Status
+                | Method::Features
                 | Method::LeaseKeepAlive
                 | Method::Put
                 | Method::DeleteRange
@@ -232,7 +233,10 @@ impl Api {
         if is_stream {
             return self.handle_stream(call, method, message).await.map(Reply::Stream);
         }
-        let response = self.handle_unary(method, message, memory).await?;
+        let response = match &call.request_id {
+            None => self.handle_unary(method, message, memory).await?,
+            Some(id) => Box::pin(self.handle_once(id.as_bytes(), method, message, memory)).await?,
+        };
         grpc::check_response_size(response.len() - grpc::PREFIX_BYTES, self.response_bytes_max())?;
         Ok(Reply::Unary(response))
     }

@@ -38,6 +38,8 @@ pub(crate) struct Call {
     pub(crate) deadline: Option<Instant>,
     /// The client's credentials.
     pub(crate) credentials: Credentials,
+    /// From `quorate-request-id`. Boxed, to keep the future of every call small.
+    pub(crate) request_id: Option<Box<HeaderValue>>,
 }
 
 /// The common name of a client's verified certificate, as an extension of its requests.
@@ -90,6 +92,7 @@ impl Call {
             needs_leader: false,
             deadline: None,
             credentials: Credentials::default(),
+            request_id: None,
         };
         call.credentials.common_name = head.extensions.get().cloned();
         let mut authorization = None;
@@ -110,6 +113,9 @@ impl Call {
                 }
                 "token" => {
                     call.credentials.token.get_or_insert_with(|| value.clone());
+                }
+                "quorate-request-id" => {
+                    call.request_id.get_or_insert_with(|| Box::new(value.clone()));
                 }
                 "authorization" => {
                     authorization.get_or_insert(value);

@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_etcd_files::read::{BoltError, Reader};
 
 use super::etcd_log::{ListedMember, LogTail};
+use crate::member::STAMPS_BUCKET;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest};
 use crate::pb::quorate::command::Command;
@@ -201,6 +202,7 @@ impl Backup {
                     import.lease(id, ttl, if remaining_ttl > 0 { remaining_ttl } else { ttl })?;
                 }
                 MODELS_BUCKET => import.model(key, value)?,
+                _ if bucket == STAMPS_BUCKET.as_bytes() => import.stamps(key, value)?,
                 _ if AUTH_BUCKETS.iter().any(|it| it.as_bytes() == bucket) => {
                     import.auth(bucket, key, value);
                 }

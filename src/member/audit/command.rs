@@ -40,6 +40,14 @@ impl Write {
                 etcd("DeleteRange", &|record| add_delete(&mut record.keys, delete))
             }
             Body::Txn(txn) => Write::Txn(txn.clone()),
+            Body::Rollback(rollback) => etcd("Rollback", &|record| {
+                record.keys.object(|key| {
+                    key.text("action", "rollback").text("key", &rollback.key);
+                    let end = &rollback.range_end;
+                    if end.is_empty() { key } else { key.text("range_end", end) }
+                });
+                record.details.plain("to_revision", rollback.revision);
+            }),
             Body::Compact(compact) => etcd("Compact", &|record| {
                 record.details.plain("compact_revision", compact.revision);
             }),
@@ -117,6 +125,12 @@ fn add_response(record: &mut Record, response: &Response, revision: i64) {
                 OpResult::Txn(it) => _ = record.details.plain("succeeded", it.succeeded),
                 OpResult::Put(_) | OpResult::Range(_) => {}
             }
+        }
+        Response::Rollback(result) => {
+            record.details.plain("revision", revision).plain("changed", result.changed);
+        }
+        Response::Repeated(first) => {
+            record.details.plain("revision", first.revision).plain("repeated", true);
         }
         // It deletes the keys of the lease.
         Response::LeaseRevoke(_) => _ = record.details.plain("revision", revision),

@@ -48,7 +48,8 @@ impl Lessor {
         let renew = Body::LeaseRenew(LeaseRenew { ids: ids.clone() });
         let group = self.group(vec![Command::from(renew)]);
         let sequence = group.sequence;
-        let proposal = Proposal { time_unix_ms: node.timestamp_ms()?, groups: vec![group] };
+        let proposal =
+            Proposal { time_unix_ms: node.timestamp_ms()?, groups: vec![group], time_of_day_ms: 0 };
         let written = self.write_renewals(node, &proposal);
         let stage = tokio::time::timeout(self.request_timeout, written).await.ok()??;
 

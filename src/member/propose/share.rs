@@ -86,6 +86,7 @@ fn lane_of(command: &Body) -> (Lane, &[u8]) {
         Body::LeaseRevoke(_) => (Lane::Urgent, b""),
         Body::DeleteRange(request) if !request.range_end.is_empty() => (Lane::Expensive, b"delete"),
         Body::Txn(request) if has_range(request) => (Lane::Expensive, b"txn"),
+        Body::Rollback(_) => (Lane::Expensive, b"rollback"),
         Body::Redis(commands) => redis_lane(commands),
         Body::Put(_)
         | Body::DeleteRange(_)

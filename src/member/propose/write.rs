@@ -83,6 +83,7 @@ impl Proposer {
             return self.forward(node, leader, attempt).await;
         };
         attempt.proposal.time_unix_ms = time_unix_ms;
+        attempt.proposal.time_of_day_ms = node.time_of_day_ms();
         let updates = self.clocks.before_write(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
         let written = node.write(leader, &attempt.proposal).await;

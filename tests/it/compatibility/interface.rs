@@ -99,7 +99,7 @@ fn flags_remain() {
 fn environment_variables_remain() {
     let mut found = Names::new();
     for text in read_sources(&["src", "crates/ctl/src"], "rs") {
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             let is_read = line.contains("env::var");
             for word in line.split('"').skip(1).step_by(2) {

@@ -9,6 +9,7 @@ mod lock;
 mod maintenance;
 mod quota;
 mod reflection;
+mod request_ids;
 mod watch;
 mod watch_compaction;
 mod web_tokens;

@@ -334,7 +334,11 @@ fn deepest_txn_can_be_decoded_everywhere() {
     let group = Group { commands: vec![command], ..Default::default() };
     let forwarded = ProposeRequest { group: Some(group), term: 1 };
     assert_eq!(ProposeRequest::decode(&forwarded.encode_to_vec()[..]).unwrap(), forwarded);
-    let proposal = Proposal { time_unix_ms: 0, groups: forwarded.group.into_iter().collect() };
+    let proposal = Proposal {
+        time_unix_ms: 0,
+        groups: forwarded.group.into_iter().collect(),
+        time_of_day_ms: 0,
+    };
     assert_eq!(Proposal::decode(&proposal.encode_to_vec()[..]).unwrap(), proposal);
 }
 

@@ -118,6 +118,7 @@ impl Model {
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
             | Body::RateLimit(_)
+            | Body::Rollback(_)
             | Body::Alarm(_)
             | Body::Auth(_)
             | Body::Redis(_)
@@ -338,6 +339,8 @@ fn flatten(response: &Response, lines: &mut Vec<Line>) {
             lines.push((format!("expired {} {}", expiry.id, expiry.is_expired), vec![]));
         }
         Response::Compact
+        | Response::Rollback(_)
+        | Response::Repeated(_)
         | Response::Cluster
         | Response::Auth
         | Response::Alarm(_)

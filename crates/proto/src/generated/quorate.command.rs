@@ -9,6 +9,10 @@ pub struct Proposal {
     pub time_unix_ms: u64,
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<Group>,
+    /// From level 3 on: the time of day on which the members agree, in milliseconds of Unix time. It is stored with the
+    /// revisions that the entry creates. 0: unknown.
+    #[prost(uint64, tag = "3")]
+    pub time_of_day_ms: u64,
 }
 /// The commands that one member batched. The first three fields identify the requests that wait for the results.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -46,9 +50,13 @@ pub struct Command {
     /// refused once the key is deleted.
     #[prost(string, tag = "21")]
     pub access_key: ::prost::alloc::string::String,
+    /// From level 3 on, if the client has sent a request id: 16 bytes of the hash of the user and the id, then 16 bytes of
+    /// the hash of the request. See crates/state/src/requests.
+    #[prost(bytes = "bytes", tag = "22")]
+    pub request: ::prost::bytes::Bytes,
     #[prost(
         oneof = "command::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -95,7 +103,27 @@ pub mod command {
         /// From level 3 on.
         #[prost(message, tag = "30")]
         RateLimit(super::RateLimit),
+        /// From level 3 on.
+        #[prost(message, tag = "31")]
+        Rollback(super::Rollback),
     }
+}
+/// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rollback {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// The revision to restore.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    /// The command is refused if a key of the range has changed after this revision.
+    #[prost(int64, tag = "4")]
+    pub seen_revision: i64,
+    /// The command is refused if its size exceeds this, for which the proposer has reserved space.
+    #[prost(uint64, tag = "5")]
+    pub bytes_max: u64,
 }
 /// Commands of a Redis client, in order. See crates/redis.
 #[derive(Clone, PartialEq, ::prost::Message)]

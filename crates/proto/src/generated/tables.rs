@@ -494,7 +494,121 @@ static V3ELECTIONPB_PROCLAIMREQUEST: Message = Message { name: "v3electionpb.Pro
 static V3ELECTIONPB_PROCLAIMRESPONSE: Message = Message { name: "v3electionpb.ProclaimResponse", fields: &[
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
 ] };
-/// Every method of etcd's services.
+static QUORATE_OPERATE_FEATURESREQUEST: Message = Message { name: "quorate.operate.FeaturesRequest", fields: &[
+] };
+static QUORATE_OPERATE_FEATURESRESPONSE: Message = Message { name: "quorate.operate.FeaturesResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "request_id_seconds", json_name: "requestIdSeconds", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "history", json_name: "history", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LISTCHANGESREQUEST: Message = Message { name: "quorate.operate.ListChangesRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "limit", json_name: "limit", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "before_revision", json_name: "beforeRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "before_index", json_name: "beforeIndex", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LISTCHANGESRESPONSE: Message = Message { name: "quorate.operate.ListChangesResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(&QUORATE_OPERATE_CHANGE), is_repeated: true, oneof: "" },
+    Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_CHANGE: Message = Message { name: "quorate.operate.Change", fields: &[
+    Field { number: 1, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "index", json_name: "index", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "time_unix_ms", json_name: "timeUnixMs", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "lease_expired", json_name: "leaseExpired", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 6, name: "event", json_name: "event", kind: Kind::Message(&MVCCPB_EVENT), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_REVISIONATREQUEST: Message = Message { name: "quorate.operate.RevisionAtRequest", fields: &[
+    Field { number: 1, name: "time_unix_ms", json_name: "timeUnixMs", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_REVISIONATRESPONSE: Message = Message { name: "quorate.operate.RevisionAtResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_ROLLBACKREQUEST: Message = Message { name: "quorate.operate.RollbackRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "seen_revision", json_name: "seenRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "dry_run", json_name: "dryRun", kind: Kind::Bool, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_ROLLBACKRESPONSE: Message = Message { name: "quorate.operate.RollbackResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "changed", json_name: "changed", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "leased_keys", json_name: "leasedKeys", kind: Kind::Bytes, is_repeated: true, oneof: "" },
+    Field { number: 4, name: "changes", json_name: "changes", kind: Kind::Message(&MVCCPB_EVENT), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_CREATEACCESSKEYREQUEST: Message = Message { name: "quorate.operate.CreateAccessKeyRequest", fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_CREATEACCESSKEYRESPONSE: Message = Message { name: "quorate.operate.CreateAccessKeyResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "id", json_name: "id", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "secret", json_name: "secret", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LISTACCESSKEYSREQUEST: Message = Message { name: "quorate.operate.ListAccessKeysRequest", fields: &[
+] };
+static QUORATE_OPERATE_LISTACCESSKEYSRESPONSE: Message = Message { name: "quorate.operate.ListAccessKeysResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "keys", json_name: "keys", kind: Kind::Message(&QUORATE_OPERATE_ACCESSKEY), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_ACCESSKEY: Message = Message { name: "quorate.operate.AccessKey", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_DELETEACCESSKEYREQUEST: Message = Message { name: "quorate.operate.DeleteAccessKeyRequest", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_DELETEACCESSKEYRESPONSE: Message = Message { name: "quorate.operate.DeleteAccessKeyResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_CALLTABLESREQUEST: Message = Message { name: "quorate.operate.CallTablesRequest", fields: &[
+    Field { number: 1, name: "operation", json_name: "operation", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "parameters", json_name: "parameters", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_CALLTABLESRESPONSE: Message = Message { name: "quorate.operate.CallTablesResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "result", json_name: "result", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_SETRATELIMITREQUEST: Message = Message { name: "quorate.operate.SetRateLimitRequest", fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "writes_per_second", json_name: "writesPerSecond", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_SETRATELIMITRESPONSE: Message = Message { name: "quorate.operate.SetRateLimitResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LISTRATELIMITSREQUEST: Message = Message { name: "quorate.operate.ListRateLimitsRequest", fields: &[
+] };
+static QUORATE_OPERATE_LISTRATELIMITSRESPONSE: Message = Message { name: "quorate.operate.ListRateLimitsResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "limits", json_name: "limits", kind: Kind::Message(&QUORATE_OPERATE_USERRATELIMIT), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_USERRATELIMIT: Message = Message { name: "quorate.operate.UserRateLimit", fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "writes_per_second", json_name: "writesPerSecond", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_OUTLOOKREQUEST: Message = Message { name: "quorate.operate.OutlookRequest", fields: &[
+] };
+static QUORATE_OPERATE_OUTLOOKRESPONSE: Message = Message { name: "quorate.operate.OutlookResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "failures_tolerated", json_name: "failuresTolerated", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "members", json_name: "members", kind: Kind::Message(&QUORATE_OPERATE_MEMBEROUTLOOK), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_MEMBEROUTLOOK: Message = Message { name: "quorate.operate.MemberOutlook", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "is_voter", json_name: "isVoter", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "is_present", json_name: "isPresent", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "entries_behind", json_name: "entriesBehind", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_REPLACEREQUEST: Message = Message { name: "quorate.operate.ReplaceRequest", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
+/// The methods of etcd's services and of `History`.
 pub static METHODS: &[Method] = &[
     Method { path: "/etcdserverpb.KV/Range", request: &ETCDSERVERPB_RANGEREQUEST, answer: &ETCDSERVERPB_RANGERESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/etcdserverpb.KV/RangeStream", request: &ETCDSERVERPB_RANGEREQUEST, answer: &ETCDSERVERPB_RANGESTREAMRESPONSE, takes_stream: false, answers_stream: true },
@@ -545,6 +659,9 @@ pub static METHODS: &[Method] = &[
     Method { path: "/v3electionpb.Election/Leader", request: &V3ELECTIONPB_LEADERREQUEST, answer: &V3ELECTIONPB_LEADERRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/v3electionpb.Election/Observe", request: &V3ELECTIONPB_LEADERREQUEST, answer: &V3ELECTIONPB_LEADERRESPONSE, takes_stream: false, answers_stream: true },
     Method { path: "/v3electionpb.Election/Resign", request: &V3ELECTIONPB_RESIGNREQUEST, answer: &V3ELECTIONPB_RESIGNRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.History/List", request: &QUORATE_OPERATE_LISTCHANGESREQUEST, answer: &QUORATE_OPERATE_LISTCHANGESRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.History/RevisionAt", request: &QUORATE_OPERATE_REVISIONATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.History/Rollback", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
 ];
 impl Described for crate::etcdserverpb::AlarmRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_ALARMREQUEST); }
 impl Described for crate::etcdserverpb::AuthDisableRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_AUTHDISABLEREQUEST); }
@@ -587,14 +704,18 @@ impl Described for crate::etcdserverpb::SnapshotRequest { const TABLE: Option<&'
 impl Described for crate::etcdserverpb::StatusRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_STATUSREQUEST); }
 impl Described for crate::etcdserverpb::TxnRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_TXNREQUEST); }
 impl Described for crate::etcdserverpb::WatchRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_WATCHREQUEST); }
-impl Described for crate::quorate::operate::CallTablesRequest {}
-impl Described for crate::quorate::operate::CreateAccessKeyRequest {}
-impl Described for crate::quorate::operate::DeleteAccessKeyRequest {}
-impl Described for crate::quorate::operate::ListAccessKeysRequest {}
-impl Described for crate::quorate::operate::ListRateLimitsRequest {}
-impl Described for crate::quorate::operate::OutlookRequest {}
-impl Described for crate::quorate::operate::ReplaceRequest {}
-impl Described for crate::quorate::operate::SetRateLimitRequest {}
+impl Described for crate::quorate::operate::CallTablesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CALLTABLESREQUEST); }
+impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }
+impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETEACCESSKEYREQUEST); }
+impl Described for crate::quorate::operate::FeaturesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FEATURESREQUEST); }
+impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTACCESSKEYSREQUEST); }
+impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
+impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }
+impl Described for crate::quorate::operate::OutlookRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_OUTLOOKREQUEST); }
+impl Described for crate::quorate::operate::ReplaceRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REPLACEREQUEST); }
+impl Described for crate::quorate::operate::RevisionAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REVISIONATREQUEST); }
+impl Described for crate::quorate::operate::RollbackRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ROLLBACKREQUEST); }
+impl Described for crate::quorate::operate::SetRateLimitRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_SETRATELIMITREQUEST); }
 impl Described for crate::v3electionpb::CampaignRequest { const TABLE: Option<&'static Message> = Some(&V3ELECTIONPB_CAMPAIGNREQUEST); }
 impl Described for crate::v3electionpb::LeaderRequest { const TABLE: Option<&'static Message> = Some(&V3ELECTIONPB_LEADERREQUEST); }
 impl Described for crate::v3electionpb::ProclaimRequest { const TABLE: Option<&'static Message> = Some(&V3ELECTIONPB_PROCLAIMREQUEST); }

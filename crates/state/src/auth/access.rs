@@ -60,6 +60,8 @@ pub enum Access<'a> {
     Read(KeyRange<'a>),
     /// To continue watching keys. A credential from before a change of users or roles is still accepted.
     Watched(KeyRange<'a>),
+    /// To put or delete keys without a lease, and without seeing their values.
+    Write(KeyRange<'a>),
     /// To put a key.
     Put(&'a PutRequest),
     /// To delete keys.
@@ -133,7 +135,8 @@ impl<B: Backend> State<B> {
             // As in etcd, an outdated credential is only refused for requests that access keys.
             Credential::Revision(revision) if revision < self.auth.revision => {
                 let uses_keys = match access {
-                    Access::Read(_) | Access::Put(_) | Access::Delete(_) | Access::Txn(_) => true,
+                    Access::Read(_) | Access::Write(_) => true,
+                    Access::Put(_) | Access::Delete(_) | Access::Txn(_) => true,
                     Access::Keys(keys) => !keys.is_empty(),
                     Access::AllLeases => self.leases.has_key_in(b"", None),
                     _ => false,
@@ -160,6 +163,7 @@ impl<B: Backend> State<B> {
             Access::Root if account.is_none() => return Err(AuthError::UserNotFound),
             Access::Root => false,
             Access::Read(range) | Access::Watched(range) => permissions.read(range),
+            Access::Write(range) => permissions.write(range),
             Access::Put(request) => permissions.put(request),
             Access::Delete(request) => permissions.delete(request),
             Access::Txn(request) => permissions.txn(request),

@@ -165,9 +165,11 @@ impl<B: Backend> State<B> {
                 sweep.from = from;
                 let mut bytes = 0;
                 let mut previous = None;
+                let mut removed = Vec::new();
                 for _ in 0..keys_max.max(1) {
                     let Some((revision, len)) = sweep.queue.take_first() else { break };
                     records::remove(&mut batch, revision, len);
+                    removed.push(revision.main);
                     bytes += len as usize;
                     let previous = previous.replace(revision);
                     batch.background_bytes += records::removal_work_bytes(previous, revision, len);
@@ -175,6 +177,7 @@ impl<B: Backend> State<B> {
                         break;
                     }
                 }
+                self.stamps.remove_records(&removed, &mut batch);
             }
         }
         let compaction = &mut self.compaction;

@@ -1,4 +1,4 @@
-//! Estimates for Put, DeleteRange and Txn, from the keys and pairs that they read or delete.
+//! Estimates for Put, DeleteRange, Txn and Rollback, from the keys and pairs that they read or delete.
 //!
 //! Keys are counted in O(log n). The sizes of pairs are looked up only if there are few keys, and only until the
 //! request is known to be expensive.
@@ -9,11 +9,13 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+use quorate_proto::quorate::command::Rollback;
 use quorate_storage::Backend;
 
 use crate::State;
 use crate::kv::key_range::KeyRange;
 use crate::kv::range::Query;
+use crate::kv::rollback::KEY_OVERHEAD_BYTES;
 use crate::kv::txn::needs_pair;
 use crate::mvcc::index::Traversal;
 
@@ -116,6 +118,13 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         let success = sum(&request.success, |operation| self.operation(operation));
         let failure = sum(&request.failure, |operation| self.operation(operation));
         compares.saturating_add(success.max(failure))
+    }
+
+    /// A rollback scans its range, and reads two pairs of each key that it may change.
+    pub(crate) fn rollback(&self, request: &Rollback) -> u64 {
+        let scanned = self.keys_with_history(KeyRange::new(&request.key, &request.range_end));
+        let changed = request.bytes_max / KEY_OVERHEAD_BYTES;
+        1 + scanned / SCANNED_PER_KEY + changed * (1 + 2 * KEYS_PER_PAIR)
     }
 
     fn operation(&mut self, operation: &'c RequestOp) -> u64 {

@@ -43,7 +43,8 @@ impl<B: Backend> State<B> {
         let mut kv = KvEstimate::new(self);
         let mut keys = 0_u64;
         commands.into_iter().any(|(command, is_awaited)| {
-            kv.is_awaited = is_awaited;
+            // Every member computes the response to a request with an id.
+            kv.is_awaited = is_awaited || !command.request.is_empty();
             let cost = command.body.as_ref().map_or(0, |body| command::cost(&mut kv, body));
             keys = keys.saturating_add(cost);
             keys > KEYS_MAX

@@ -6,11 +6,14 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
 use quorate_storage::Backend;
 
-use crate::{State, properties};
+use crate::{KEPT_RESPONSE_BYTES_MAX, State, properties};
 
 /// A command is in memory this many times at most: as a request, in its entry, in the log's buffer, and in a message to
 /// another member.
 const COMMAND_COPIES: u64 = 4;
+
+/// The space for a request id and a response without pairs.
+const REQUEST_ID_BYTES: u64 = 256;
 
 /// Upper bounds of the disk space and the memory that a command takes.
 ///
@@ -43,6 +46,7 @@ impl Space {
                 contained() + txn_kept_bytes(txn, state)?
             }
             Body::LeaseGrant(_) => contained(),
+            Body::Rollback(rollback) => rollback.bytes_max,
             Body::Redis(redis) => {
                 let view = state.map(|state| state.redis(0, 0, 0));
                 let mut sum = 0_u64;
@@ -89,6 +93,19 @@ impl Space {
     /// The space for `command` if it stores only what it contains. An estimate for callers that cannot wait for the state.
     pub fn contained(command: &Body) -> Space {
         Space::for_storing(command, u64::from(properties(command).adds_data))
+    }
+
+    /// This space, and that for keeping the response to `command`, which has a request id.
+    pub fn with_request_id(self, command: &Body) -> Space {
+        let may_return_pairs = match command {
+            Body::Put(put) => put.prev_kv,
+            Body::DeleteRange(delete) => delete.prev_kv,
+            _ => matches!(command, Body::Txn(_)),
+        };
+        let bytes =
+            REQUEST_ID_BYTES + if may_return_pairs { KEPT_RESPONSE_BYTES_MAX as u64 } else { 0 };
+        let Space { stored_bytes, memory_bytes, .. } = self;
+        Space { stored_bytes: stored_bytes + bytes, memory_bytes: memory_bytes + bytes, ..self }
     }
 
     fn for_storing(command: &Body, stored_bytes: u64) -> Space {

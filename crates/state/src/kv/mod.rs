@@ -7,9 +7,11 @@
 //! - `partial`: large deletions, whose records are committed in several batches.
 //! - `range`, `encoded_kvs`: reads in bounded steps.
 //! - `creation`: the first and the last created key of a range.
-//! - `history`: events of past revisions.
+//! - `history`: events of past revisions, for watchers.
+//! - `change_list`, `rollback`: the changes of a range with their authors; undoing them. Both use `key_scan`.
 //! - `hash`: the checksum by which members are compared.
 
+pub(crate) mod change_list;
 pub mod check;
 pub(crate) mod creation;
 pub(crate) mod encoded_kvs;
@@ -17,8 +19,10 @@ pub(crate) mod event;
 pub mod hash;
 pub mod history;
 pub mod key_range;
+mod key_scan;
 pub(crate) mod partial;
 pub mod range;
+pub(crate) mod rollback;
 pub mod txn;
 pub(crate) mod txn_read;
 pub(crate) mod write;

@@ -33,6 +33,9 @@ const DELETE_BATCH_KEYS: usize = 1000;
 /// A transaction that changes more keys than this has no events: they would take several times the memory of the keys.
 const EVENTS_MAX: usize = 20_000;
 
+/// The maximum size of a response that is kept for repetitions of its request.
+pub const KEPT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
+
 /// The writes of one log entry until they are committed.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -42,11 +45,23 @@ pub(crate) struct PendingWrites {
     pub(crate) metadata: Batch,
     /// Set if no client awaits the result of the current command, so that key-value pairs can be omitted from it.
     pub(crate) omits_pairs: bool,
+    /// Set if the result of the current command is kept for repetitions: the size of the pairs that it has collected.
+    /// Up to [`KEPT_RESPONSE_BYTES_MAX`], all members collect the same pairs, whether or not a client awaits them.
+    pub(crate) kept_bytes: Option<usize>,
     /// The size of the pairs in the results so far.
     result_bytes: usize,
 }
 
 impl PendingWrites {
+    /// Whether the result of the current command needs more pairs.
+    fn wants_pairs(&self) -> bool {
+        !self.omits_pairs || self.kept_bytes.is_some_and(|bytes| bytes <= KEPT_RESPONSE_BYTES_MAX)
+    }
+
+    fn count_kept(&mut self, bytes: usize) {
+        self.kept_bytes = self.kept_bytes.map(|kept| kept.saturating_add(bytes));
+    }
+
     /// The value of a record that this entry wrote.
     fn record(&self, revision: Revision) -> Option<Bytes> {
         let key = schema::record_key(revision);
@@ -96,8 +111,15 @@ pub(crate) struct WriteTxn<'a, B> {
 impl<'a, B: Backend> WriteTxn<'a, B> {
     pub(crate) fn new(state: &'a mut State<B>, pending: &'a mut PendingWrites) -> Self {
         let left_in_entry = state.result_bytes_max.saturating_sub(pending.result_bytes);
-        let response_budget = left_in_entry.min(RESPONSE_BYTES_MAX);
+        let awaited = if pending.omits_pairs { 0 } else { left_in_entry.min(RESPONSE_BYTES_MAX) };
+        let response_budget =
+            awaited.max(pending.kept_bytes.map_or(0, |_| KEPT_RESPONSE_BYTES_MAX));
         WriteTxn { state, pending, changes: Changes::default(), response_budget }
+    }
+
+    /// The state, for checks before the first write.
+    pub(crate) fn state(&self) -> &State<B> {
+        self.state
     }
 
     /// The revision at which reads inside the transaction are executed.
@@ -131,7 +153,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
 
     /// Writes a key. The request has passed all checks.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResult, StorageError> {
-        let returns_pair = request.prev_kv && !self.pending.omits_pairs;
+        let returns_pair = request.prev_kv && self.pending.wants_pairs();
         let is_read = returns_pair || request.ignore_value || request.ignore_lease;
         let before = if is_read { self.read(&request.key)? } else { None };
         let kept = before.as_deref().map(|kv| Pair::decode(kv).expect("we encoded this pair"));
@@ -212,7 +234,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         result: &mut DeleteRangeResult,
     ) -> Result<(), StorageError> {
         if prev_kv
-            && !self.pending.omits_pairs
+            && self.pending.wants_pairs()
             && let Some(kv) = self.read(key)?
         {
             match self.reserve_response(kv.len()) {
@@ -226,6 +248,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
 
     /// Reserves `bytes` in the response. Once a pair does not fit, the response is full, and `Err(bytes)` is returned.
     fn reserve_response(&mut self, bytes: usize) -> Result<(), usize> {
+        self.pending.count_kept(bytes);
         match self.response_budget.checked_sub(bytes) {
             Some(left) => {
                 self.response_budget = left;
@@ -271,7 +294,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
 
     /// Executes a Range that sees the transaction's own writes. The request has passed all checks.
     pub(crate) fn range(&mut self, request: &RangeRequest) -> Result<RangeResult, StorageError> {
-        if self.pending.omits_pairs {
+        if !self.pending.wants_pairs() {
             return Ok(RangeResult::default());
         }
         let mut plan =
@@ -280,7 +303,10 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         while !plan.is_complete() {
             plan.step(self.view());
         }
+        // A range that is sorted by value collects more pairs than it returns.
+        let collected = plan.bytes_len();
         let (result, _) = plan.finish_with(|revision| self.record(revision))?;
+        self.pending.count_kept(if result.omitted_bytes > 0 { usize::MAX } else { collected });
         self.pending.result_bytes += result.kvs.len();
         self.response_budget =
             if result.omitted_bytes > 0 { 0 } else { self.response_budget - result.kvs.len() };

@@ -10,12 +10,13 @@ use crate::compact::COMPACT_REVISION_NONE;
 use crate::kv::event::EventKind;
 use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
-use crate::level::{self, Level, UnsupportedLevel, V0_2};
+use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4};
 use crate::mvcc::record::{Pair, Record};
 use crate::records;
 use crate::response::LeaseInfo;
 use crate::revision::{Position, Revision};
 use crate::schema::{self, Progress};
+use crate::stamps;
 use quorate_proto::quorate::command::Cluster;
 use quorate_storage::{Backend, Batch, StorageError};
 
@@ -178,6 +179,25 @@ impl<'a, B: Backend> Import<'a, B> {
         }
         self.batch_bytes += value.len();
         self.batch.put(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        if self.batch_bytes >= BATCH_BYTES {
+            self.commit()?;
+        }
+        Ok(())
+    }
+
+    /// Imports a block from [`State::export_stamps`](crate::State::export_stamps), with its number in big-endian order.
+    ///
+    /// # Errors
+    /// If it is malformed, or the storage fails.
+    pub fn stamps(&mut self, number: &[u8], block: &[u8]) -> Result<(), ImportError> {
+        let Some(number) = number.try_into().ok().filter(|_| stamps::is_block(block)) else {
+            let text = format!("the times and authors at {number:02x?} are malformed");
+            return Err(ImportError::Malformed(text));
+        };
+        self.level = self.level.max(V0_4);
+        self.batch_bytes += block.len();
+        self.batch
+            .put(schema::stamps_key(i64::from_be_bytes(number)), Bytes::copy_from_slice(block));
         if self.batch_bytes >= BATCH_BYTES {
             self.commit()?;
         }

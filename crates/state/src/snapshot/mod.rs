@@ -148,6 +148,8 @@ fn metadata<B: Backend>(state: &State<B>, progress: Option<Progress>) -> Vec<Sto
     }
     metadata.extend(state.stored_cluster().map(|value| pair(schema::CLUSTER, Bytes::from(value))));
     metadata.extend(state.auth().stored());
+    metadata.extend(state.requests.stored());
+    metadata.extend(state.stamps.blocks().map(|(at, block)| (schema::stamps_key(at), block)));
     for (&member_id, member) in state.members() {
         metadata.push((schema::member_key(member_id), Bytes::from(member.encode_to_vec())));
     }

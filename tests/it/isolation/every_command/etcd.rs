@@ -12,7 +12,7 @@ use quorate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate::pb::etcdserverpb::request_op::Request as Operation;
 use quorate::pb::etcdserverpb::watch_request::RequestUnion;
 use quorate::pb::etcdserverpb::{self as pb, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use quorate::pb::quorate::operate::CallTablesRequest;
+use quorate::pb::quorate::operate::{CallTablesRequest, ListChangesRequest, RollbackRequest};
 use quorate::pb::reflection::ServerReflectionRequest;
 use quorate::pb::reflection::server_reflection_request::MessageRequest;
 use quorate::pb::{authpb, v3electionpb as election, v3lockpb as lock};
@@ -28,7 +28,7 @@ const EXEMPT: &str =
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
-                     ListAccessKeys AuthStatus AuthDisable UserList RoleList List";
+                     ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features RevisionAt";
 
 /// RPCs whose first field is a name or a key. They get one of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \
@@ -100,7 +100,20 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         ..txn([write.clone()].into_iter())
     };
     let RangeRequest { key, range_end, .. } = all.clone();
+    let changes = ListChangesRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        limit: u32::MAX,
+        ..Default::default()
+    };
+    // Half of the small keys, which is nearly the limit. The earlier cases have not compacted their history.
+    let (start, end) = ("/load/small/1".into(), "/load/small/19".into());
+    let rollback =
+        RollbackRequest { key: start, range_end: end, revision: 1, ..Default::default() };
     vec![
+        Case::new("History/List", &changes),
+        Case::new("Rollback as a dry run", &RollbackRequest { dry_run: true, ..rollback.clone() }),
+        Case::new("Rollback", &rollback),
         Case::new("Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
         Case::new("RangeStream", &all),
         Case::new("Put", &PutRequest { prev_kv: true, ..put("/load/large/0", large()) }),

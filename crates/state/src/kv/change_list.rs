@@ -1,0 +1,183 @@
+//! The newest changes of a range of keys, with their times and authors.
+//!
+//! ```text
+//! ChangeList::new, ChangeList::step   find the changes in the index           read lock, each time
+//! ChangeList::finish                  read their pairs from the storage       no lock
+//! ```
+//! The time depends on the number of keys in the range, not on the length of the store's history.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::mvccpb::event::EventType;
+use quorate_proto::mvccpb::{Event, KeyValue};
+use quorate_proto::quorate::operate::{Change, ListChangesRequest, ListChangesResponse};
+use quorate_storage::{Backend, StorageError};
+
+use super::key_scan::KeyScan;
+use crate::compact::pins::Pin;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::mvcc::record;
+use crate::revision::Revision;
+use crate::schema::damaged;
+use crate::stamps::Author;
+use crate::{State, records};
+
+const DEFAULT_LIMIT: u32 = 100;
+const LIMIT_MAX: u32 = 1000;
+
+/// The maximum size of the pairs in a response that has more than one change.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+
+/// A list of changes that is being prepared.
+#[derive(Debug)]
+pub struct ChangeList {
+    scan: KeyScan,
+    newest: Newest,
+    /// The changes in the response, still without their events. Filled by the last step.
+    page: Vec<(Change, Found)>,
+    pin: Pin,
+}
+
+/// Collects the newest changes before a revision.
+#[derive(Debug)]
+struct Newest {
+    before: Revision,
+    compact_revision: i64,
+    limit: usize,
+    /// Has one change more than the limit, if there are more.
+    heap: BinaryHeap<Reverse<Found>>,
+}
+
+/// A change in the index. Ordered by time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Found {
+    revision: Revision,
+    is_put: bool,
+    previous: Option<Revision>,
+    /// The size of both pairs.
+    bytes: usize,
+}
+
+impl Newest {
+    /// Adds the changes of `entry`, and returns how many it has looked at.
+    fn add(&mut self, entry: &Entry) -> usize {
+        let mut visited = 0;
+        let mut next = entry.version_at(self.before.main);
+        while let Some(version) = next.take() {
+            visited += 1;
+            // Leave out what a compaction deletes, whether or not this member has done so yet.
+            if version.main > self.compact_revision {
+                next = entry.version_at(version.main - 1);
+            } else if version.main < self.compact_revision && !version.is_live() {
+                break;
+            }
+            let previous = next.filter(KeyVersion::is_live);
+            let found = Found {
+                revision: version.revision(),
+                is_put: version.is_live(),
+                previous: previous.map(|previous| previous.revision()),
+                bytes: version.len as usize + previous.map_or(0, |previous| previous.len as usize),
+            };
+            if found.revision < self.before && !self.push(found) {
+                break;
+            }
+        }
+        visited
+    }
+
+    /// Returns false if `found` is older than all changes that are wanted.
+    fn push(&mut self, found: Found) -> bool {
+        self.heap.push(Reverse(found));
+        self.heap.len() <= self.limit + 1 || self.heap.pop() != Some(Reverse(found))
+    }
+}
+
+impl ChangeList {
+    /// Starts the list for `request`. Later revisions are not included.
+    pub fn new<B: Backend>(state: &State<B>, request: &ListChangesRequest) -> ChangeList {
+        let mut before = Revision::first(state.revision() + 1);
+        if request.before_revision > 0 {
+            before =
+                before.min(Revision { main: request.before_revision, sub: request.before_index });
+        }
+        let limit = if request.limit == 0 { DEFAULT_LIMIT } else { request.limit.min(LIMIT_MAX) };
+        let compact_revision = state.compact_revision();
+        ChangeList {
+            scan: KeyScan::new(&request.key, &request.range_end),
+            newest: Newest {
+                before,
+                compact_revision,
+                limit: limit as usize,
+                heap: BinaryHeap::new(),
+            },
+            page: Vec::new(),
+            pin: state.pins.pin(compact_revision),
+        }
+    }
+
+    /// Whether the list was started on `state`. False once a snapshot has replaced the state.
+    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+        self.pin.belongs_to(&state.pins)
+    }
+
+    /// Scans more keys. Returns whether the list is complete.
+    pub fn step<B: Backend>(&mut self, state: &State<B>) -> bool {
+        let newest = &mut self.newest;
+        let Ok(()) = self.scan.step(&state.index, |it| Ok::<_, Infallible>(1 + newest.add(it)));
+        if !self.scan.is_done() {
+            return false;
+        }
+        let mut bytes = 0;
+        for Reverse(found) in newest.heap.clone().into_sorted_vec().into_iter().take(newest.limit) {
+            bytes += found.bytes;
+            if bytes > PAGE_BYTES_MAX && !self.page.is_empty() {
+                break;
+            }
+            self.page.push((stamped(state, found.revision), found));
+        }
+        true
+    }
+
+    /// The size of the pairs in the response, once the list is complete.
+    pub fn bytes(&self) -> usize {
+        self.page.iter().map(|(_, found)| found.bytes).sum()
+    }
+
+    /// Reads the pairs. `backend` is the state's storage; no lock is needed. The response has no header.
+    pub fn finish<B: Backend>(self, backend: &B) -> Result<ListChangesResponse, StorageError> {
+        let read = |revision| decode_record(records::read(backend, revision)?);
+        let more = self.newest.heap.len() > self.page.len();
+        let changes = self.page.into_iter().map(|(change, found)| {
+            let kind = if found.is_put { EventType::Put } else { EventType::Delete };
+            let prev_kv = found.previous.map(read).transpose()?;
+            let event = Event { r#type: kind.into(), kv: Some(read(found.revision)?), prev_kv };
+            Ok(Change { event: Some(event), ..change })
+        });
+        let changes = changes.collect::<Result<_, StorageError>>()?;
+        let compact_revision = self.newest.compact_revision.max(0);
+        Ok(ListChangesResponse { header: None, changes, more, compact_revision })
+    }
+}
+
+/// The change at `revision` without its event.
+fn stamped<B: Backend>(state: &State<B>, revision: Revision) -> Change {
+    let (time_unix_ms, author) = state.stamps.get(revision.main).unwrap_or((0, Author::Anonymous));
+    Change {
+        revision: revision.main,
+        index: revision.sub,
+        time_unix_ms,
+        user: if let Author::User(name) = author { name.to_owned() } else { String::new() },
+        lease_expired: author == Author::LeaseExpiry,
+        event: None,
+    }
+}
+
+/// The pair in the value of a record. It shares the record's memory.
+pub(super) fn decode_record(value: Bytes) -> Result<KeyValue, StorageError> {
+    let pair = record::split_kind(&value).and_then(|_| KeyValue::decode(value.slice(1..)).ok());
+    pair.ok_or_else(|| damaged("a record is malformed"))
+}

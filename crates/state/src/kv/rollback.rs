@@ -1,0 +1,196 @@
+//! Rollback: restores the keys of a range to what they were at an earlier revision, as one new revision.
+//!
+//! The command names only the range and the revision; every member reads the old values from its own history. The
+//! proposer makes the same [`RollbackPlan`] beforehand, in steps, to learn its size or to show it to the client. The
+//! command is refused if a key of the range has changed since, so it does exactly what was planned.
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use quorate_proto::mvccpb::event::EventType;
+use quorate_proto::mvccpb::{Event, KeyValue};
+use quorate_proto::quorate::command::{Command, Rollback};
+use quorate_storage::{Backend, StorageError};
+
+use super::change_list::decode_record;
+use super::key_range::KeyRange;
+use super::key_scan::KeyScan;
+use super::write::WriteTxn;
+use crate::compact::pins::Pin;
+use crate::mvcc::entry::{Entry, KeyVersion};
+use crate::response::RollbackResult;
+use crate::revision::Revision;
+use crate::{Access, RequestError, State, records};
+
+/// The maximum size of a rollback: the old and the current pair of each key that was written since, plus
+/// [`KEY_OVERHEAD_BYTES`] for each. [`RequestError::RollbackTooLarge`] names both numbers.
+pub const ROLLBACK_BYTES_MAX: u64 = 32 << 20;
+
+/// Limits a rollback of tiny keys to about 110,000, which take a few seconds to read and write.
+pub(crate) const KEY_OVERHEAD_BYTES: u64 = 256;
+
+/// The keys that a rollback has to compare.
+#[derive(Debug)]
+pub struct RollbackPlan {
+    scan: KeyScan,
+    selection: Selection,
+    pin: Pin,
+}
+
+#[derive(Debug)]
+struct Selection {
+    revision: i64,
+    seen_revision: i64,
+    bytes_max: u64,
+    bytes: u64,
+    /// For each key that was written after `revision`, the records of its pair then and at `seen_revision`.
+    pairs: Vec<[Option<Revision>; 2]>,
+    /// Whether a key of the range was written after `seen_revision`.
+    is_outdated: bool,
+}
+
+/// What a rollback changes, and what it leaves alone.
+#[derive(Debug, Default)]
+pub struct Difference {
+    /// In key order. `kv` is the old pair, or only the key if it is deleted; `prev_kv` is the current pair.
+    pub changes: Vec<Event>,
+    /// The keys that differ, but have or had a lease.
+    pub leased_keys: Vec<Bytes>,
+}
+
+impl Selection {
+    fn add(&mut self, entry: &Entry) -> Result<(), RequestError> {
+        self.is_outdated |= entry.latest().main > self.seen_revision;
+        let versions = [self.revision, self.seen_revision].map(|revision| entry.live_at(revision));
+        if versions[0] == versions[1] {
+            return Ok(());
+        }
+        let bytes: u64 = versions.iter().flatten().map(|version| u64::from(version.len)).sum();
+        self.bytes += bytes + KEY_OVERHEAD_BYTES;
+        self.pairs.push(versions.map(|version| version.as_ref().map(KeyVersion::revision)));
+        if self.bytes > self.bytes_max { Err(RequestError::RollbackTooLarge) } else { Ok(()) }
+    }
+}
+
+impl RollbackPlan {
+    /// Starts the plan for `request`.
+    ///
+    /// # Errors
+    /// If it has no key, or its revisions cannot be read.
+    pub fn new<B: Backend>(state: &State<B>, request: &Rollback) -> Result<Self, RequestError> {
+        let &Rollback { revision, seen_revision, bytes_max, .. } = request;
+        if request.key.is_empty() {
+            return Err(RequestError::EmptyKey);
+        }
+        if revision.max(seen_revision) > state.revision() {
+            return Err(RequestError::FutureRev);
+        }
+        if !(1..=seen_revision).contains(&revision) {
+            return Err(RequestError::RollbackRevision);
+        }
+        if revision < state.compact_revision() {
+            return Err(RequestError::Compacted);
+        }
+        let bytes_max = bytes_max.min(ROLLBACK_BYTES_MAX);
+        let (bytes, pairs, is_outdated) = Default::default();
+        Ok(RollbackPlan {
+            scan: KeyScan::new(&request.key, &request.range_end),
+            selection: Selection { revision, seen_revision, bytes_max, bytes, pairs, is_outdated },
+            pin: state.pins.pin(revision),
+        })
+    }
+
+    /// Whether the plan was started on `state`. False once a snapshot has replaced the state.
+    pub fn belongs_to<B: Backend>(&self, state: &State<B>) -> bool {
+        self.pin.belongs_to(&state.pins)
+    }
+
+    /// Scans more keys. Returns whether the plan is complete.
+    ///
+    /// # Errors
+    /// If the rollback is too large.
+    pub fn step<B: Backend>(&mut self, state: &State<B>) -> Result<bool, RequestError> {
+        self.scan.step(&state.index, |entry| self.selection.add(entry).map(|()| 1))?;
+        Ok(self.scan.is_done())
+    }
+
+    /// The size of a complete plan; see [`ROLLBACK_BYTES_MAX`].
+    pub fn bytes(&self) -> u64 {
+        self.selection.bytes
+    }
+
+    /// Reads and compares the pairs of a complete plan. `backend` is the state's storage; no lock is needed.
+    pub fn difference<B: Backend>(&self, backend: &B) -> Result<Difference, StorageError> {
+        self.compare(|revision| records::read(backend, revision))
+    }
+
+    /// `fetch` reads the value of a record.
+    fn compare(
+        &self,
+        fetch: impl Fn(Revision) -> Result<Bytes, StorageError>,
+    ) -> Result<Difference, StorageError> {
+        let read = |at: Option<Revision>| at.map(|at| decode_record(fetch(at)?)).transpose();
+        let content = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| (kv.value.clone(), kv.lease));
+        let mut difference = Difference::default();
+        for &[old, current] in &self.selection.pairs {
+            let (old, prev_kv) = (read(old)?, read(current)?);
+            if content(&old) == content(&prev_kv) {
+                continue;
+            }
+            if let Some(leased) = old.iter().chain(&prev_kv).find(|kv| kv.lease != 0) {
+                difference.leased_keys.push(Bytes::copy_from_slice(&leased.key));
+                continue;
+            }
+            let kind = if old.is_some() { EventType::Put } else { EventType::Delete };
+            let only_key = |kv: &KeyValue| KeyValue { key: kv.key.clone(), ..KeyValue::default() };
+            let kv = old.or_else(|| prev_kv.as_ref().map(only_key));
+            difference.changes.push(Event { r#type: kind.into(), kv, prev_kv });
+        }
+        Ok(difference)
+    }
+}
+
+impl Difference {
+    /// The permissions to make the changes.
+    pub fn accesses(&self) -> impl Iterator<Item = Access<'_>> {
+        let pairs = self.changes.iter().flat_map(|change| &change.kv);
+        pairs.map(|kv| Access::Write(KeyRange::Key(&kv.key)))
+    }
+}
+
+/// Executes `request`, the body of `command`. All checks come before the first write.
+pub(crate) fn execute<B: Backend>(
+    txn: &mut WriteTxn<'_, B>,
+    command: &Command,
+    request: &Rollback,
+) -> Result<Result<RollbackResult, RequestError>, StorageError> {
+    let difference = match plan(txn.state(), request) {
+        Ok(plan) => plan.compare(|revision| txn.record(revision))?,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    let is_permitted = |access| txn.state().permits_command(command, access);
+    if let Err(refusal) = difference.accesses().try_for_each(is_permitted) {
+        return Ok(Err(refusal.into()));
+    }
+    let Difference { changes, leased_keys } = difference;
+    let changed = changes.len();
+    for change in changes {
+        let kind = change.r#type();
+        let KeyValue { key, value, .. } = change.kv.expect("a change has a key");
+        match kind {
+            EventType::Put => _ = txn.put(&PutRequest { key, value, ..PutRequest::default() })?,
+            EventType::Delete => {
+                txn.delete_range(&DeleteRangeRequest { key, ..DeleteRangeRequest::default() })?;
+            }
+        }
+    }
+    Ok(Ok(RollbackResult { changed, leased_keys }))
+}
+
+fn plan<B: Backend>(state: &State<B>, request: &Rollback) -> Result<RollbackPlan, RequestError> {
+    let mut plan = RollbackPlan::new(state, request)?;
+    while !plan.step(state)? {}
+    if plan.selection.is_outdated { Err(RequestError::RollbackOutdated) } else { Ok(plan) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Writes with a request id, which take effect once however often they are repeated.
+//!
+//! Every member keeps the response of such a write for [`REQUEST_ID_SECONDS`] on the cluster's clock. A repetition is an
+//! ordinary command of the log: `apply` checks its permissions, and then returns the kept response. Refusals are not
+//! kept, because they change nothing.
+//!
+//! - `table`: the kept requests, in memory and in the storage. `response`: the encoding of a response.
+//!
+//! **Invariant:** an id is never forgotten early. If there is no room, a new id is refused, or kept without its
+//! response.
+
+mod response;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use quorate_data_model::RequestId;
+use quorate_proto::quorate::command::Command;
+use quorate_storage::{Backend, StorageError};
+
+use crate::kv::write::{Changes, KEPT_RESPONSE_BYTES_MAX, PendingWrites};
+use crate::level::V0_4;
+use crate::response::Response;
+use crate::{RequestError, State, command};
+pub(crate) use table::Requests;
+
+/// For how long a request id is recognized.
+pub const REQUEST_ID_SECONDS: u32 = 180;
+
+/// What identifies a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RequestKey {
+    /// The hash of the user and the client's id.
+    id: RequestId,
+    /// The hash of the method and the message.
+    content: [u8; 16],
+    /// A short hash of the user. Users with the same one only share their part of the limits.
+    user: [u8; 4],
+}
+
+impl<B: Backend> State<B> {
+    /// The key of `command`, if it has a request id.
+    pub(crate) fn request_key(&self, command: &Command) -> Option<RequestKey> {
+        let (id, content) = command.request.split_first_chunk().filter(|_| self.level() >= V0_4)?;
+        let user = crc32c::crc32c(command.user.as_bytes()).to_be_bytes();
+        Some(RequestKey { id: *id, content: content.try_into().ok()?, user })
+    }
+
+    /// Authorizes and executes `command`, unless it is a repetition.
+    pub(crate) fn execute_once(
+        &mut self,
+        key: RequestKey,
+        command: &Command,
+        pending: &mut PendingWrites,
+        changes: &mut Changes,
+    ) -> Result<Result<Response, RequestError>, StorageError> {
+        if let Some(outcome) = self.outcome_without_execution(key, command).transpose() {
+            return Ok(outcome);
+        }
+        pending.kept_bytes = Some(0);
+        let outcome = command::execute(self, command, pending, changes)?;
+        let is_whole = pending.kept_bytes.take().is_some_and(|it| it <= KEPT_RESPONSE_BYTES_MAX);
+        if let Ok(response) = &outcome {
+            let encoded = is_whole.then(|| response::encode(self.revision, Some(response)));
+            let encoded = encoded.filter(|it| self.requests.has_room_for_response(key, it.len()));
+            let encoded = encoded.unwrap_or_else(|| response::encode(self.revision, None));
+            let index = self.applied.expect("an entry is being applied").index;
+            self.requests.add(key, &encoded, index, self.time_unix_ms);
+        }
+        Ok(outcome)
+    }
+
+    /// The refusal of `command`, or its first response. `None` if it has to be executed.
+    fn outcome_without_execution(
+        &self,
+        key: RequestKey,
+        command: &Command,
+    ) -> Result<Option<Response>, RequestError> {
+        let Some(body) = &command.body else { return Ok(None) };
+        self.check_permission(command, body)?;
+        if let Some((first, encoded)) = self.requests.get(key, self.time_unix_ms) {
+            if first.content != key.content {
+                return Err(RequestError::RequestIdReused);
+            }
+            return Ok(Some(Response::Repeated(Box::new(response::decode(encoded)))));
+        }
+        self.check_alarms(body)?;
+        if self.requests.has_room(key) { Ok(None) } else { Err(RequestError::TooManyRequestIds) }
+    }
+}

@@ -1,0 +1,79 @@
+//! Reads the stamps at a start, and matches them to the records.
+//!
+//! They differ after an import: a backup has all stamps, but lacks the records that a compaction was about to delete.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorate_storage::{Backend, Batch, StorageError};
+
+use super::block::BLOCK_REVISIONS;
+use super::{Stamps, is_block, place};
+use crate::schema::{self, damaged};
+
+/// Counts the records of each revision while the state is opened.
+pub(crate) struct StampLoader {
+    stamps: Stamps,
+    /// The blocks of which no record was seen yet.
+    unseen: BTreeSet<i64>,
+    /// The block whose records are being counted.
+    number: i64,
+    records: [u64; BLOCK_REVISIONS as usize],
+    corrections: Batch,
+}
+
+impl StampLoader {
+    pub(crate) fn read<B: Backend>(backend: &B) -> Result<StampLoader, StorageError> {
+        let mut stamps = Stamps::default();
+        let mut is_malformed = false;
+        let (start, end) = schema::stamps_keys();
+        backend.scan(start, end, &mut |key, block| {
+            match schema::stamps_number(key).filter(|_| is_block(block)) {
+                Some(number) => _ = stamps.blocks.insert(number, Bytes::copy_from_slice(block)),
+                None => is_malformed = true,
+            }
+            ControlFlow::Continue(())
+        })?;
+        if is_malformed {
+            return Err(damaged("the times and authors of revisions are malformed"));
+        }
+        let unseen = stamps.blocks.keys().copied().collect();
+        let records = [0; BLOCK_REVISIONS as usize];
+        Ok(StampLoader { stamps, unseen, number: 0, records, corrections: Batch::default() })
+    }
+
+    /// Counts a record of `revision`. The records must come in order.
+    pub(crate) fn note_record(&mut self, revision: i64) {
+        let (number, offset) = place(revision);
+        if number != self.number {
+            self.finish_block();
+            self.number = number;
+        }
+        self.records[usize::from(offset)] += 1;
+    }
+
+    fn finish_block(&mut self) {
+        if self.unseen.remove(&self.number) {
+            let StampLoader { stamps, number, records, corrections, .. } = self;
+            stamps.recount(*number, |row| records[usize::from(row.offset)], corrections);
+        }
+        self.records.fill(0);
+    }
+
+    /// The stamps of a state at `revision`. Commits the corrections, if there are any.
+    pub(crate) fn finish<B: Backend>(
+        mut self,
+        backend: &B,
+        revision: i64,
+    ) -> Result<Stamps, StorageError> {
+        self.finish_block();
+        let StampLoader { mut stamps, unseen, mut corrections, .. } = self;
+        unseen.into_iter().for_each(|number| stamps.recount(number, |_| 0, &mut corrections));
+        if !corrections.is_empty() {
+            backend.commit(corrections)?;
+        }
+        stamps.newest = stamps.get(revision).map(|(unix_ms, _)| (revision, unix_ms));
+        Ok(stamps)
+    }
+}

@@ -1,0 +1,193 @@
+//! Stamps: the time and the author of each revision, from feature level 3 on.
+//!
+//! They are stored beside the records, so pairs and their hashes stay the same as in etcd. All of them are in memory,
+//! in encoded blocks.
+//!
+//! - `block`: the encoding. `load`: reading them at a start.
+//!
+//! **Invariant:** a stamp exists as long as a record of its revision does. So a compaction keeps the stamps of the
+//! current values.
+
+mod block;
+mod load;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_proto::quorate::command::Command;
+use quorate_proto::quorate::command::command::Body;
+use quorate_storage::{Backend, Batch};
+
+use crate::schema;
+use crate::{RequestError, State};
+pub(crate) use block::Author;
+use block::{BLOCK_REVISIONS, BlockWriter, Row};
+pub(crate) use load::StampLoader;
+
+/// Longer user names are cut off, which bounds the size of a block.
+const USER_BYTES_MAX: usize = 256;
+
+/// If the time of day goes back by less than this, as it may when the leader changes, a revision gets the time of its
+/// predecessor. A larger step is a correction of the clocks, which the stamps follow.
+const SKEW_MS_MAX: u64 = 10_000;
+
+/// The stamps of all revisions.
+#[derive(Debug, Default)]
+pub(crate) struct Stamps {
+    /// By number: the revision divided by [`BLOCK_REVISIONS`].
+    blocks: BTreeMap<i64, Bytes>,
+    /// The block to which stamps are being added.
+    open: Option<OpenBlock>,
+    /// The newest revision that has a stamp, and its time.
+    newest: Option<(i64, u64)>,
+}
+
+#[derive(Debug)]
+struct OpenBlock {
+    number: i64,
+    writer: BlockWriter,
+    /// Whether the current entry has added a stamp, which is not in `blocks` yet.
+    is_changed: bool,
+}
+
+/// The number of the block of `revision`, and the position in it.
+fn place(revision: i64) -> (i64, u8) {
+    (revision.div_euclid(BLOCK_REVISIONS), revision.rem_euclid(BLOCK_REVISIONS) as u8)
+}
+
+fn rows(block: &[u8]) -> Vec<Row<'_>> {
+    block::decode(block).expect("blocks are checked when they are loaded")
+}
+
+impl<'a> Author<'a> {
+    pub(crate) fn of(command: &'a Command) -> Author<'a> {
+        let user = &command.user;
+        match command.body {
+            Some(Body::LeaseExpire(_)) => Author::LeaseExpiry,
+            _ if user.is_empty() => Author::Anonymous,
+            _ => Author::User(&user[..user.floor_char_boundary(USER_BYTES_MAX)]),
+        }
+    }
+}
+
+/// A revision that was just written.
+pub(crate) struct NewRevision<'a> {
+    pub(crate) revision: i64,
+    pub(crate) unix_ms: u64,
+    pub(crate) author: Author<'a>,
+    pub(crate) records: usize,
+}
+
+impl Stamps {
+    /// Adds the stamp of the newest revision. It is stored by [`Stamps::finish`].
+    pub(crate) fn add(&mut self, new: NewRevision<'_>, batch: &mut Batch) {
+        let NewRevision { revision, mut unix_ms, author, records } = new;
+        if let Some((previous, previous_ms)) = self.newest
+            && previous + 1 == revision
+            && previous_ms.saturating_sub(unix_ms) < SKEW_MS_MAX
+        {
+            unix_ms = unix_ms.max(previous_ms);
+        }
+        self.newest = Some((revision, unix_ms));
+        let (number, offset) = place(revision);
+        if self.open.as_ref().is_some_and(|open| open.number != number) {
+            self.finish(batch);
+            self.open = None;
+        }
+        let open = self.open.get_or_insert_with(|| {
+            let earlier = self.blocks.get(&number).map(|block| rows(block));
+            let writer = BlockWriter::with_rows(earlier.unwrap_or_default());
+            OpenBlock { number, writer, is_changed: false }
+        });
+        open.writer.push(Row { offset, unix_ms, records: records as u64, author });
+        open.is_changed = true;
+    }
+
+    /// Adds the stamps of the current entry to `batch`.
+    pub(crate) fn finish(&mut self, batch: &mut Batch) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.is_changed) {
+            open.is_changed = false;
+            let block = open.writer.block();
+            batch.put(schema::stamps_key(open.number), block.clone());
+            self.blocks.insert(open.number, block);
+        }
+    }
+
+    /// Notes that `batch` removes one record of each of the `revisions`, and drops the stamps of those that have no
+    /// other.
+    pub(crate) fn remove_records(&mut self, revisions: &[i64], batch: &mut Batch) {
+        for revisions in revisions.chunk_by(|a, b| place(*a).0 == place(*b).0) {
+            let mut removed = [0; BLOCK_REVISIONS as usize];
+            revisions.iter().for_each(|revision| removed[usize::from(place(*revision).1)] += 1);
+            let left = |row: &Row<'_>| row.records.saturating_sub(removed[usize::from(row.offset)]);
+            self.recount(place(revisions[0]).0, left, batch);
+        }
+    }
+
+    /// Sets the number of records in each row of a block, and drops the rows without any.
+    fn recount(&mut self, number: i64, records: impl Fn(&Row<'_>) -> u64, batch: &mut Batch) {
+        let Some(before) = self.blocks.get(&number) else { return };
+        let counted = rows(before).into_iter().map(|row| Row { records: records(&row), ..row });
+        let block = BlockWriter::with_rows(counted.filter(|row| row.records > 0)).block();
+        if block.is_empty() {
+            batch.remove(schema::stamps_key(number));
+            self.blocks.remove(&number);
+        } else if block != before {
+            batch.put(schema::stamps_key(number), block.clone());
+            self.blocks.insert(number, block);
+        }
+        self.open.take_if(|open| open.number == number);
+    }
+
+    /// The time and the author of `revision`, if they are known.
+    pub(crate) fn get(&self, revision: i64) -> Option<(u64, Author<'_>)> {
+        let (number, offset) = place(revision);
+        let row = rows(self.blocks.get(&number)?).into_iter().find(|row| row.offset == offset)?;
+        Some((row.unix_ms, row.author))
+    }
+
+    /// The time of the last revision up to `revision` that has a stamp.
+    fn last_unix_ms(&self, revision: i64) -> Option<u64> {
+        let (last, offset) = place(revision);
+        self.blocks.range(..=last).rev().find_map(|(number, block)| {
+            let is_earlier = |row: &Row<'_>| *number < last || row.offset <= offset;
+            Some(rows(block).into_iter().rfind(is_earlier)?.unix_ms)
+        })
+    }
+
+    /// The blocks with their numbers.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = (i64, Bytes)> {
+        self.blocks.iter().map(|(number, block)| (*number, block.clone()))
+    }
+}
+
+/// Whether `block` is well-formed.
+pub(crate) fn is_block(block: &[u8]) -> bool {
+    block::decode(block).is_some()
+}
+
+impl<B: Backend> State<B> {
+    /// The last revision that was written at or before `unix_ms`.
+    ///
+    /// # Errors
+    /// If that revision is compacted, or has no stamp.
+    pub fn revision_at(&self, unix_ms: u64) -> Result<i64, RequestError> {
+        let is_by_then =
+            |revision| self.stamps.last_unix_ms(revision).is_none_or(|written| written <= unix_ms);
+        let (mut low, mut high) = (self.compact_revision().max(1), self.revision);
+        while low < high {
+            let middle = high - (high - low) / 2;
+            if is_by_then(middle) { low = middle } else { high = middle - 1 }
+        }
+        // Revision 1, the empty store, has no stamp.
+        let is_known = low == 1 || self.stamps.get(low).is_some_and(|(at, _)| at <= unix_ms);
+        if is_known { Ok(low) } else { Err(RequestError::TimeUnknown) }
+    }
+
+    /// The stamps for a backup, as blocks with their numbers; see [`Import::stamps`](crate::Import::stamps).
+    pub fn export_stamps(&self) -> Vec<(i64, Bytes)> {
+        self.stamps.blocks().collect()
+    }
+}

@@ -1,0 +1,51 @@
+//! The History service, and `Operate/Features`, which tells whether it is complete.
+
+use bytes::Bytes;
+
+use super::grpc::Status;
+use super::{Api, grpc};
+use crate::level::V0_4;
+use crate::memory::Charge;
+use crate::pb::quorate::operate::{
+    FeaturesRequest, FeaturesResponse, RevisionAtRequest, RevisionAtResponse,
+};
+use crate::state::REQUEST_ID_SECONDS;
+
+impl Api {
+    pub(super) fn features(&self, message: Bytes) -> Result<Bytes, Status> {
+        let FeaturesRequest {} = grpc::decode(message)?;
+        let is_current = self.member.node().peers().version().cluster_version().level >= V0_4;
+        Ok(grpc::encode(&FeaturesResponse {
+            header: Some(self.member.latest_header()),
+            request_id_seconds: if is_current { REQUEST_ID_SECONDS } else { 0 },
+            history: is_current,
+        }))
+    }
+
+    pub(super) async fn list_changes(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let request = grpc::decode(message)?;
+        Ok(grpc::encode(&self.member.list_changes(&self.client, request, memory).await?))
+    }
+
+    pub(super) async fn revision_at(&self, message: Bytes) -> Result<Bytes, Status> {
+        let RevisionAtRequest { time_unix_ms } = grpc::decode(message)?;
+        let revision = self.member.revision_at(&self.client, time_unix_ms).await?;
+        Ok(grpc::encode(&RevisionAtResponse {
+            header: Some(self.member.latest_header()),
+            revision,
+        }))
+    }
+
+    pub(super) async fn rollback(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let request = grpc::decode(message)?;
+        Ok(grpc::encode(&self.member.rollback(&self.client, request, memory).await?))
+    }
+}

@@ -1,0 +1,195 @@
+//! The history of keys for clients: lists of changes, the revision at a time, and rollbacks.
+//!
+//! Lists and plans are made on a blocking thread, which locks the state for a few thousand keys at a time. They start
+//! again if a snapshot replaces the state, or after waiting for memory.
+
+use std::sync::Arc;
+
+use super::range::run_blocking_with;
+use super::{Client, Error, Member};
+use crate::memory::Charge;
+use crate::pb::quorate::command::Rollback;
+use crate::pb::quorate::command::command::Body;
+use crate::pb::quorate::operate::{
+    ListChangesRequest, ListChangesResponse, RollbackRequest, RollbackResponse,
+};
+use crate::raft::Store;
+use crate::state::{
+    Access, Caller, ChangeList, KeyRange, ROLLBACK_BYTES_MAX, RequestError, Response, RollbackPlan,
+};
+
+/// The memory of a response, as a multiple of its pairs: they are read, decoded, and copied into the message.
+const RESPONSE_COPIES: usize = 3;
+
+/// The result of an attempt on a blocking thread.
+enum Attempt<T> {
+    Done(T),
+    StateReplaced,
+    NoMemory,
+}
+
+fn check(state: &Store, caller: &Caller, access: Access<'_>) -> Result<(), RequestError> {
+    Ok(state.permits(caller, access)?)
+}
+
+impl Member {
+    /// Lists changes, linearizably. `memory` reserves the response.
+    ///
+    /// # Errors
+    /// If the client may not read the range; see also [`Member::read_barrier`].
+    pub async fn list_changes(
+        self: &Arc<Self>,
+        client: &Client,
+        request: ListChangesRequest,
+        memory: &mut Charge,
+    ) -> Result<ListChangesResponse, Error> {
+        if request.key.is_empty() {
+            return Err(RequestError::EmptyKey.into());
+        }
+        self.read_barrier(client.worker()).await?;
+        let caller = client.caller().clone();
+        self.until_done(memory, move |member, memory| {
+            member.list_blocking(&caller, &request, memory)
+        })
+        .await
+    }
+
+    fn list_blocking(
+        &self,
+        caller: &Caller,
+        request: &ListChangesRequest,
+        memory: &mut Charge,
+    ) -> Result<Attempt<ListChangesResponse>, Error> {
+        let (mut list, revision, backend) = {
+            let state = self.state();
+            check(&state, caller, Access::Read(KeyRange::new(&request.key, &request.range_end)))?;
+            (ChangeList::new(&state, request), state.revision(), Arc::clone(state.backend()))
+        };
+        loop {
+            let state = self.state();
+            if !list.belongs_to(&state) {
+                return Ok(Attempt::StateReplaced);
+            }
+            if list.step(&state) {
+                break;
+            }
+        }
+        if !memory.try_reserve(RESPONSE_COPIES * list.bytes()) {
+            return Ok(Attempt::NoMemory);
+        }
+        let header = Some(self.header(revision));
+        Ok(Attempt::Done(ListChangesResponse { header, ..list.finish(&*backend)? }))
+    }
+
+    /// The last revision that was written at or before `unix_ms`.
+    ///
+    /// # Errors
+    /// If it is unknown; see also [`Member::read_barrier`].
+    pub async fn revision_at(&self, client: &Client, unix_ms: u64) -> Result<i64, Error> {
+        self.read_barrier(client.worker()).await?;
+        Ok(self.read_state().await.revision_at(unix_ms)?)
+    }
+
+    /// Executes a rollback, or lists its changes for a dry run.
+    ///
+    /// # Errors
+    /// If the rollback is refused; see also [`Member::propose`].
+    pub async fn rollback(
+        self: &Arc<Self>,
+        client: &Client,
+        request: RollbackRequest,
+        memory: &mut Charge,
+    ) -> Result<RollbackResponse, Error> {
+        let RollbackRequest { key, range_end, revision, mut seen_revision, dry_run } = request;
+        self.read_barrier(client.worker()).await?;
+        if seen_revision == 0 {
+            seen_revision = self.read_state().await.revision();
+        }
+        let command =
+            Rollback { key, range_end, revision, seen_revision, bytes_max: ROLLBACK_BYTES_MAX };
+        let (caller, planned) = (client.caller().clone(), command.clone());
+        if dry_run {
+            let preview = move |member: &Member, memory: &mut Charge| {
+                member.preview(&caller, &planned, memory)
+            };
+            return self.until_done(memory, preview).await;
+        }
+        let measure = move |member: &Member, _: &mut Charge| {
+            let plan = member.plan_rollback(&caller, &planned)?;
+            Ok(plan.map_or(Attempt::StateReplaced, |plan| Attempt::Done(plan.bytes())))
+        };
+        let bytes_max = self.until_done(memory, measure).await?;
+        let applied =
+            self.propose(client, Body::Rollback(Rollback { bytes_max, ..command })).await?;
+        let Response::Rollback(result) = applied.outcome? else { unreachable!("it is a rollback") };
+        Ok(RollbackResponse {
+            header: Some(self.header(applied.revision)),
+            changed: result.changed as i64,
+            leased_keys: result.leased_keys,
+            changes: Vec::new(),
+        })
+    }
+
+    /// The complete plan of a rollback; `None` if a snapshot has replaced the state.
+    fn plan_rollback(
+        &self,
+        caller: &Caller,
+        command: &Rollback,
+    ) -> Result<Option<RollbackPlan>, Error> {
+        let mut plan = {
+            let state = self.state();
+            check(&state, caller, Access::Read(KeyRange::new(&command.key, &command.range_end)))?;
+            RollbackPlan::new(&state, command)?
+        };
+        loop {
+            let state = self.state();
+            if !plan.belongs_to(&state) {
+                return Ok(None);
+            }
+            if plan.step(&state)? {
+                return Ok(Some(plan));
+            }
+        }
+    }
+
+    /// The response to a dry run. It is refused like the rollback itself.
+    fn preview(
+        &self,
+        caller: &Caller,
+        command: &Rollback,
+        memory: &mut Charge,
+    ) -> Result<Attempt<RollbackResponse>, Error> {
+        let backend = Arc::clone(self.state().backend());
+        let plan = self.plan_rollback(caller, command)?;
+        let Some(plan) = plan.filter(|_| Arc::ptr_eq(&backend, self.state().backend())) else {
+            return Ok(Attempt::StateReplaced);
+        };
+        if !memory.try_reserve(RESPONSE_COPIES * plan.bytes() as usize) {
+            return Ok(Attempt::NoMemory);
+        }
+        let difference = plan.difference(&*backend)?;
+        difference.accesses().try_for_each(|access| check(&self.state(), caller, access))?;
+        Ok(Attempt::Done(RollbackResponse {
+            header: Some(self.header(command.seen_revision)),
+            changed: difference.changes.len() as i64,
+            leased_keys: difference.leased_keys,
+            changes: difference.changes,
+        }))
+    }
+
+    /// Repeats `attempt` on a blocking thread until it is done.
+    async fn until_done<T: Send + 'static>(
+        self: &Arc<Self>,
+        memory: &mut Charge,
+        attempt: impl Fn(&Member, &mut Charge) -> Result<Attempt<T>, Error> + Clone + Send + 'static,
+    ) -> Result<T, Error> {
+        loop {
+            let (member, attempt) = (Arc::clone(self), attempt.clone());
+            match run_blocking_with(memory, move |memory| attempt(&member, memory)).await? {
+                Attempt::Done(result) => return Ok(result),
+                Attempt::StateReplaced => {}
+                Attempt::NoMemory => memory.wait_for_retry().await?,
+            }
+        }
+    }
+}

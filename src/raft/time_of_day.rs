@@ -1,0 +1,28 @@
+//! The time of day that a leader puts into its entries, for the stamps of revisions.
+
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::clock;
+
+/// The time on which the members' wall clocks last agreed, advanced by monotonic time. So a jump of this member's wall
+/// clock has no effect unless the others confirm it.
+#[derive(Debug, Default)]
+pub(crate) struct TimeOfDay {
+    agreed: Mutex<Option<(Instant, u64)>>,
+}
+
+impl TimeOfDay {
+    /// Records that the members agree on `unix_ms` now.
+    pub(crate) fn set(&self, unix_ms: u64) {
+        *self.agreed.lock() = Some((clock::now(), unix_ms));
+    }
+
+    /// The current time in milliseconds. Until the members have agreed, it is that of this member's wall clock.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        let Some((at, unix_ms)) = *self.agreed.lock() else { return clock::unix_ms() };
+        let elapsed = clock::now().saturating_duration_since(at);
+        unix_ms.saturating_add(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
+    }
+}
