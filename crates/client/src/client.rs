@@ -1,7 +1,7 @@
-//! [`Client`], and the only place where requests are retried.
+//! [`Client`], and the loop that retries requests.
 //!
 //! Reads are retried on other members until the timeout. A write is retried only if it certainly had no effect.
-//! Otherwise its error says that the outcome is unknown.
+//! Otherwise its error says that the outcome is unknown. `once` makes writes as safe to retry as reads.
 
 use std::fmt;
 use std::pin::pin;
@@ -72,10 +72,25 @@ impl Client {
         Q: Message + Clone,
         F: Future<Output = Result<Response<R>, Status>>,
     {
+        self.call_since(now(), repeat, message, send).await
+    }
+
+    /// Like [`Client::call`], for an operation whose timeout counts from `begun`.
+    pub(crate) async fn call_since<Q, R, F>(
+        &self,
+        begun: Instant,
+        repeat: Repeat,
+        message: &Q,
+        send: impl Fn(Session, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Message + Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
         self.check_size(message)?;
         let mut unanswered = None;
         let attempts = Box::pin(self.attempts(repeat, message, send, &mut unanswered));
-        let result = self.within_timeout(attempts).await;
+        let result = self.within_timeout_since(begun, attempts).await;
         let Some(session) = unanswered else { return result };
         self.current.fail(&session);
         match repeat {
@@ -131,8 +146,16 @@ impl Client {
         &self,
         operation: impl Future<Output = Result<R, Error>>,
     ) -> Result<R, Error> {
-        let begun = now();
-        let result = timeout(self.settings().timeout, operation).await;
+        self.within_timeout_since(now(), operation).await
+    }
+
+    async fn within_timeout_since<R>(
+        &self,
+        begun: Instant,
+        operation: impl Future<Output = Result<R, Error>>,
+    ) -> Result<R, Error> {
+        let left = self.settings().timeout.saturating_sub(begun.elapsed());
+        let result = timeout(left, operation).await;
         result.unwrap_or_else(|_| Err(Error::Timeout(self.failures_since(begun))))
     }
 

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use tokio::time::sleep;
 
-use crate::client::{Client, Repeat};
+use crate::client::Client;
 use crate::clock::now;
 use crate::error::Error;
 use crate::key_value::{KeyValue, bytes};
@@ -84,7 +84,7 @@ impl Client {
         let send = |session: Session, request| async move {
             KvClient::new(session.channel).put(request).await
         };
-        let response = self.call(Repeat::Never, &request, send).await?;
+        let response = self.call_once(&request, send).await?;
         Ok(response.header.unwrap_or_default().revision)
     }
 
@@ -155,7 +155,7 @@ impl Client {
         let send = |session: Session, request| async move {
             KvClient::new(session.channel).delete_range(request).await
         };
-        Ok(self.call(Repeat::Never, request, send).await?.deleted.unsigned_abs())
+        Ok(self.call_once(request, send).await?.deleted.unsigned_abs())
     }
 }
 

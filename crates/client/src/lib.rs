@@ -9,6 +9,7 @@ pub mod coordination;
 mod error;
 mod key_value;
 mod kv;
+mod once;
 mod pages;
 mod range;
 pub mod raw;

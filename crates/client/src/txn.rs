@@ -95,12 +95,14 @@ impl Txn {
     pub async fn commit(self) -> Result<TxnResult, Error> {
         let mut operations = self.request.success.iter().chain(&self.request.failure);
         let only_reads = operations.all(|op| matches!(op.request, Some(Request::RequestRange(_))));
-        let repeat = if only_reads { Repeat::Safe } else { Repeat::Never };
         let limit = self.client.response_bytes_max();
         let send = |session: Session, request| async move {
             KvClient::new(session.channel).max_decoding_message_size(limit).txn(request).await
         };
-        let response = self.client.call(repeat, &self.request, send).await?;
+        let response = match only_reads {
+            true => self.client.call(Repeat::Safe, &self.request, send).await?,
+            false => self.client.call_once(&self.request, send).await?,
+        };
         let revision = response.header.unwrap_or_default().revision;
         Ok(TxnResult::new(response, revision))
     }

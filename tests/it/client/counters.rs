@@ -13,7 +13,7 @@ use tokio::sync::watch::{Sender, channel};
 use tokio::task::JoinSet;
 
 use super::proxy::{Mode, Proxy};
-use super::setup::{connect, programs, soon};
+use super::setup::{connect, has_request_ids, programs, soon};
 use crate::support::cluster::Cluster;
 use crate::support::{BUSY, seed};
 
@@ -102,11 +102,17 @@ async fn run(program: &Path, kills: usize) {
     let outcomes = soon(workers.join_all()).await.into_iter().flatten().collect();
     let lost: u64 = proxies.iter().map(Proxy::lost).sum();
     eprintln!("{kills} leaders killed, {lost} responses lost");
-    check(&connect(cluster.endpoints()).await, &outcomes).await;
+    let unacknowledged = check(&connect(cluster.endpoints()).await, &outcomes).await;
+    assert!(lost > 0);
+    match has_request_ids(program) {
+        true => assert_eq!(unacknowledged, 0, "every write is repeated until it is answered"),
+        false => assert!(unacknowledged > 0, "no response to an applied write was lost"),
+    }
 }
 
-/// Compares what the clients were told with the history and with the final counters.
-async fn check(client: &Client, outcomes: &BTreeMap<String, Outcome>) {
+/// Compares what the clients were told with the history and with the final counters. Returns the number of
+/// increments that were applied, but not acknowledged.
+async fn check(client: &Client, outcomes: &BTreeMap<String, Outcome>) -> usize {
     let listing = client.get_prefix("counter/").await.unwrap();
     let counts = listing.kvs.iter().map(|kv| parse(kv).1.unwrap_or(kv.version));
     let total = usize::try_from(counts.sum::<i64>()).unwrap();
@@ -142,7 +148,7 @@ async fn check(client: &Client, outcomes: &BTreeMap<String, Outcome>) {
     );
     assert!((acknowledged..=acknowledged + unknown).contains(&total));
     assert!(acknowledged > outcomes.len() / 2, "too few increments have succeeded");
-    assert!(total > acknowledged, "no response to an applied write was lost");
+    total - acknowledged
 }
 
 #[tokio::test]

@@ -6,9 +6,9 @@ use quorate_client::{Client, Error};
 use rustix::process::Signal;
 
 use super::proxy::{Mode, Proxy};
-use super::setup::{builder, connect, create, follower_in_use, programs, soon};
+use super::setup::{builder, connect, create, follower_in_use, has_request_ids, programs, soon};
 use crate::support::cluster::Cluster;
-use crate::support::server::Server;
+use crate::support::server::{Server, program_under_test};
 
 #[tokio::test]
 async fn requests_and_watches_leave_a_member_that_hangs() {
@@ -85,19 +85,24 @@ async fn version_of_key(client: &Client) -> i64 {
     }
 }
 
-/// Returns the error of a put whose response `proxy` discards. Once the put is applied, the proxy is set to `then`.
-async fn put_unanswered(client: &Client, direct: &Client, proxy: &Proxy, then: Mode) -> Error {
+/// Returns the result of a put whose response `proxy` discards. Once the put is applied, the proxy is set to `then`.
+async fn put_unanswered(
+    client: &Client,
+    direct: &Client,
+    proxy: &Proxy,
+    then: Mode,
+) -> Result<i64, Error> {
     let mut watch = direct.watch("k").await.unwrap();
     proxy.set(Mode::Mute);
     let (result, ()) = tokio::join!(client.put("k", "v"), async {
         soon(watch.next()).await.unwrap();
         proxy.set(then);
     });
-    result.unwrap_err()
+    result
 }
 
 #[tokio::test]
-async fn a_write_whose_response_is_lost_is_not_repeated() {
+async fn a_write_whose_response_is_lost_is_applied_once() {
     for program in programs() {
         let server = Server::start_alone(&program);
         let direct = connect([server.endpoint()]).await;
@@ -105,14 +110,41 @@ async fn a_write_whose_response_is_lost_is_not_repeated() {
             let first = Proxy::start(server.endpoint(), 0).await;
             let second = Proxy::start(server.endpoint(), 0).await;
             second.set(Mode::Closed);
-            let client = Client::builder([&first.endpoint, &second.endpoint]);
-            let client = client.timeout(Duration::from_secs(3)).build().unwrap();
+            let endpoints = [&first.endpoint, &second.endpoint];
+            let client = match has_request_ids(&program) {
+                true => builder(endpoints),
+                false => Client::builder(endpoints).timeout(Duration::from_secs(3)),
+            };
+            let client = client.build().unwrap();
+            // The first write asks the member for its features.
+            soon(async { while client.delete("other").await.is_err() {} }).await;
             assert_eq!(soon(version_of_key(&client)).await, version - 1);
             second.set(Mode::Pass);
 
-            let error = put_unanswered(&client, &direct, &first, then).await;
-            assert!(error.is_outcome_unknown(), "{error}");
+            let result = put_unanswered(&client, &direct, &first, then).await;
+            match has_request_ids(&program) {
+                true => assert_eq!(result.unwrap(), version + 1),
+                false => assert!(result.unwrap_err().is_outcome_unknown()),
+            }
             assert_eq!(soon(version_of_key(&client)).await, version);
         }
     }
+}
+
+#[tokio::test]
+async fn a_write_is_not_repeated_on_a_member_without_request_ids() {
+    let Some(etcd) = programs().find(|program| !has_request_ids(program)) else { return };
+    // Two servers stand for a cluster before and after its migration to etcd.
+    let (before, after) = (Server::start_alone(&program_under_test()), Server::start_alone(&etcd));
+    let first = Proxy::start(before.endpoint(), 0).await;
+    let second = Proxy::start(after.endpoint(), 0).await;
+    second.set(Mode::Closed);
+    let client = connect([&first.endpoint, &second.endpoint]).await;
+    client.delete("other").await.unwrap();
+    second.set(Mode::Pass);
+
+    let direct = connect([before.endpoint()]).await;
+    let error = put_unanswered(&client, &direct, &first, Mode::Closed).await.unwrap_err();
+    assert!(error.is_outcome_unknown(), "{error}");
+    assert_eq!(version_of_key(&client).await, 0);
 }

@@ -1,6 +1,6 @@
 //! What the tests of the client share.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_client::raw::Repeat;
@@ -19,6 +19,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) fn programs() -> impl Iterator<Item = PathBuf> {
     let all = [program_under_test()].into_iter().chain(oracle("ETCD_SERVER").map(PathBuf::from));
     all.inspect(|program| eprintln!("against {}", program.display()))
+}
+
+/// Whether one of the [`programs`] supports request ids.
+pub(super) fn has_request_ids(program: &Path) -> bool {
+    program == program_under_test()
 }
 
 /// A client that probes early, and does not time out on a busy machine.

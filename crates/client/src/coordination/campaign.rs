@@ -23,10 +23,11 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::expiry::{Expiry, Loss, RETRY_PAUSE, next_renewal, uptime};
+use super::expiry::{Expiry, Loss, RETRY_PAUSE, next_renewal};
 use super::lease;
 use super::queue::{Entry, Notice, Queue, Ticket};
 use super::task::Stop;
+use crate::clock::uptime;
 use crate::error::Error;
 use crate::transport::status;
 

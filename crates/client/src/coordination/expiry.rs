@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
+use crate::clock::uptime;
 use crate::error::Error;
 
 /// Renewals per TTL.
@@ -23,15 +23,6 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest sleep before a deadline. Timers stand still while the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
-
-/// Reads a monotonic clock that keeps running while the machine is suspended.
-pub(super) fn uptime() -> Duration {
-    #[cfg(target_os = "linux")]
-    let clock = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    let clock = ClockId::Monotonic;
-    clock_gettime(clock).try_into().expect("the time since boot is not negative")
-}
 
 /// Why a lock, a leadership or a lease was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::expiry::{Expiry, Loss, uptime};
+use super::expiry::{Expiry, Loss};
 use super::lease;
 use super::task::Task;
 use crate::client::Client;
+use crate::clock::uptime;
 use crate::error::Error;
 
 /// A lease that lives as long as this value. Keys that are attached to it vanish when the process dies, which makes it

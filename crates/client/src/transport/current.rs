@@ -44,6 +44,11 @@ impl Current {
         self.get_or_connect(if waits { Choice::Healthy } else { Choice::Reachable }).await
     }
 
+    /// The current session, if there is one.
+    pub(crate) fn peek(&self) -> Option<Session> {
+        self.state.lock().session.clone()
+    }
+
     /// As [`Current::get`], but probes a member that has been idle. A write that is sent to a member that has failed
     /// meanwhile would have an unknown outcome.
     pub(crate) async fn get_checked(self: &Arc<Self>) -> Result<Session, Error> {

@@ -9,6 +9,8 @@ use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::quorate::operate::FeaturesRequest;
+use quorate_proto::quorate::operate::operate_client::OperateClient;
 use tokio::time::timeout_at;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -16,6 +18,9 @@ use tonic::{Request, Status};
 
 use crate::clock::now;
 use crate::transport::status;
+
+/// A member without request ids is asked again after this time, because an upgrade of the cluster may have ended.
+const FEATURES_RETRY: Duration = Duration::from_secs(30);
 
 /// A connection to one member, with the token for its calls.
 #[derive(Clone)]
@@ -37,6 +42,8 @@ struct Health {
     confirmed_at: Instant,
     /// The latest probe, and when it was started.
     probe: Option<(Instant, Probe)>,
+    /// When the member was asked for the lifetime of request ids, and its answer.
+    request_ids: Option<(Instant, Duration)>,
 }
 
 impl Session {
@@ -45,7 +52,8 @@ impl Session {
         endpoint: usize,
         token: Option<MetadataValue<Ascii>>,
     ) -> Self {
-        let health = Arc::new(Mutex::new(Health { confirmed_at: now(), probe: None }));
+        let health =
+            Arc::new(Mutex::new(Health { confirmed_at: now(), probe: None, request_ids: None }));
         Self { channel, endpoint, token, health }
     }
 
@@ -73,6 +81,35 @@ impl Session {
     /// The time since the member was last known to be healthy.
     pub(crate) fn silence(&self) -> Duration {
         self.health.lock().confirmed_at.elapsed()
+    }
+
+    /// For how long the cluster recognizes a request id; zero if it does not.
+    pub(crate) async fn request_id_lifetime(&self) -> Result<Duration, Status> {
+        if let Some(lifetime) = self.known_request_id_lifetime() {
+            return Ok(lifetime);
+        }
+        let mut operate = OperateClient::new(self.channel.clone());
+        let seconds = match operate.features(self.request(FeaturesRequest {})).await {
+            Ok(features) => features.get_ref().request_id_seconds,
+            Err(error) if status::is_member_failure(&error) || status::is_learner(&error) => {
+                return Err(error);
+            }
+            // etcd does not know the call, and a proxy may refuse it.
+            Err(_) => 0,
+        };
+        let lifetime = Duration::from_secs(seconds.into());
+        self.health.lock().request_ids = Some((now(), lifetime));
+        Ok(lifetime)
+    }
+
+    /// Whether the member has recently said that it does not recognize request ids.
+    pub(crate) fn lacks_request_ids(&self) -> bool {
+        self.known_request_id_lifetime() == Some(Duration::ZERO)
+    }
+
+    fn known_request_id_lifetime(&self) -> Option<Duration> {
+        let (asked_at, lifetime) = self.health.lock().request_ids?;
+        (!lifetime.is_zero() || asked_at.elapsed() < FEATURES_RETRY).then_some(lifetime)
     }
 
     /// Checks within `limit` that the member responds and is in contact with a majority.

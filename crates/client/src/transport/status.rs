@@ -4,9 +4,12 @@ use std::error::Error;
 
 use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
-/// Refusals that come before a write is proposed, although their codes do not say so.
-const EARLY_REFUSALS: [&str; 3] = [
+const NO_ROOM_FOR_ID: &str = "too many request ids";
+
+/// Refusals that come before a write is executed, although their codes do not say so.
+const EARLY_REFUSALS: [&str; 4] = [
     "etcdserver: too many requests",
+    NO_ROOM_FOR_ID,
     "grpc: received message larger than max",
     // etcd's raft has not accepted the proposal.
     "raft proposal dropped",
@@ -51,6 +54,11 @@ pub(crate) fn is_no_leader(status: &Status) -> bool {
 /// Whether the member refused the request because it is busy.
 pub(crate) fn is_overloaded(status: &Status) -> bool {
     status.message() == "etcdserver: too many requests"
+}
+
+/// Whether the write was refused only because its request id cannot be kept.
+pub(crate) fn has_no_room_for_id(status: &Status) -> bool {
+    status.message().starts_with(NO_ROOM_FOR_ID)
 }
 
 /// Whether a learner refused a request that only voters accept.

@@ -1,0 +1,98 @@
+//! Writes with a request id, which are retried like reads and still take effect once.
+//!
+//! etcd and earlier releases ignore the id, and would apply every attempt. So each session asks its member first. If
+//! the cluster lacks the feature, or has no room for the id, the write is sent without one, and at most once.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::{Request, Response, Status};
+
+use crate::client::{Client, Repeat};
+use crate::clock::{now, uptime};
+use crate::error::Error;
+use crate::transport::session::Session;
+use crate::transport::status;
+
+/// The attempts of one write.
+struct Attempts {
+    id: MetadataValue<Ascii>,
+    /// When each attempt was sent that may have been applied, by [`uptime`].
+    in_doubt: Mutex<Vec<Duration>>,
+}
+
+impl Attempts {
+    fn new() -> Attempts {
+        // The operating system seeds these hashers. An application may have seeded `fastrand` with a constant.
+        let [high, low] = [(); 2].map(|()| RandomState::new().hash_one(uptime()));
+        let id = format!("{high:016x}{low:016x}").try_into().expect("hexadecimal digits are ASCII");
+        Attempts { id, in_doubt: Mutex::default() }
+    }
+
+    /// Makes one attempt with the id. The response is `None` if the member would not recognize the id.
+    async fn make<Q, R, F>(
+        &self,
+        session: Session,
+        mut request: Request<Q>,
+        send: impl Fn(Session, Request<Q>) -> F,
+    ) -> Result<Response<Option<R>>, Status>
+    where
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let lifetime = session.request_id_lifetime().await?;
+        let age = self.in_doubt.lock().first().map_or(Duration::ZERO, |sent| uptime() - *sent);
+        // Leave half of the lifetime for this attempt to reach the log.
+        if age >= lifetime / 2 {
+            return Ok(Response::new(None));
+        }
+        request.metadata_mut().insert("quorate-request-id", self.id.clone());
+        self.in_doubt.lock().push(uptime());
+        let result = send(session, request).await;
+        if result.as_ref().is_err_and(status::had_no_effect) {
+            self.in_doubt.lock().pop();
+        }
+        match result {
+            Err(error) if status::has_no_room_for_id(&error) => Ok(Response::new(None)),
+            result => result.map(|response| response.map(Some)),
+        }
+    }
+}
+
+impl Client {
+    /// Sends a `Put`, `DeleteRange`, `Txn`, `LeaseGrant` or `LeaseRevoke` so that it is applied at most once. Unlike
+    /// [`Client::call`] with [`Repeat::Never`], this continues after a lost response or a failover, if the cluster
+    /// supports request ids. Other writes must not be sent this way: every attempt would be applied.
+    ///
+    /// If the future is dropped, the outcome is unknown.
+    pub async fn call_once<Q, R, F>(
+        &self,
+        message: &Q,
+        send: impl Fn(Session, Request<Q>) -> F,
+    ) -> Result<R, Error>
+    where
+        Q: Message + Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let begun = now();
+        if !self.current.peek().is_some_and(|session| session.lacks_request_ids()) {
+            let attempts = Attempts::new();
+            let attempt = |session, request| attempts.make(session, request, &send);
+            let result = self.call_since(begun, Repeat::Safe, message, attempt).await;
+            let is_in_doubt = !attempts.in_doubt.lock().is_empty();
+            match result {
+                Ok(Some(response)) => return Ok(response),
+                Ok(None) if !is_in_doubt => {}
+                Err(error) if !is_in_doubt => return Err(error),
+                Ok(None) => {
+                    let cause = Status::aborted("it can no longer be repeated safely");
+                    return Err(Error::OutcomeUnknown(Box::new(Error::Rpc(cause))));
+                }
+                Err(error) => return Err(Error::OutcomeUnknown(Box::new(error))),
+            }
+        }
+        self.call_since(begun, Repeat::Never, message, send).await
+    }
+}
