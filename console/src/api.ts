@@ -11,6 +11,8 @@ export class ApiError extends Error {
   }
 }
 
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
 /** Set once a call was refused because no user is logged in. */
 export const needsLogin = signal(false);
 
@@ -46,13 +48,13 @@ export async function get<T>(path: string): Promise<T> {
   return (await response.json()) as T;
 }
 
-export async function post<T>(path: string, body: unknown): Promise<T> {
-  const init = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
+export async function post<T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> {
+  const init = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) };
   return (await (await request(path, init)).json()) as T;
 }
 
 /** A key-value pair in JSON: bytes in base64, numbers as text, and no fields with default values. */
-interface RawPair {
+export interface RawPair {
   key?: string;
   value?: string;
   create_revision?: string;
@@ -130,6 +132,11 @@ function answered(raw: RawRange, revision: string | undefined): Range {
 export async function range(request: RangeRequest): Promise<Range> {
   const raw = await post<RawRange>("v3/kv/range", rawRequest(request));
   return answered(raw, raw.header?.revision);
+}
+
+/** The key as it is now; undefined if it does not exist. */
+export async function read(key: Bytes): Promise<Pair | undefined> {
+  return (await range({ key })).pairs[0];
 }
 
 interface RawTxn {

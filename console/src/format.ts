@@ -1,4 +1,4 @@
-/** Formats numbers for display. */
+/** Formats numbers and times for display. */
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
 
@@ -40,6 +40,16 @@ export function duration(seconds: number): string {
     }
   }
   return `${Math.max(0, Math.floor(seconds))} s`;
+}
+
+const ZONE = new Intl.DateTimeFormat("en-US", { timeZoneName: "short" });
+
+/** A time in the viewer's zone, such as "2026-03-01 14:05:09 GMT+1". */
+export function time(unixMs: number): string {
+  const date = new Date(unixMs);
+  const local = new Date(unixMs - date.getTimezoneOffset() * 60_000).toISOString();
+  const zone = ZONE.formatToParts(date).find((part) => part.type === "timeZoneName")?.value;
+  return `${local.slice(0, 10)} ${local.slice(11, 19)} ${zone}`;
 }
 
 export function plural(number: number, noun: string): string {

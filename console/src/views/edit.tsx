@@ -1,14 +1,12 @@
 /** Edits keys. Each write is conditional on the revision that the user has seen, so no concurrent change is lost. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { change, type Pair } from "../api";
+import { change, messageOf, type Pair, read } from "../api";
 import { type Bytes, EMPTY, fieldText, fromText, readable, toText } from "../bytes";
-import { read, SHOWN_MAX } from "../versions";
+import { SHOWN_MAX } from "../values";
 import { Difference } from "./value";
 
 const CONFLICT = "Another client has changed the key meanwhile. Nothing was saved.";
-
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
 interface CarefulProps {
   text: string;
@@ -56,7 +54,7 @@ function Question({
 
 interface EditProps {
   name: Bytes;
-  /** The version that is shown. */
+  /** The current version, or the last one of a deleted key. */
   pair: Pair;
   /** The key as it is now; undefined if it is gone. */
   newest: Pair | undefined;
@@ -77,7 +75,6 @@ export function EditKey({ name, pair, newest }: EditProps) {
   const message = useSignal("");
   const text = pair.value.length <= SHOWN_MAX ? toText(pair.value) : undefined;
   const field = text === undefined ? undefined : fieldText(text);
-  const isOld = pair.modRevision !== newest?.modRevision;
 
   const save = async (value: Bytes | undefined, base: Pair | undefined) => {
     try {
@@ -105,7 +102,7 @@ export function EditKey({ name, pair, newest }: EditProps) {
               Edit
             </button>
           )}
-          {isOld && (
+          {!newest && (
             <button type="button" onClick={() => save(pair.value, newest)}>
               Restore this version
             </button>

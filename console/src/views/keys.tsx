@@ -1,33 +1,56 @@
-/** The tree of keys, and the selected key. */
+/** The tree of keys, and the selected key or folder. */
 import { signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { everything, parentPath, readableRoots } from "../access";
 import { needsLogin } from "../api";
 import { type Bytes, fromText, fromUrl, prefixEnd, shellWord, toUrl } from "../bytes";
 import { figure, isEditing, overview } from "../cluster";
+import type { Scope } from "../history";
 import { keepCurrent, liveness } from "../live";
 import { type Folder, folder, KeyTree } from "../tree";
 import { NewKey } from "./edit";
 import { KeyView } from "./key";
 import { Section } from "./parts";
+import { prefixOf, RangeView, rangeName } from "./range";
 import { TreeView } from "./tree";
 
-/** The address of a key is `#/key/PATH`, percent-encoded. */
-const ADDRESS = "#/key/";
+/** The address of a key is `#/key/PATH`, and that of a folder `#/prefix/PATH`, percent-encoded. */
+const KEY_ADDRESS = "#/key/";
+const PREFIX_ADDRESS = "#/prefix/";
 
-const keyOfAddress = (): Bytes | undefined =>
-  location.hash.startsWith(ADDRESS) ? fromUrl(location.hash.slice(ADDRESS.length)) : undefined;
+function scopeOfAddress(): Scope | undefined {
+  const { hash } = location;
+  if (hash.startsWith(PREFIX_ADDRESS)) {
+    const prefix = fromUrl(hash.slice(PREFIX_ADDRESS.length));
+    return { key: prefix || everything().start, end: prefixEnd(prefix) };
+  }
+  return hash.startsWith(KEY_ADDRESS) ? { key: fromUrl(hash.slice(KEY_ADDRESS.length)) } : undefined;
+}
 
-export const selected = signal<Bytes | undefined>(keyOfAddress());
+const selected = signal<Scope | undefined>(scopeOfAddress());
 const showKey = () => document.getElementById("key")?.scrollIntoView({ block: "nearest" });
 addEventListener("hashchange", () => {
-  selected.value = keyOfAddress() ?? selected.value;
+  selected.value = scopeOfAddress() ?? selected.value;
   showKey();
 });
 /** Whether the selected key is shown below the tree instead of beside it. */
 const isNarrow = matchMedia("(max-width: 899px)");
 
-export const addressOf = (key: Bytes): string => ADDRESS + toUrl(key);
+export const addressOf = (key: Bytes): string => KEY_ADDRESS + toUrl(key);
+
+function select(scope: Scope): void {
+  selected.value = scope;
+  if (scope.end === undefined) {
+    history.replaceState(null, "", addressOf(scope.key));
+    // A folder does not scroll the tree out of sight, because the user is probably on the way to a key.
+    if (isNarrow.matches) {
+      requestAnimationFrame(showKey);
+    }
+    return;
+  }
+  const prefix = prefixOf(scope.key, scope.end);
+  history.replaceState(null, "", prefix === undefined ? "#" : PREFIX_ADDRESS + toUrl(prefix));
+}
 
 const LIVENESS = {
   live: "live",
@@ -68,6 +91,17 @@ function useTree(prefix: string, user: string | null | undefined) {
   return tree.value;
 }
 
+function Selection() {
+  if (selected.value === undefined) {
+    return <p class="faint">Choose a key or a folder to see who changed what, and when.</p>;
+  }
+  const { key, end } = selected.value;
+  if (end === undefined) {
+    return <KeyView key={key} name={key} />;
+  }
+  return <RangeView key={JSON.stringify([key, end])} start={key} end={end} />;
+}
+
 export function KeysView() {
   const prefix = useSignal("");
   const tree = useTree(prefix.value, overview.value?.user);
@@ -75,18 +109,13 @@ export function KeysView() {
     event.preventDefault();
     prefix.value = String(new FormData(event.target as HTMLFormElement).get("prefix"));
   };
-  const select = (key: Bytes) => {
-    selected.value = key;
-    history.replaceState(null, "", addressOf(key));
-    if (isNarrow.matches) {
-      requestAnimationFrame(showKey);
-    }
-  };
   const own = overview.value?.members.find((member) => member.id === overview.value?.member_id);
   const isAlone = own !== undefined && figure(own, "etcd_server_has_leader") === 0;
   const state = isAlone ? "off" : liveness.value;
   const version = tree?.version.value;
-  const total = version !== undefined && tree?.roots.length === 1 ? tree.roots[0]?.keys : undefined;
+  // A single root has no row in the tree, so a button selects it.
+  const root = tree?.roots.length === 1 ? tree.roots[0] : undefined;
+  const total = version === undefined ? undefined : root?.keys;
   const form = (
     <form class="search" onSubmit={search}>
       <label for="prefix">Begins with</label>
@@ -97,11 +126,18 @@ export function KeysView() {
   const command = `quoratectl tree ${prefix.value ? shellWord(fromText(prefix.value)) : ""}`.trim();
   return (
     <Section id="keys" title="Keys" side={form} command={command}>
-      <p class="faint" role="status">
-        {total !== undefined && `${total.toLocaleString("en-US")} keys · `}
-        <span class={`live ${state}`}>{isAlone ? NO_LEADER : LIVENESS[state]}</span>
-      </p>
-      {isEditing.value && <NewKey created={select} />}
+      <div class="summary">
+        <p class="faint" role="status">
+          {total !== undefined && `${total.toLocaleString("en-US")} keys · `}
+          <span class={`live ${state}`}>{isAlone ? NO_LEADER : LIVENESS[state]}</span>
+        </p>
+        {root && (
+          <button type="button" class="quiet" onClick={() => select({ key: root.start, end: root.end })}>
+            History of {rangeName(root.start, root.end)}
+          </button>
+        )}
+      </div>
+      {isEditing.value && <NewKey created={(key) => select({ key })} />}
       <div class="panes">
         {tree ? (
           <TreeView key={prefix.value} tree={tree} selected={selected.value} select={select} />
@@ -109,11 +145,7 @@ export function KeysView() {
           <div class="tree" />
         )}
         <div class="pane" id="key">
-          {selected.value === undefined ? (
-            <p class="faint">Choose a key to see its value, its history and what changed.</p>
-          ) : (
-            <KeyView key={selected.value} name={selected.value} />
-          )}
+          <Selection />
         </div>
       </div>
     </Section>

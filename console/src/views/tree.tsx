@@ -1,8 +1,8 @@
 /** The tree of keys. Only visible rows are in the DOM, and one of them has the keyboard focus. */
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { Bytes } from "../bytes";
 import { count, plural } from "../format";
-import { type Folder, type KeyTree, prefixName, type Row } from "../tree";
+import type { Scope } from "../history";
+import { type Entry, type Folder, type KeyTree, prefixName, type Row } from "../tree";
 
 /** Touch screens need taller rows. */
 const ROW_PIXELS = matchMedia("(pointer: coarse)").matches ? 40 : 28;
@@ -15,9 +15,12 @@ const NOTES = { more: "Loading more…", loading: "Loading…", empty: "No keys"
 
 interface TreeProps {
   tree: KeyTree;
-  selected: Bytes | undefined;
-  select: (key: Bytes) => void;
+  selected: Scope | undefined;
+  select: (scope: Scope) => void;
 }
+
+const scopeOf = (entry: Entry): Scope =>
+  entry.kind === "key" ? { key: entry.path } : { key: entry.start, end: entry.end };
 
 /** The range of visible rows, which changes when the box is scrolled. */
 function useWindow(rowCount: number) {
@@ -127,9 +130,10 @@ export function TreeView({ tree, selected, select }: TreeProps) {
     if (row.note === "error") {
       tree.loadMore(row.entry as Folder);
     } else if (row.note === undefined && row.entry.kind === "key") {
-      select(row.entry.path);
+      select(scopeOf(row.entry));
     } else if (row.note === undefined && row.entry.kind === "folder") {
       row.entry.isOpen ? tree.close(row.entry) : tree.open(row.entry);
+      select(scopeOf(row.entry));
     }
   };
   const onKeyDown = (event: KeyboardEvent) => {
@@ -153,7 +157,8 @@ export function TreeView({ tree, selected, select }: TreeProps) {
       <div role="none" style={{ height: `${rows.length * ROW_PIXELS}px` }}>
         {inSight.map((row, offset) => {
           const index = first + offset;
-          const isSelected = idOf(row) === `${selected}|key`;
+          const { key, end } = scopeOf(row.entry);
+          const isSelected = row.note === undefined && key === selected?.key && end === selected.end;
           const choose = () => {
             setActive(index);
             use(row);

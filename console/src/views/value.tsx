@@ -1,8 +1,9 @@
 /** The value of a key, and the difference between two values. */
 import type { ComponentChildren } from "preact";
+import { useMemo } from "preact/hooks";
 import type { Bytes } from "../bytes";
 import * as format from "../format";
-import { difference, SHOWN_MAX, shown } from "../versions";
+import { difference, SHOWN_MAX, shown } from "../values";
 
 interface ScrolledProps {
   label: string;
@@ -37,7 +38,8 @@ export function Value({ value }: { value: Bytes }) {
 
 /** Two values as one text, in which removed and added lines are marked by a sign and a colour. */
 export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
-  const changes = difference(before, after);
+  const changes = useMemo(() => difference(before, after), [before, after]);
+  const isCut = useMemo(() => shown(before).isCut || shown(after).isCut, [before, after]);
   if (changes === undefined) {
     return <p class="faint">The two versions differ too much to be compared.</p>;
   }
@@ -51,6 +53,7 @@ export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
   return (
     <Scrolled label="What changed" isDifference>
       {before === after && <span class="faint">The value is the same.{"\n"}</span>}
+      {isCut && <span class="faint">Only the beginnings of these long values are compared.{"\n"}</span>}
       {lines.map(({ sign, text }, index) => (
         <span key={index} class={sign === "+" ? "added" : sign === " " ? "" : "removed"}>
           {`${sign} ${text}\n`}

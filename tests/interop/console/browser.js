@@ -60,7 +60,27 @@ async function open(browser, url, options = {}) {
 
 const row = (page, name) => page.getByRole("treeitem").filter({ has: page.getByText(name, { exact: true }) });
 
+const button = (within, name) => within.getByRole("button", { name, exact: true });
+
+/** The entry of a revision in the history that is shown. */
+const revisionRow = (page, revision) =>
+  page.getByRole("listitem", { name: `Revision ${Number(revision).toLocaleString("en-US")}`, exact: true });
+
 /** No content is cut off, and contrast and accessible names conform to WCAG 2.2 AA. */
+async function checkLooks(page, name) {
+  if (process.env.CONSOLE_PICTURES) {
+    await page.screenshot({ path: `${process.env.CONSOLE_PICTURES}/${name}.png`, fullPage: true });
+  }
+  const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  assert.ok(wide <= 0, `the page is ${wide} pixels too wide: ${name}`);
+  await page.evaluate(axe);
+  const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"];
+  const { violations } = await page.evaluate((values) => globalThis.axe.run({ runOnly: values }), tags);
+  const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
+  assert.deepEqual(found, [], name);
+}
+
+/** A key, and a folder with the review of a rollback, at two widths and in both colour schemes. */
 async function looks(browser) {
   for (const width of [390, 1440]) {
     for (const colorScheme of ["light", "dark"]) {
@@ -69,20 +89,15 @@ async function looks(browser) {
       await row(page, "/").click();
       await row(page, "app/").click();
       await row(page, "web.json").click();
-      await page.getByLabel("Show what changed").check();
+      await page.getByText("Last change", { exact: true }).waitFor();
       await page.getByLabel("Editing").check();
       await page.getByText("1 waiting").waitFor();
-      if (process.env.CONSOLE_PICTURES) {
-        const path = `${process.env.CONSOLE_PICTURES}/${width}-${colorScheme}.png`;
-        await page.screenshot({ path, fullPage: true });
-      }
-      const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      assert.ok(wide <= 0, `the page is ${wide} pixels too wide at ${width}`);
-      await page.evaluate(axe);
-      const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"];
-      const { violations } = await page.evaluate((values) => globalThis.axe.run({ runOnly: values }), tags);
-      const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
-      assert.deepEqual(found, [], `${width} ${colorScheme}`);
+      await checkLooks(page, `${width}-${colorScheme}`);
+      await row(page, "app/").click();
+      await page.getByRole("heading", { name: "/app/…" }).waitFor();
+      await button(page, "Roll back to here").last().click();
+      await button(page, "Roll back 2 keys").waitFor();
+      await checkLooks(page, `${width}-${colorScheme}-rollback`);
       assert.deepEqual(page.problems, []);
       await page.context().close();
     }
@@ -118,10 +133,15 @@ async function keyboard(browser) {
   await row(page, "web.json").waitFor();
   await press("ArrowDown", "ArrowDown", "Enter");
   await page.getByRole("heading", { name: "/app/web.json" }).waitFor();
-  await page.getByRole("button", { name: "Older" }).press("Enter");
-  await page.getByText('"workers": 5').waitFor();
-  await page.getByLabel("Show what changed").press("Space");
   await page.getByText('−   "workers": 4').waitFor();
+  await page.getByLabel("Editing").press("Space");
+  const oldest = button(page, "Roll back to here").last();
+  await oldest.press("Enter");
+  await button(page, "Roll back 1 key").waitFor();
+  assert.equal(await focused(), "dialog");
+  await press("Escape");
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  assert.ok(await oldest.evaluate((it) => it === document.activeElement), "the focus returns");
   assert.deepEqual(page.problems, []);
   await page.context().close();
 }
@@ -162,6 +182,118 @@ async function keys(browser) {
   await page.context().close();
 }
 
+/** A key's history has its deletions and earlier lives, in pages, with times in the browser's zone. */
+async function keyHistory(browser) {
+  const first = (await put("/life", "first life")).header.revision;
+  const deleted = (await call("kv/deleterange", { key: base64("/life") })).header.revision;
+  for (let number = 0; number < 10; number += 1) {
+    await put("/life", `second life ${number}`);
+  }
+  const page = await open(browser, endpoints[1], { timezoneId: "Asia/Kolkata" });
+  await page.goto(`${endpoints[1]}/console/#/key//life`);
+  await button(page, "Older").click();
+  await revisionRow(page, deleted).getByText("− first life").waitFor();
+  const { changes } = await call("history/list", { key: base64("/life") });
+  const local = (change) => new Date(Number(change.time_unix_ms) + 5.5 * 3_600_000).toISOString().slice(0, 19);
+  const stamp = `${local(changes.at(-1)).replace("T", " ")} GMT+5:30 · anonymous`;
+  await revisionRow(page, first).getByText(stamp).waitFor();
+  assert.equal(await button(page, "Roll back to here").count(), 0, "read-only at first");
+  await page.getByLabel("Editing").check();
+  await button(revisionRow(page, first), "Roll back to here").click();
+  await button(page, "Roll back 1 key").click();
+  await page.getByText("Rolled back 1 key as revision").waitFor();
+  await page.getByLabel("Value", { exact: true }).getByText("first life").waitFor();
+
+  const { ID } = await call("lease/grant", { TTL: 2 });
+  await put("/life", "short", { lease: ID });
+  await button(page, "Newer").click();
+  await page.getByRole("listitem").getByText("lease expired").waitFor();
+  // The field drops seconds that are zero, and `fill` insists on reading back what it has written.
+  await page.getByLabel("Local time").fill(local(changes[0]).replace(/:00$/, ""));
+  await button(page, "Roll back to this time").click();
+  await page.getByText("1 key will be created.").waitFor();
+  assert.deepEqual(page.problems, []);
+  await page.context().close();
+}
+
+/** A folder's history follows changes. A rollback skips leased keys, and applies only what was reviewed. */
+async function rollback(browser) {
+  const good = (await put("/conf/a", "good")).header.revision;
+  const page = await open(browser, endpoints[2]);
+  await page.goto(`${endpoints[2]}/console/#/prefix//conf/`);
+  await page.getByLabel("Editing").check();
+  const review = () => button(revisionRow(page, good), "Roll back to here").click();
+  await review();
+  await page.getByText("Nothing to roll back").waitFor();
+  const success = ["a", HOSTILE].map((name) => ({
+    request_put: { key: base64(`/conf/${name}`), value: base64(HOSTILE) },
+  }));
+  const bad = (await call("kv/txn", { success })).header.revision;
+  const { ID } = await call("lease/grant", { TTL: 600 });
+  const leased = (await put("/conf/leased", "x", { lease: ID })).header.revision;
+  await revisionRow(page, leased).waitFor();
+  await revisionRow(page, bad).getByText("2 keys").waitFor();
+  await review();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("1 key will be changed, 1 key will be deleted.").waitFor();
+  await dialog.getByText("/conf/leased").waitFor();
+  await dialog.getByText(`/conf/${HOSTILE}`).waitFor();
+  await put("/conf/b", "theirs");
+  await button(dialog, "Roll back 2 keys").click();
+  await dialog.getByText("Another client has changed a key").waitFor();
+  await button(dialog, "Review again").click();
+  await button(dialog, "Roll back 3 keys").click();
+  await dialog.getByText("Rolled back 3 keys").waitFor();
+  const { kvs } = await call("kv/range", { key: base64("/conf/"), range_end: base64("/conf0") });
+  assert.deepEqual(kvs.map(({ value }) => value), [base64("good"), base64("x")]);
+  await call("lease/revoke", { ID });
+  assert.equal(await page.title(), "Quorate");
+  assert.deepEqual(page.problems, []);
+  await page.context().close();
+}
+
+/** Only some of 10,000 changed keys are in the page. Rollbacks that are too large or compacted are explained. */
+async function rollbackLimits(browser) {
+  const tenth = { key: base64("/many/00"), range_end: base64("/many/01") };
+  const deleted = (await call("kv/deleterange", tenth)).header.revision;
+  const page = await open(browser, endpoints[0]);
+  await page.goto(`${endpoints[0]}/console/#/prefix//many/`);
+  await page.getByLabel("Editing").check();
+  await revisionRow(page, deleted).getByText("at least 100 keys").waitFor();
+  await button(revisionRow(page, deleted), "More keys").click();
+  await revisionRow(page, deleted).getByText("/many/009900").waitFor();
+  await button(revisionRow(page, deleted), "More keys").click();
+  await revisionRow(page, deleted).getByText("at least 200 keys").waitFor();
+  await button(page, "Roll back to here").nth(1).click();
+  await page.getByText("The first 100 of 10,000 keys are listed.").waitFor();
+  assert.equal(await page.getByRole("dialog").getByRole("listitem").count(), 100);
+  await button(page, "Roll back 10,000 keys").click();
+  await page.getByText("Rolled back 10,000 keys").waitFor({ timeout: 60_000 });
+  assert.equal((await call("kv/range", { ...tenth, count_only: true })).count, "10000");
+
+  const small = (await put("/large/small", "x")).header.revision;
+  for (let number = 0; number < 33; number += 1) {
+    await put(`/large/${number}`, "x".repeat(1 << 20));
+  }
+  await page.goto(`${endpoints[0]}/console/#/prefix//large/`);
+  await page.getByRole("heading", { name: "/large/…" }).waitFor();
+  await page.getByLabel("Local time").fill("2001-01-01T00:00");
+  await button(page, "Roll back to this time").click();
+  await page.getByText("The rollback is too large").waitFor();
+  const { header } = await call("kv/deleterange", { key: base64("/large/0"), range_end: base64("/large/:") });
+  await button(revisionRow(page, header.revision), "Roll back to here").waitFor();
+  await call("kv/compaction", { revision: header.revision });
+  await button(page, "Roll back to this time").click();
+  await page.getByText("The state at that time is unknown").waitFor();
+  await put("/large/small", "y");
+  await button(page, "Roll back to the compaction").click();
+  await page.getByText("1 key will be changed.").waitFor();
+  await revisionRow(page, small).waitFor();
+  assert.equal(await button(revisionRow(page, small), "Roll back to here").count(), 0);
+  assert.deepEqual(page.problems, []);
+  await page.context().close();
+}
+
 /** With authentication enabled, the page has a login form and shows only the keys that the user may read. */
 async function users(browser) {
   for (const name of ["root", "app"]) {
@@ -171,6 +303,8 @@ async function users(browser) {
   }
   const perm = { permType: "READ", key: base64("/app/"), range_end: base64("/app0") };
   await call("auth/role/grant", { name: "app", perm });
+  const before = (await put("/app/web.json", "before")).header.revision;
+  await put("/app/web.json", "after");
   await call("auth/enable", {});
   const page = await open(browser, endpoints[0]);
   const logIn = async (name, password) => {
@@ -183,9 +317,17 @@ async function users(browser) {
   await logIn("app", "secret");
   await row(page, "web.json").waitFor();
   assert.equal(await row(page, "/").count(), 0, "other keys are not shown");
+  await row(page, "web.json").click();
+  await page.getByLabel("Editing").check();
+  const review = () => button(revisionRow(page, before), "Roll back to here").click();
+  await review();
+  await page.getByText("Permission denied:").waitFor();
   await page.getByRole("button", { name: "Log out app" }).click();
   await logIn("root", "secret");
   await row(page, "/").waitFor();
+  await review();
+  await button(page, "Roll back 1 key").click();
+  await page.getByRole("definition").getByText("by root").waitFor();
   assert.deepEqual(page.problems, []);
   return page;
 }
@@ -223,7 +365,7 @@ const browser = await chromium.launch({
 });
 try {
   await fill();
-  for (const part of [looks, keyboard, keys]) {
+  for (const part of [looks, keyboard, keys, keyHistory, rollback, rollbackLimits]) {
     await part(browser);
     console.log(`console: ${part.name}: ok`);
   }

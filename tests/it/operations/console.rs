@@ -11,6 +11,13 @@ use crate::support::server::{Server, program_under_test};
 
 const RANGE: &str = r#"{"key":"Zm9v"}"#;
 
+/// The path below `/console/api/` and a valid request of each call of the service History.
+const HISTORY_CALLS: [(&str, &str); 3] = [
+    ("v3/history/list", RANGE),
+    ("v3/history/revision-at", r#"{"time_unix_ms":"1"}"#),
+    ("v3/history/rollback", r#"{"key":"Zm9v","revision":"1","dry_run":true}"#),
+];
+
 /// The response to a POST of `body` with the header lines `fields`: its status, headers and body.
 async fn post(endpoint: &str, path: &str, fields: &str, body: &str) -> (u16, String, String) {
     let address = endpoint.trim_start_matches("http://");
@@ -78,8 +85,11 @@ async fn other_origins_cannot_use_the_console() {
     let server = Server::start_alone(&program_under_test());
     for (site, expected) in [("same-origin", 200), ("same-site", 403), ("cross-site", 403)] {
         let fields = format!("sec-fetch-site: {site}\r\n");
-        for path in ["/console/api/v3/kv/range", "/console/api/logout"] {
-            let (status, ..) = post(server.endpoint(), path, &fields, RANGE).await;
+        for (path, body) in
+            HISTORY_CALLS.into_iter().chain([("v3/kv/range", RANGE), ("logout", "")])
+        {
+            let path = format!("/console/api/{path}");
+            let (status, ..) = post(server.endpoint(), &path, &fields, body).await;
             assert_eq!(status, expected, "{site} {path}");
         }
     }
@@ -174,6 +184,11 @@ async fn users_log_in_with_their_passwords() {
     assert!(head.starts_with("HTTP/1.1 200") && body.contains(r#""user":"root""#), "{head}{body}");
     assert_eq!(post(at, "/console/api/v3/kv/range", &cookie, RANGE).await.0, 200);
     assert_eq!(post(at, "/v3/kv/range", &cookie, RANGE).await.0, 400, "no cookie counts there");
+    for (path, body) in HISTORY_CALLS {
+        let path = format!("/console/api/{path}");
+        assert_eq!(post(at, &path, "", body).await.0, 400, "{path}");
+        assert_eq!(post(at, &path, &cookie, body).await.0, 200, "{path}");
+    }
 }
 
 /// Regression test: after a change of users or roles, the page stayed without data instead of asking for a login.

@@ -1,51 +1,9 @@
-/** The history of a key, read from the store version by version. */
+/** Values for display, and the difference between two of them. */
 import { type Change, diffLines } from "diff";
-import { type Pair, range } from "./api";
 import { type Bytes, hexDump, toText } from "./bytes";
 
-/** The number of versions that are loaded at a time. */
-const PAGE = 10;
 /** The number of bytes that are shown of a long value. */
 export const SHOWN_MAX = 64 * 1024;
-
-export interface Versions {
-  /** The newest first. */
-  pairs: Pair[];
-  /** Whether older ones may still be there. */
-  hasMore: boolean;
-  /** Why older ones cannot be read. */
-  end: string;
-}
-
-/** The key at `revision`, where 0 means now; undefined if it did not exist. */
-export async function read(key: Bytes, revision = 0): Promise<Pair | undefined> {
-  return (await range({ key, revision })).pairs[0];
-}
-
-/** Adds some versions that are older than the last one of `pairs`. */
-export async function older({ pairs }: Versions): Promise<Versions> {
-  const found = [...pairs];
-  let end = "";
-  while (found.length < pairs.length + PAGE) {
-    const last = found.at(-1);
-    if (last === undefined || last.version <= 1) {
-      end = "This version created the key.";
-      break;
-    }
-    try {
-      const before = await read(last.key, last.modRevision - 1);
-      if (before === undefined) {
-        break;
-      }
-      found.push(before);
-    } catch (error) {
-      const text = error instanceof Error ? error.message : String(error);
-      end = text.includes("compacted") ? "Older versions were compacted." : text;
-      break;
-    }
-  }
-  return { pairs: found, hasMore: end === "" && found.length > pairs.length, end };
-}
 
 /** JSON with more levels is not indented: the indentation could exceed the maximum length of a string. */
 const LEVELS_MAX = 100;

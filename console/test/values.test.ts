@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Bytes, fromText } from "../src/bytes";
-import { difference, indented, shown } from "../src/versions";
+import { difference, indented, shown } from "../src/values";
 
 test("JSON is indented and stays what it is", () => {
   const json = '{"id":12345678901234567890,"a":[1,{"b":"x, {y}: \\"z\\""}],"none":{ },"empty":[]}';

@@ -1,0 +1,169 @@
+/** The history of a key or a range, from which rollbacks start. */
+import { useSignal, useSignalEffect } from "@preact/signals";
+import { useMemo, useRef } from "preact/hooks";
+import { changes, messageOf } from "../api";
+import { isEditing, revision as storeRevision } from "../cluster";
+import { count, plural, time } from "../format";
+import { extended, History, type Page, type Revision, rollbackTarget, type Scope } from "../history";
+import type { Target } from "../rollback";
+import { ChangeList } from "./change";
+import { Review, TimeForm } from "./rollback";
+
+/** The number of a revision's changes that are shown at first, and that each click adds. */
+const FIRST_CHANGES = 5;
+const MORE_CHANGES = 100;
+
+/** The history of `scope`, kept current while it is shown. The scope must not change. */
+export function useHistory(scope: Scope): History {
+  const history = useMemo(() => new History(scope), []);
+  useSignalEffect(() => {
+    // Read again whenever anything in the store has changed.
+    if (storeRevision.value + changes.value >= 0) {
+      history.refresh();
+    }
+  });
+  return history;
+}
+
+/** When and by whom a revision was written. */
+export function stamp({ timeMs, author }: Revision): string {
+  return timeMs === undefined ? "time and author unknown" : `${time(timeMs)} · ${author}`;
+}
+
+export function HistoryView({ history }: { history: History }) {
+  // Each review has its own id, so that it starts afresh even for the same target.
+  const open = useSignal<{ target: Target; id: number } | undefined>(undefined);
+  const opener = useRef<Element | null>(null);
+  const review = (target: Target) => {
+    opener.current = document.activeElement;
+    open.value = { target, id: (open.value?.id ?? 0) + 1 };
+  };
+  const close = () => {
+    open.value = undefined;
+    (opener.current as HTMLElement | null)?.focus();
+  };
+  useSignalEffect(() => {
+    if (!isEditing.value) {
+      open.value = undefined;
+    }
+  });
+  const [page, error] = [history.page.value, history.error.value];
+  const isFirst = history.starts.value.length === 0;
+  return (
+    <div class="history">
+      <h4>History</h4>
+      {isEditing.value && <TimeForm review={review} />}
+      {open.value && (
+        <Review key={open.value.id} scope={history.scope} target={open.value.target} close={close} />
+      )}
+      {error && (
+        <p class="error">
+          The history cannot be read: {error}{" "}
+          <button type="button" class="quiet" onClick={() => history.refresh()}>
+            Try again
+          </button>
+        </p>
+      )}
+      {!page && !error && <p class="faint">Loading…</p>}
+      {page && <PageView scope={history.scope} {...{ page, isFirst, review }} />}
+      {(page?.hasOlder || !isFirst) && (
+        <p class="buttons">
+          <button type="button" onClick={() => history.older()} disabled={!page?.hasOlder}>
+            Older
+          </button>
+          <button type="button" onClick={() => history.newer()} disabled={isFirst}>
+            Newer
+          </button>
+        </p>
+      )}
+    </div>
+  );
+}
+
+interface PageProps {
+  scope: Scope;
+  page: Page;
+  isFirst: boolean;
+  review: (target: Target) => void;
+}
+
+function PageView({ scope, page, isFirst, review }: PageProps) {
+  const { revisions, hasOlder, compactRevision } = page;
+  const reachesCompaction = !hasOlder || revisions.some(({ number }) => number <= compactRevision);
+  return (
+    <>
+      {revisions.length === 0 && <p class="faint">{isFirst ? "No changes." : "No older changes."}</p>}
+      <ul class="revisions">
+        {revisions.map((revision) => {
+          const target = rollbackTarget(scope, revision.number, compactRevision);
+          const rollBack = target === undefined ? undefined : () => review({ revision: target });
+          // A compaction removes changes, so it discards those that were loaded on demand.
+          const key = `${revision.number} ${revision.number <= compactRevision ? compactRevision : 0}`;
+          return <RevisionView key={key} {...{ scope, revision, rollBack }} />;
+        })}
+      </ul>
+      {compactRevision > 0 && reachesCompaction && (
+        <p class="faint">
+          Compacted at revision {count(compactRevision)}: up to there, only the last change of each key is
+          left.{" "}
+          {isEditing.value && scope.end !== undefined && (
+            <button type="button" class="quiet" onClick={() => review({ revision: compactRevision })}>
+              Roll back to the compaction
+            </button>
+          )}
+        </p>
+      )}
+    </>
+  );
+}
+
+interface RevisionProps {
+  scope: Scope;
+  revision: Revision;
+  /** Undefined if the revision cannot be restored. */
+  rollBack: (() => void) | undefined;
+}
+
+function RevisionView({ scope, revision, rollBack }: RevisionProps) {
+  const longer = useSignal<Revision | undefined>(undefined);
+  const shown = useSignal(FIRST_CHANGES);
+  const error = useSignal("");
+  const loaded = longer.value ?? revision;
+  const isCut = loaded.cutAt !== undefined;
+  const showMore = async () => {
+    try {
+      if (shown.value >= loaded.changes.length) {
+        longer.value = await extended(scope, loaded);
+      }
+      shown.value = Math.min(shown.value + MORE_CHANGES, (longer.value ?? loaded).changes.length);
+      error.value = "";
+    } catch (problem) {
+      error.value = messageOf(problem);
+    }
+  };
+  const name = `Revision ${count(revision.number)}`;
+  const size = `${isCut ? "at least " : ""}${plural(loaded.changes.length, "key")}`;
+  return (
+    <li aria-label={name}>
+      <div class="stamp">
+        <strong>{name}</strong>
+        <span class="faint">
+          {stamp(revision)}
+          {(isCut || loaded.changes.length > 1) && ` · ${size}`}
+        </span>
+        {isEditing.value && rollBack && (
+          <button type="button" class="quiet" onClick={rollBack}>
+            Roll back to here
+          </button>
+        )}
+      </div>
+      <ChangeList changes={loaded.changes.slice(0, shown.value)} hasKeys={scope.end !== undefined} />
+      {(isCut || shown.value < loaded.changes.length) && (
+        <button type="button" class="quiet" onClick={showMore}>
+          More keys
+        </button>
+      )}
+      {error.value && <p class="error">{error.value}</p>}
+    </li>
+  );
+}
