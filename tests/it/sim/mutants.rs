@@ -99,6 +99,8 @@ const MUTANTS: &[(&str, &str)] = &[
     ("mutant_renew_after_apply", "Keep-alives wait until their renewal is applied."),
     ("mutant_count_outages", "A leader's clock runs on while it cannot commit."),
     ("mutant_healthy_by_contact", "A member is healthy as long as it hears the leader."),
+    ("mutant_forget_request_ids", "Snapshots omit the ids and responses of recent requests."),
+    ("mutant_stamp_own_clock", "The leader takes its own wall clock for the time of revisions."),
 ];
 
 /// How a mutant was caught.

@@ -20,6 +20,7 @@ use super::plan::Plan;
 use super::restoration::Restoration;
 use crate::sim::clients::dynamodb;
 use crate::sim::clients::redis;
+use crate::sim::clients::repeating::RepeatingClient;
 use crate::sim::clients::zookeeper;
 use crate::sim::machines::connection::SimClient;
 use crate::sim::machines::host::{Crash, Host, World};
@@ -115,7 +116,7 @@ async fn simulate(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>) -> Report {
     let operators = Operators::new(world, hosts);
     let mut restoration = Restoration::new(world, hosts);
     let workload = Workload::new(world.plan.seed, world.plan.mix.clone());
-    let clients = workload.run(|client| connection(world, hosts, client));
+    let clients = workload.run(|client| RepeatingClient::new(connection(world, hosts, client)));
     let redis_clients = redis::Clients::new(world, hosts);
     let dynamodb_clients = dynamodb::Clients::new(world, hosts);
     let zookeeper_clients = zookeeper::Clients::new(world, hosts);

@@ -44,29 +44,48 @@ impl SimClient {
         self.world.net.connection(FIRST_CLIENT + self.client, member)
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
+    fn request<T>(&self, message: T, id: Option<&str>) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.world.plan.call_timeout);
+        if let Some(id) = id {
+            request.metadata_mut().insert("quorate-request-id", id.parse().expect("it is ASCII"));
+        }
         request
     }
 
-    async fn send(&self, op: Op) -> Result<Reply, Status> {
+    /// Like [`ClusterClient::call`], with a request id if there is one.
+    pub(crate) async fn call_with_id(&self, op: Op, id: Option<&str>) -> Outcome {
+        // Bounds every call, whatever the member does.
+        let limit = self.world.plan.call_timeout * 2;
+        match tokio::time::timeout(limit, self.send(op, id)).await {
+            Ok(Ok(reply)) => Outcome::Ok(reply),
+            Ok(Err(status)) if never_left(&status) => Outcome::Unsent(status.message().to_owned()),
+            Ok(Err(status)) => Outcome::failed(status.code(), status.message()),
+            Err(_) => Outcome::failed(Code::DeadlineExceeded, "no answer"),
+        }
+    }
+
+    async fn send(&self, op: Op, id: Option<&str>) -> Result<Reply, Status> {
         let mut kv = KvClient::new(self.connection());
         let mut lease = LeaseClient::new(self.connection());
         Ok(match op {
-            Op::Range(op) => Reply::Range(kv.range(self.request(op)).await?.into_inner()),
-            Op::Put(op) => Reply::Put(kv.put(self.request(op)).await?.into_inner()),
-            Op::Delete(op) => Reply::Delete(kv.delete_range(self.request(op)).await?.into_inner()),
-            Op::Txn(op) => Reply::Txn(kv.txn(self.request(op)).await?.into_inner()),
-            Op::Compact(op) => Reply::Compact(kv.compact(self.request(op)).await?.into_inner()),
-            Op::Grant(op) => Reply::Grant(lease.lease_grant(self.request(op)).await?.into_inner()),
+            Op::Range(op) => Reply::Range(kv.range(self.request(op, id)).await?.into_inner()),
+            Op::Put(op) => Reply::Put(kv.put(self.request(op, id)).await?.into_inner()),
+            Op::Delete(op) => {
+                Reply::Delete(kv.delete_range(self.request(op, id)).await?.into_inner())
+            }
+            Op::Txn(op) => Reply::Txn(kv.txn(self.request(op, id)).await?.into_inner()),
+            Op::Compact(op) => Reply::Compact(kv.compact(self.request(op, id)).await?.into_inner()),
+            Op::Grant(op) => {
+                Reply::Grant(lease.lease_grant(self.request(op, id)).await?.into_inner())
+            }
             Op::Revoke(op) => {
-                Reply::Revoke(lease.lease_revoke(self.request(op)).await?.into_inner())
+                Reply::Revoke(lease.lease_revoke(self.request(op, id)).await?.into_inner())
             }
             Op::KeepAlive(op) => Reply::KeepAlive(self.keep_alive(lease, op).await?),
-            Op::TimeToLive(op) => {
-                Reply::TimeToLive(lease.lease_time_to_live(self.request(op)).await?.into_inner())
-            }
+            Op::TimeToLive(op) => Reply::TimeToLive(
+                lease.lease_time_to_live(self.request(op, id)).await?.into_inner(),
+            ),
         })
     }
 
@@ -98,14 +117,7 @@ impl ClusterClient for SimClient {
     }
 
     async fn call(&self, op: Op) -> Outcome {
-        // Bounds every call, whatever the member does.
-        let response = tokio::time::timeout(self.world.plan.call_timeout * 2, self.send(op)).await;
-        match response {
-            Ok(Ok(reply)) => Outcome::Ok(reply),
-            Ok(Err(status)) if never_left(&status) => Outcome::Unsent(status.message().to_owned()),
-            Ok(Err(status)) => Outcome::failed(status.code(), status.message()),
-            Err(_) => Outcome::failed(Code::DeadlineExceeded, "no answer"),
-        }
+        self.call_with_id(op, None).await
     }
 
     fn watch(&self, request: WatchCreateRequest) -> SimWatch {

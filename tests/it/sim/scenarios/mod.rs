@@ -7,6 +7,8 @@ mod links;
 mod liveness;
 mod membership;
 mod overload;
+mod request_ids;
+mod stamps;
 pub(crate) mod takeover;
 
 use std::collections::BTreeSet;
@@ -76,6 +78,16 @@ impl SimCluster {
                 Some(leader) => return leader,
                 None => sleep(Duration::from_millis(20)).await,
             }
+        }
+    }
+
+    /// Transfers the leadership to the member `to`, and retries until it leads.
+    async fn move_leader(&self, to: usize) {
+        let id = member_id(to);
+        while !self.hosts[to].leads() {
+            let leader = &self.hosts[self.leader(0..3).await];
+            leader.call(|member, _| async move { member.move_leader(id).await }).await;
+            sleep(Duration::from_millis(20)).await;
         }
     }
 
@@ -629,7 +641,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 48] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 50] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -702,6 +714,8 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 48] = [
         "zookeeper_sessions_outlast_a_lost_majority",
         links::zookeeper_sessions_outlast_a_lost_majority,
     ),
+    ("repeated_increments_count_once", request_ids::repeated_increments_count_once),
+    ("wrong_wall_clock_dates_no_revision", stamps::wrong_wall_clock_dates_no_revision),
 ];
 
 #[test]

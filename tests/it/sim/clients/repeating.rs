@@ -1,0 +1,90 @@
+//! etcd clients that send their writes with request ids, and repeat them on other members.
+//!
+//! All attempts of a write are one call in the history, so the checkers require that it took effect once, and that its
+//! response is that of this execution. This also holds in plans with lost or restored disks: they lose no committed
+//! entry, and therefore no id.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use quorate::pb::etcdserverpb::WatchCreateRequest;
+
+use crate::sim::machines::connection::{SimClient, SimWatch};
+use crate::support::history::{Op, Outcome};
+use crate::support::workload::ClusterClient;
+
+/// After this many repetitions the outcome stays unknown. An attempt takes at most 16 s, so all are well within the
+/// lifetime of an id.
+const REPETITIONS_MAX: u32 = 3;
+
+/// One in this many successful writes is repeated as if its response were lost, because faults lose few responses.
+const WRITES_PER_LOST_RESPONSE: u64 = 16;
+
+/// A connection that repeats writes of unknown outcome, if its client is one of those that use request ids.
+pub(crate) struct RepeatingClient {
+    connection: SimClient,
+    /// The number of ids used so far.
+    ids: Cell<u64>,
+}
+
+impl RepeatingClient {
+    pub(crate) fn new(connection: SimClient) -> RepeatingClient {
+        RepeatingClient { connection, ids: Cell::new(0) }
+    }
+
+    /// Whether `op` gets an id. Only a third of the clients use ids, which would hide a member that proposes a write
+    /// twice.
+    fn needs_id(&self, op: &Op) -> bool {
+        let SimClient { world, client, .. } = &self.connection;
+        let is_supported = !matches!(op, Op::Compact(_) | Op::KeepAlive(_));
+        world.plan.seed % 3 == *client as u64 % 3 && op.writes() && is_supported
+    }
+}
+
+impl ClusterClient for RepeatingClient {
+    type Watch = SimWatch;
+
+    fn now(&self) -> Duration {
+        self.connection.now()
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.connection.sleep(time).await;
+    }
+
+    async fn call(&self, op: Op) -> Outcome {
+        if !self.needs_id(&op) {
+            return self.connection.call(op).await;
+        }
+        let number = self.ids.replace(self.ids.get() + 1);
+        let id = format!("{}-{number}", self.connection.client);
+        let first = self.connection.call_with_id(op.clone(), Some(&id)).await;
+        match &first {
+            // The cluster's feature level is too low for ids.
+            Outcome::Refused(text) if text.ends_with("etcdserver: not capable") => {
+                return self.connection.call(op).await;
+            }
+            Outcome::Unknown(_) => {}
+            Outcome::Ok(_) if number.is_multiple_of(WRITES_PER_LOST_RESPONSE) => {}
+            Outcome::Ok(_) | Outcome::Refused(_) | Outcome::Unsent(_) => return first,
+        }
+        for repetition in 0..REPETITIONS_MAX {
+            self.switch_member();
+            self.sleep(self.connection.world.plan.election_timeout * repetition).await;
+            let outcome = self.connection.call_with_id(op.clone(), Some(&id)).await;
+            if outcome.reply().is_some() {
+                return outcome;
+            }
+        }
+        // An error describes only its own attempt: the first one may take effect although a later one was refused.
+        first
+    }
+
+    fn watch(&self, request: WatchCreateRequest) -> SimWatch {
+        self.connection.watch(request)
+    }
+
+    fn switch_member(&self) {
+        self.connection.switch_member();
+    }
+}
