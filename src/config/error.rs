@@ -176,8 +176,8 @@ pub enum ConfigError {
          not {0:?}"
     )]
     ZooKeeperUrls(String),
-    #[error("--quorate-zookeeper-config: {name} cannot be taken over: {reason}")]
-    ZooCfg { name: String, reason: &'static str },
+    #[error("--quorate-zookeeper-config: {place}: {name} cannot be taken over: {reason}")]
+    ZooCfg { place: String, name: String, reason: &'static str },
     #[error(
         "--quorate-zookeeper-settings does not accept {0:?}; it has the form name=value,… with the names tickTime, \
          minSessionTimeout, maxSessionTimeout, maxClientCnxns, jute.maxbuffer, skipACL, enforceQuota, \

@@ -268,7 +268,7 @@ impl Config {
         let zoo_cfg = PathBuf::from(values.text("quorate-zookeeper-config"));
         if !zoo_cfg.as_os_str().is_empty() {
             let text = read(&zoo_cfg).map_err(|error| ConfigError::unreadable(&zoo_cfg, &error))?;
-            values.fill_from_zoo_cfg(&text)?;
+            values.fill_from_zoo_cfg(&zoo_cfg, &text)?;
         }
         values.check_support()?;
         let mut config = Self::from_values(&values)?;

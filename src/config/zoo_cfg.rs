@@ -4,10 +4,12 @@
 //! effect cause warnings. Those that would be unsafe to ignore are errors, unless a flag has the same effect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::str::Chars;
 
 use super::error::ConfigError;
 use super::url;
+use super::zookeeper::ZooKeeperSettings;
 
 /// Settings that have the same name and meaning in `--quorate-zookeeper-settings`.
 const HONOURED: &[&str] = &[
@@ -95,14 +97,22 @@ pub(super) struct Protection {
 struct Settings {
     /// Each setting by its name without the prefix `zookeeper.`: the name in the file and the value.
     by_name: BTreeMap<String, (String, String)>,
+    /// The line on which each starts.
+    lines: BTreeMap<String, usize>,
+    path: PathBuf,
 }
 
 impl Settings {
     /// If a setting appears several times, the last value wins.
-    fn read(text: &str) -> Settings {
-        let bare = |name: &str| name.strip_prefix("zookeeper.").unwrap_or(name).to_owned();
-        let settings = properties(text).into_iter();
-        Settings { by_name: settings.map(|(name, value)| (bare(&name), (name, value))).collect() }
+    fn read(path: &Path, text: &str) -> Settings {
+        let (by_name, lines) = Default::default();
+        let mut settings = Settings { by_name, lines, path: path.to_owned() };
+        for (line, (name, value)) in properties(text) {
+            let bare = name.strip_prefix("zookeeper.").unwrap_or(&name).to_owned();
+            settings.lines.insert(bare.clone(), line);
+            settings.by_name.insert(bare, (name, value));
+        }
+        settings
     }
 
     fn get(&self, name: &str) -> Option<&str> {
@@ -121,13 +131,24 @@ impl Settings {
     /// The error that refuses the setting `name`.
     fn refusal(&self, name: &str, reason: &'static str) -> ConfigError {
         let given = self.by_name.get(name).map_or(name, |(given, _)| given);
-        ConfigError::ZooCfg { name: given.to_owned(), reason }
+        let line = self.lines.get(name).map(|line| format!(", line {line}")).unwrap_or_default();
+        let place = format!("{}{line}", self.path.display());
+        ConfigError::ZooCfg { place, name: given.to_owned(), reason }
+    }
+
+    /// The error for an invalid value of the setting `name`.
+    fn invalid(&self, name: &str) -> ConfigError {
+        let reason = match self.get(name).is_some_and(|value| value.contains(['#', '!'])) {
+            true => "its value is invalid; a comment needs a line of its own",
+            false => "its value is invalid",
+        };
+        self.refusal(name, reason)
     }
 }
 
-/// Reads the text of a file.
-pub(super) fn read(text: &str, protection: Protection) -> Result<ZooCfg, ConfigError> {
-    let file = Settings::read(text);
+/// Reads the text of the file at `path`.
+pub(super) fn read(path: &Path, text: &str, protection: Protection) -> Result<ZooCfg, ConfigError> {
+    let file = Settings::read(path, text);
     check(&file, protection)?;
     let mut settings = Vec::new();
     let mut inert = BTreeMap::new();
@@ -138,11 +159,16 @@ pub(super) fn read(text: &str, protection: Protection) -> Result<ZooCfg, ConfigE
             if value.contains(',') && !is_list {
                 return Err(file.refusal(bare, "the value must not contain a comma"));
             }
+            if !ZooKeeperSettings::accepts(bare, value) {
+                return Err(file.invalid(bare));
+            }
             settings.push(format!("{bare}={value}"));
         } else if let Some((_, reason)) = INERT.iter().find(|(start, _)| bare.starts_with(start)) {
             inert.entry(*reason).or_insert_with(Vec::new).push(name.as_str());
         } else if !PORTS.contains(&&bare[..]) {
             unknown.push(name.as_str());
+        } else if value.contains('#') {
+            return Err(file.invalid(bare));
         }
     }
     let verb = |names: &[&str]| if names.len() == 1 { "has" } else { "have" };
@@ -227,11 +253,15 @@ fn address_in_servers(file: &Settings) -> Option<(Option<&str>, &str)> {
     addresses.first().copied().filter(|_| addresses.len() == 1)
 }
 
-/// Parses Java's properties, in order.
-fn properties(text: &str) -> Vec<(String, String)> {
+/// Parses Java's properties, in order, each with the number of its first line.
+fn properties(text: &str) -> Vec<(usize, (String, String))> {
     let mut properties = Vec::new();
     let mut line = String::new();
-    for part in text.strip_prefix('\u{feff}').unwrap_or(text).lines() {
+    let mut start = 0;
+    for (number, part) in (1..).zip(text.strip_prefix('\u{feff}').unwrap_or(text).lines()) {
+        if line.is_empty() {
+            start = number;
+        }
         let part = part.trim_start();
         if line.is_empty() && part.starts_with(['#', '!']) {
             continue;
@@ -242,9 +272,9 @@ fn properties(text: &str) -> Vec<(String, String)> {
             continue;
         }
         line.push_str(part);
-        properties.extend(property(&std::mem::take(&mut line)));
+        properties.extend(property(&std::mem::take(&mut line)).map(|it| (start, it)));
     }
-    properties.extend(property(&line));
+    properties.extend(property(&line).map(|it| (start, it)));
     properties
 }
 
@@ -293,6 +323,10 @@ fn escaped(characters: &mut Chars<'_>) -> Option<char> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(text: &str, protection: Protection) -> Result<ZooCfg, ConfigError> {
+        super::read(Path::new("a/zoo.cfg"), text, protection)
+    }
 
     const OPEN: Protection = Protection { of_clients: false, of_members: false };
     const PROTECTED: Protection = Protection { of_clients: true, of_members: true };
@@ -369,13 +403,24 @@ mod tests {
         assert!(read(later, OPEN).is_ok(), "the last value counts");
     }
 
+    /// Regression: the error blamed a flag that was not given.
+    #[test]
+    fn invalid_values_are_reported_with_file_and_line() {
+        let error = |text| read(text, OPEN).unwrap_err().to_string();
+        assert!(error("clientPort=2181 # usual").contains("line 1: clientPort"));
+        let commented = error("# first\r\nclientPort=2181\r\ntickTime=3000  # checked\r\n");
+        assert!(commented.contains("a/zoo.cfg, line 3: tickTime"), "{commented}");
+        assert!(commented.ends_with("a comment needs a line of its own"), "{commented}");
+        assert!(error("a=\\\n b\nmaxClientCnxns=many").contains("line 3: maxClientCnxns"));
+    }
+
     #[test]
     fn properties_are_read_as_in_java() {
         let text = "a=1\n  ! no\nb : 2\nc 3\nd\\=e=\\\\f\\:g\nlong=one \\\n   two\nempty=\n=x\n\
                     \\u0041\\t=\\u00e9\nlast=\\";
         let found = properties(text);
         let found: Vec<(&str, &str)> =
-            found.iter().map(|(name, value)| (&name[..], &value[..])).collect();
+            found.iter().map(|(_, (name, value))| (&name[..], &value[..])).collect();
         let expected = [
             ("a", "1"),
             ("b", "2"),

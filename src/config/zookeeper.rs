@@ -165,6 +165,14 @@ impl ZooKeeperSettings {
         self.enforces_auth.then_some(&self.enforced_schemes)
     }
 
+    /// Whether `value` is valid for the setting `name`, whatever the other settings are.
+    pub(super) fn accepts(name: &str, value: &str) -> bool {
+        match name {
+            "tickTime" => Self::parse(&format!("{name}={value}")).is_ok(),
+            _ => Self::default().set(name, value.trim_end()).is_some(),
+        }
+    }
+
     /// Parses `name=value` pairs. The error is the first one that is unknown or invalid.
     fn parse(text: &str) -> Result<Self, String> {
         let mut pairs: Vec<(&str, String)> = Vec::new();
