@@ -1,8 +1,10 @@
 //! The clocks that a leader sets in the data models, with the first commands of each model that it writes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::redis::{ClockUpdate, RedisClock};
+use super::wall_clock;
 use super::zookeeper::{TermStart, ZooKeeperTerm};
 use crate::pb::quorate::command::Proposal;
 use crate::raft::Node;
@@ -12,6 +14,8 @@ use crate::raft::Node;
 pub(crate) struct ModelClocks {
     redis: Arc<RedisClock>,
     zookeeper: ZooKeeperTerm,
+    /// The last term in which writes have waited for the members to agree on the time of day.
+    asked_term: AtomicU64,
 }
 
 /// What [`ModelClocks::before_write`] has added to a proposal.
@@ -22,7 +26,7 @@ pub(super) struct ClockUpdates {
 
 impl ModelClocks {
     pub(super) fn new(redis: Arc<RedisClock>) -> ModelClocks {
-        ModelClocks { redis, zookeeper: ZooKeeperTerm::default() }
+        ModelClocks { redis, ..ModelClocks::default() }
     }
 
     /// Called when the leader has lost its majority. The next command restarts the timeouts of ZooKeeper sessions.
@@ -32,7 +36,15 @@ impl ModelClocks {
 
     /// Asks the other members for their time if `proposal` needs it. Returns whether it has waited for them.
     pub(super) async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
-        self.redis.prepare(node, proposal).await
+        // Only a member that leads right after its start does not know the time of day yet.
+        let term = || node.leadership().term;
+        let lacks_time =
+            !node.replica().time_of_day.is_agreed() && self.asked_term.load(Relaxed) != term();
+        if lacks_time {
+            wall_clock::agree(node).await;
+            self.asked_term.store(term(), Relaxed);
+        }
+        self.redis.prepare(node, proposal).await || lacks_time
     }
 
     /// Adds the updates that are due to `proposal`, which must have its timestamp.

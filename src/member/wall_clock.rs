@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::clock;
+use crate::raft::types::MemberRole;
 use crate::raft::{Node, Store};
 
 /// How long other members may take to report their time.
@@ -43,36 +44,49 @@ impl WallClock {
 
     /// Determines the time of the majority of the members that respond.
     pub(super) async fn poll_peers(&self, node: &Node) {
-        let ahead_ms = median_ahead_ms(node, poll(node).await).await;
-        self.others_ahead_ms.store(ahead_ms, Relaxed);
+        let others = poll(node, node.members()).await;
+        self.others_ahead_ms.store(median_ahead_ms(node, others, None).await, Relaxed);
     }
 }
 
 /// Keeps the time of day of `node` at that of the majority, until the member stops.
 pub(super) async fn follow_majority(node: Arc<Node>) {
-    let time_of_day = &node.replica().time_of_day;
-    let ahead_now_ms = || time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed();
     let mut agreed = None;
     loop {
         let is_current = agreed.is_some_and(|(at, ahead_ms): (_, i64)| {
-            clock::now() < at + POLL_INTERVAL && ahead_ms.abs_diff(ahead_now_ms()) <= JUMP_MS_MIN
+            let has_jumped = ahead_ms.abs_diff(agreed_ahead_ms(&node)) > JUMP_MS_MIN;
+            clock::now() < at + POLL_INTERVAL && !has_jumped
         });
-        if !is_current && node.leader().is_some() {
-            let others = poll(&node).await;
-            let voters = node.members().iter().filter(|member| member.is_voter).count();
-            if others.len() >= voters / 2 {
-                let ahead_ms = median_ahead_ms(&node, others).await;
-                time_of_day.set(clock::unix_ms().saturating_add_signed(ahead_ms));
-                agreed = Some((clock::now(), ahead_ms));
-            }
+        if !is_current && agree(&node).await {
+            agreed = Some((clock::now(), agreed_ahead_ms(&node)));
         }
         node.wait_leader_change(CHECK_INTERVAL).await;
     }
 }
 
-/// How far the wall clock of each other member that responds is ahead of this member's.
-async fn poll(node: &Node) -> Vec<i64> {
-    let others = node.peers().responsive(node.members());
+/// Sets the time of day of `node` to the median of the voters' clocks. Returns false if no majority responds.
+pub(super) async fn agree(node: &Node) -> bool {
+    let voters: Vec<MemberRole> = node.members().into_iter().filter(|it| it.is_voter).collect();
+    let count = voters.len();
+    let others = poll(node, voters).await;
+    if count == 0 || others.len() < count / 2 {
+        return false;
+    }
+    let time_of_day = &node.replica().time_of_day;
+    let tie_breaker = time_of_day.is_agreed().then(|| agreed_ahead_ms(node));
+    let ahead_ms = median_ahead_ms(node, others, tie_breaker).await;
+    time_of_day.set(clock::unix_ms().saturating_add_signed(ahead_ms));
+    true
+}
+
+/// How far the time of day of `node` is ahead of its wall clock.
+fn agreed_ahead_ms(node: &Node) -> i64 {
+    node.replica().time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
+}
+
+/// How far the wall clock of each other one of `members` that responds is ahead of this member's.
+async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
+    let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
         let began = clock::now();
         let unix_ms = node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?.unix_ms;
@@ -83,13 +97,15 @@ async fn poll(node: &Node) -> Vec<i64> {
     join_all(ahead_ms).await.into_iter().flatten().collect()
 }
 
-/// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the time of
-/// day in the state is added as a tie-breaker.
-async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>) -> i64 {
+/// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
+/// `agreed` offset is added as a tie-breaker, or else that of the time of day in the state.
+async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>, agreed: Option<i64>) -> i64 {
     ahead_ms.push(0);
     if ahead_ms.len().is_multiple_of(2) {
-        let applied_ms = applied_unix_ms(node).await;
-        ahead_ms.push(applied_ms.wrapping_sub(clock::unix_ms()).cast_signed());
+        ahead_ms.push(match agreed {
+            Some(agreed) => agreed,
+            None => applied_unix_ms(node).await.wrapping_sub(clock::unix_ms()).cast_signed(),
+        });
     }
     median(ahead_ms)
 }

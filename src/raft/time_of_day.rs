@@ -19,6 +19,11 @@ impl TimeOfDay {
         *self.agreed.lock() = Some((clock::now(), unix_ms));
     }
 
+    /// Whether the members have agreed since this one started.
+    pub(crate) fn is_agreed(&self) -> bool {
+        self.agreed.lock().is_some()
+    }
+
     /// The current time in milliseconds. Until the members have agreed, it is that of this member's wall clock.
     pub(crate) fn unix_ms(&self) -> u64 {
         let Some((at, unix_ms)) = *self.agreed.lock() else { return clock::unix_ms() };
