@@ -28,6 +28,14 @@ enum Attempt<T> {
     NoMemory,
 }
 
+/// What a rollback would do.
+struct Preview {
+    /// The response to a dry run.
+    response: RollbackResponse,
+    bytes: u64,
+    is_outdated: bool,
+}
+
 fn check(state: &Store, caller: &Caller, access: Access<'_>) -> Result<(), RequestError> {
     Ok(state.permits(caller, access)?)
 }
@@ -108,17 +116,18 @@ impl Member {
         let command =
             Rollback { key, range_end, revision, seen_revision, bytes_max: ROLLBACK_BYTES_MAX };
         let (caller, planned) = (client.caller().clone(), command.clone());
-        if dry_run {
-            let preview = move |member: &Member, memory: &mut Charge| {
-                member.preview(&caller, &planned, memory)
-            };
-            return self.until_done(memory, preview).await;
+        let preview =
+            move |member: &Member, memory: &mut Charge| member.preview(&caller, &planned, memory);
+        // Check everything here first, so that only a rollback that changes keys costs all members their time.
+        let Preview { response, bytes: bytes_max, is_outdated } =
+            self.until_done(memory, preview).await?;
+        if is_outdated && !dry_run {
+            return Err(RequestError::RollbackOutdated.into());
         }
-        let measure = move |member: &Member, _: &mut Charge| {
-            let plan = member.plan_rollback(&caller, &planned)?;
-            Ok(plan.map_or(Attempt::StateReplaced, |plan| Attempt::Done(plan.bytes())))
-        };
-        let bytes_max = self.until_done(memory, measure).await?;
+        if dry_run || response.changed == 0 {
+            return Ok(response);
+        }
+        drop(response);
         let applied =
             self.propose(client, Body::Rollback(Rollback { bytes_max, ..command })).await?;
         let Response::Rollback(result) = applied.outcome? else { unreachable!("it is a rollback") };
@@ -152,13 +161,13 @@ impl Member {
         }
     }
 
-    /// The response to a dry run. It is refused like the rollback itself.
+    /// Finds out what a rollback would do, and checks the permissions for it.
     fn preview(
         &self,
         caller: &Caller,
         command: &Rollback,
         memory: &mut Charge,
-    ) -> Result<Attempt<RollbackResponse>, Error> {
+    ) -> Result<Attempt<Preview>, Error> {
         let backend = Arc::clone(self.state().backend());
         let plan = self.plan_rollback(caller, command)?;
         let Some(plan) = plan.filter(|_| Arc::ptr_eq(&backend, self.state().backend())) else {
@@ -169,11 +178,16 @@ impl Member {
         }
         let difference = plan.difference(&*backend)?;
         difference.accesses().try_for_each(|access| check(&self.state(), caller, access))?;
-        Ok(Attempt::Done(RollbackResponse {
+        let response = RollbackResponse {
             header: Some(self.header(command.seen_revision)),
             changed: difference.changes.len() as i64,
             leased_keys: difference.leased_keys,
             changes: difference.changes,
+        };
+        Ok(Attempt::Done(Preview {
+            response,
+            bytes: plan.bytes(),
+            is_outdated: plan.is_outdated(),
         }))
     }
 

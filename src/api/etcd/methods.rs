@@ -218,11 +218,9 @@ impl Api {
             Method::LeaseRevoke => self.lease_revoke(message).await,
             Method::LeaseTimeToLive => Box::pin(self.lease_time_to_live(message)).await,
             Method::LeaseLeases => Box::pin(self.lease_leases(message)).await,
-            Method::Watch | Method::LeaseKeepAlive => unreachable!("handled as streams"),
-            Method::Reflection | Method::ReflectionAlpha => unreachable!("handled as streams"),
-            Method::RangeStream | Method::Snapshot | Method::Observe | Method::HealthWatch => {
-                unreachable!("handled as streams")
-            }
+            Method::Watch | Method::LeaseKeepAlive | Method::RangeStream => stream(method),
+            Method::Snapshot | Method::Observe | Method::HealthWatch => stream(method),
+            Method::Reflection | Method::ReflectionAlpha => stream(method),
             Method::Lock => Box::pin(self.lock(message)).await,
             Method::Unlock => self.unlock(message).await,
             Method::Campaign => Box::pin(self.campaign(message)).await,
@@ -247,6 +245,10 @@ impl Api {
             _ => unreachable!("{method:?} has a single response"),
         }
     }
+}
+
+fn stream(method: Method) -> ! {
+    unreachable!("{method:?} is handled as a stream")
 }
 
 /// The error for an unknown method, with grpc-go's texts.

@@ -117,9 +117,7 @@ impl Call {
                 "quorate-request-id" => {
                     call.request_id.get_or_insert_with(|| Box::new(value.clone()));
                 }
-                "authorization" => {
-                    authorization.get_or_insert(value);
-                }
+                "authorization" => _ = authorization.get_or_insert(value),
                 // As in etcd: the first value counts.
                 "hasleader" if !leader_asked => {
                     leader_asked = true;

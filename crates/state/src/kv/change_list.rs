@@ -66,7 +66,7 @@ impl Newest {
     /// Adds the changes of `entry`, and returns how many it has looked at.
     fn add(&mut self, entry: &Entry) -> usize {
         let mut visited = 0;
-        let mut next = entry.version_at(self.before.main);
+        let mut next = entry.version_at(self.before.main.max(self.compact_revision));
         while let Some(version) = next.take() {
             visited += 1;
             // Leave out what a compaction deletes, whether or not this member has done so yet.

@@ -118,6 +118,11 @@ impl RollbackPlan {
         self.selection.bytes
     }
 
+    /// Whether a key of the range has changed after the revision that was seen.
+    pub fn is_outdated(&self) -> bool {
+        self.selection.is_outdated
+    }
+
     /// Reads and compares the pairs of a complete plan. `backend` is the state's storage; no lock is needed.
     pub fn difference<B: Backend>(&self, backend: &B) -> Result<Difference, StorageError> {
         self.compare(|revision| records::read(backend, revision))
@@ -189,7 +194,7 @@ pub(crate) fn execute<B: Backend>(
 fn plan<B: Backend>(state: &State<B>, request: &Rollback) -> Result<RollbackPlan, RequestError> {
     let mut plan = RollbackPlan::new(state, request)?;
     while !plan.step(state)? {}
-    if plan.selection.is_outdated { Err(RequestError::RollbackOutdated) } else { Ok(plan) }
+    if plan.is_outdated() { Err(RequestError::RollbackOutdated) } else { Ok(plan) }
 }
 
 #[cfg(test)]

@@ -31,6 +31,12 @@ const SMALL_RESPONSE_BYTES: usize = 64;
 /// An entry forgets no further page after this many requests, which is more than an entry usually adds.
 const FORGOTTEN_PER_ENTRY: usize = 4096;
 
+/// Nor does it after this many bytes. The storage needs space to remove them, even on a full disk.
+const FORGOTTEN_BYTES_PER_ENTRY: usize = 256 * 1024;
+
+/// For the same reason, a page gets only small responses beyond this size.
+pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200_000 } else { 1 << 20 };
+
 /// Pages are stored in chunks of this size, for the same reason as [records](crate::records).
 const CHUNK_BYTES: usize = 1024;
 
@@ -141,8 +147,10 @@ impl Requests {
     /// Whether the user of `key` may add a response of `bytes`.
     pub(super) fn has_room_for_response(&self, key: RequestKey, bytes: usize) -> bool {
         let used_bytes = self.usage_of(key).response_bytes + self.total.response_bytes;
-        bytes <= SMALL_RESPONSE_BYTES
-            || bytes <= KEPT_RESPONSE_BYTES_MAX && used_bytes + bytes <= RESPONSES_BYTES_MAX
+        let page_bytes = self.open.as_ref().map_or(0, |(_, page)| page.len());
+        let fits =
+            used_bytes + bytes <= RESPONSES_BYTES_MAX && page_bytes + bytes <= PAGE_BYTES_MAX;
+        bytes <= SMALL_RESPONSE_BYTES || bytes <= KEPT_RESPONSE_BYTES_MAX && fits
     }
 
     /// Adds a request of the entry at `index`. It is stored by [`Requests::finish`].
@@ -182,11 +190,14 @@ impl Requests {
     /// Forgets some of the requests that are no longer recognized at `now_ms`.
     pub(crate) fn forget_old(&mut self, now_ms: u64, batch: &mut Batch) {
         let left_min = self.total.requests.saturating_sub(FORGOTTEN_PER_ENTRY);
+        let mut bytes = 0;
         while self.total.requests > left_min
+            && bytes < FORGOTTEN_BYTES_PER_ENTRY
             && self.places.has_old(now_ms)
             && let Some(page) = self.pages.pop_front()
         {
             page.chunks().for_each(|(key, _)| batch.remove(key));
+            bytes += page.bytes.len();
             self.forget(&page);
         }
     }

@@ -12,7 +12,7 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::memory::Memory;
 
-use super::table::{REQUESTS_MAX, RESPONSES_BYTES_MAX};
+use super::table::{PAGE_BYTES_MAX, REQUESTS_MAX, RESPONSES_BYTES_MAX};
 use super::*;
 use crate::testing::{by, delete, put};
 use crate::{Applied, AuthError, Repeated};
@@ -181,4 +181,25 @@ fn large_responses_are_not_kept_but_their_requests_are() {
     let kept = (3..30).filter(|id| is_kept(*id, Body::Put(swap("a", value(50_000))))).count();
     assert_eq!(kept, RESPONSES_BYTES_MAX / 2 / 50_000);
     assert!(is_kept(30, Body::Put(swap("c", value(1)))), "small responses are always kept");
+}
+
+/// The storage needs space to remove pairs, and has little on a full disk.
+#[test]
+fn entries_keep_and_forget_few_bytes() {
+    let mut state = State::latest();
+    let stored_bytes = |state: &State<Memory>| -> usize {
+        state.stored("mrequest").iter().map(|(_, chunk)| chunk.len()).sum()
+    };
+    let swaps = |ids: std::ops::Range<usize>| -> Vec<Command> {
+        ids.map(|id| with_id(id, Body::Put(swap("a", "v".repeat(50_000).into())))).collect()
+    };
+    state.run_at(1, &swaps(0..10));
+    assert!((PAGE_BYTES_MAX / 2..PAGE_BYTES_MAX + 1000).contains(&stored_bytes(&state)));
+    state.run_at(1, &swaps(10..20));
+    state.run_at(1, &swaps(20..30));
+    state.run_at(1 + LIFETIME_MS, &[put("b", "")]);
+    assert!(stored_bytes(&state) > 0);
+    // An id that is too old can be used again before it is forgotten.
+    assert_eq!(state.run_at(1 + LIFETIME_MS, &swaps(29..30))[0].events.len(), 1);
+    repeated(state.reopened().run(swaps(29..30).remove(0)));
 }

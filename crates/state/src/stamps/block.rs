@@ -40,11 +40,32 @@ pub(super) struct Row<'a> {
     pub(super) author: Author<'a>,
 }
 
+/// An encoded block.
+#[derive(Debug)]
+pub(super) struct Block {
+    pub(super) bytes: Bytes,
+    /// The lowest time in it, so that a search can skip it.
+    pub(super) earliest_ms: u64,
+}
+
+impl Block {
+    /// `None` if `bytes` is malformed or empty.
+    pub(super) fn parse(bytes: &[u8]) -> Option<Block> {
+        let earliest_ms = decode(bytes)?.iter().map(|row| row.unix_ms).min()?;
+        Some(Block { bytes: Bytes::copy_from_slice(bytes), earliest_ms })
+    }
+
+    pub(super) fn rows(&self) -> Vec<Row<'_>> {
+        decode(&self.bytes).expect("the block was written or parsed")
+    }
+}
+
 /// Encodes a block.
 #[derive(Debug, Default)]
 pub(super) struct BlockWriter {
     bytes: Vec<u8>,
     last_ms: u64,
+    earliest_ms: Option<u64>,
     /// Where the names of the users are in `bytes`.
     users: Vec<Range<usize>>,
 }
@@ -60,6 +81,7 @@ impl BlockWriter {
     pub(super) fn push(&mut self, row: Row<'_>) {
         let elapsed_ms = row.unix_ms.wrapping_sub(self.last_ms).cast_signed();
         self.last_ms = row.unix_ms;
+        self.earliest_ms = Some(self.earliest_ms.unwrap_or(u64::MAX).min(row.unix_ms));
         self.bytes.push(row.offset);
         put_varint(&mut self.bytes, (elapsed_ms << 1 ^ elapsed_ms >> 63).cast_unsigned());
         put_varint(&mut self.bytes, row.records);
@@ -80,14 +102,14 @@ impl BlockWriter {
         }
     }
 
-    /// The block so far.
-    pub(super) fn block(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.bytes)
+    /// The block so far; `None` without rows.
+    pub(super) fn block(&self) -> Option<Block> {
+        Some(Block { earliest_ms: self.earliest_ms?, bytes: Bytes::copy_from_slice(&self.bytes) })
     }
 }
 
 /// The rows of a block; `None` if it is malformed.
-pub(super) fn decode(mut block: &[u8]) -> Option<Vec<Row<'_>>> {
+fn decode(mut block: &[u8]) -> Option<Vec<Row<'_>>> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     let mut users = Vec::new();
     while let Some((&offset, rest)) = block.split_first() {
@@ -141,7 +163,7 @@ mod tests {
     /// These bytes are in data directories and backups.
     #[test]
     fn format_is_unchanged() {
-        let block = BlockWriter::with_rows(rows()).block();
+        let block = BlockWriter::with_rows(rows()).block().unwrap().bytes;
         assert_eq!(
             block[..],
  *b"\x00\xf6\xf9\xb2\xe5\xbdh\x01\x02\x03ana\x01\x04\xac\x02\x00\x05\x09\x01\x03\x02bo\x06\x00\x02\x01\x7f\xd0\x0f\x01\x02"
@@ -151,7 +173,7 @@ mod tests {
 
     #[test]
     fn malformed_blocks_are_refused() {
-        let block = BlockWriter::with_rows(rows()).block();
+        let block = BlockWriter::with_rows(rows()).block().unwrap().bytes;
         assert_eq!(decode(&block[..block.len() - 1]), None);
         assert_eq!(decode(&[&block[..], &block[..]].concat()), None, "out of order");
         assert_eq!(decode(&[128, 0, 1, 0]), None, "a revision of another block");

@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use quorate_storage::{Backend, Batch, StorageError};
 
-use super::block::BLOCK_REVISIONS;
-use super::{Stamps, is_block, place};
+use super::block::{BLOCK_REVISIONS, Block};
+use super::{Stamps, place};
 use crate::schema::{self, damaged};
 
 /// Counts the records of each revision while the state is opened.
@@ -29,8 +28,8 @@ impl StampLoader {
         let mut is_malformed = false;
         let (start, end) = schema::stamps_keys();
         backend.scan(start, end, &mut |key, block| {
-            match schema::stamps_number(key).filter(|_| is_block(block)) {
-                Some(number) => _ = stamps.blocks.insert(number, Bytes::copy_from_slice(block)),
+            match schema::stamps_number(key).zip(Block::parse(block)) {
+                Some((number, block)) => _ = stamps.blocks.insert(number, block),
                 None => is_malformed = true,
             }
             ControlFlow::Continue(())

@@ -23,7 +23,7 @@ use quorate_storage::{Backend, Batch};
 use crate::schema;
 use crate::{RequestError, State};
 pub(crate) use block::Author;
-use block::{BLOCK_REVISIONS, BlockWriter, Row};
+use block::{BLOCK_REVISIONS, Block, BlockWriter, Row};
 pub(crate) use load::StampLoader;
 
 /// Longer user names are cut off, which bounds the size of a block.
@@ -37,7 +37,7 @@ const SKEW_MS_MAX: u64 = 10_000;
 #[derive(Debug, Default)]
 pub(crate) struct Stamps {
     /// By number: the revision divided by [`BLOCK_REVISIONS`].
-    blocks: BTreeMap<i64, Bytes>,
+    blocks: BTreeMap<i64, Block>,
     /// The block to which stamps are being added.
     open: Option<OpenBlock>,
     /// The newest revision that has a stamp, and its time.
@@ -55,10 +55,6 @@ struct OpenBlock {
 /// The number of the block of `revision`, and the position in it.
 fn place(revision: i64) -> (i64, u8) {
     (revision.div_euclid(BLOCK_REVISIONS), revision.rem_euclid(BLOCK_REVISIONS) as u8)
-}
-
-fn rows(block: &[u8]) -> Vec<Row<'_>> {
-    block::decode(block).expect("blocks are checked when they are loaded")
 }
 
 impl<'a> Author<'a> {
@@ -97,7 +93,7 @@ impl Stamps {
             self.open = None;
         }
         let open = self.open.get_or_insert_with(|| {
-            let earlier = self.blocks.get(&number).map(|block| rows(block));
+            let earlier = self.blocks.get(&number).map(Block::rows);
             let writer = BlockWriter::with_rows(earlier.unwrap_or_default());
             OpenBlock { number, writer, is_changed: false }
         });
@@ -109,8 +105,8 @@ impl Stamps {
     pub(crate) fn finish(&mut self, batch: &mut Batch) {
         if let Some(open) = self.open.as_mut().filter(|open| open.is_changed) {
             open.is_changed = false;
-            let block = open.writer.block();
-            batch.put(schema::stamps_key(open.number), block.clone());
+            let block = open.writer.block().expect("a row was added");
+            batch.put(schema::stamps_key(open.number), block.bytes.clone());
             self.blocks.insert(open.number, block);
         }
     }
@@ -129,14 +125,17 @@ impl Stamps {
     /// Sets the number of records in each row of a block, and drops the rows without any.
     fn recount(&mut self, number: i64, records: impl Fn(&Row<'_>) -> u64, batch: &mut Batch) {
         let Some(before) = self.blocks.get(&number) else { return };
-        let counted = rows(before).into_iter().map(|row| Row { records: records(&row), ..row });
-        let block = BlockWriter::with_rows(counted.filter(|row| row.records > 0)).block();
-        if block.is_empty() {
-            batch.remove(schema::stamps_key(number));
-            self.blocks.remove(&number);
-        } else if block != before {
-            batch.put(schema::stamps_key(number), block.clone());
-            self.blocks.insert(number, block);
+        let counted = before.rows().into_iter().map(|row| Row { records: records(&row), ..row });
+        match BlockWriter::with_rows(counted.filter(|row| row.records > 0)).block() {
+            Some(block) if block.bytes == before.bytes => {}
+            Some(block) => {
+                batch.put(schema::stamps_key(number), block.bytes.clone());
+                self.blocks.insert(number, block);
+            }
+            None => {
+                batch.remove(schema::stamps_key(number));
+                self.blocks.remove(&number);
+            }
         }
         self.open.take_if(|open| open.number == number);
     }
@@ -144,28 +143,26 @@ impl Stamps {
     /// The time and the author of `revision`, if they are known.
     pub(crate) fn get(&self, revision: i64) -> Option<(u64, Author<'_>)> {
         let (number, offset) = place(revision);
-        let row = rows(self.blocks.get(&number)?).into_iter().find(|row| row.offset == offset)?;
+        let row = self.blocks.get(&number)?.rows().into_iter().find(|row| row.offset == offset)?;
         Some((row.unix_ms, row.author))
     }
 
-    /// The time of the last revision up to `revision` that has a stamp.
-    fn last_unix_ms(&self, revision: i64) -> Option<u64> {
-        let (last, offset) = place(revision);
-        self.blocks.range(..=last).rev().find_map(|(number, block)| {
-            let is_earlier = |row: &Row<'_>| *number < last || row.offset <= offset;
-            Some(rows(block).into_iter().rfind(is_earlier)?.unix_ms)
-        })
+    /// The last revision whose time is at or before `unix_ms`. Not a binary search, because times can go back.
+    fn last_by(&self, unix_ms: u64) -> Option<i64> {
+        let (number, block) = self.blocks.iter().rfind(|(_, it)| it.earliest_ms <= unix_ms)?;
+        let row = block.rows().into_iter().rfind(|row| row.unix_ms <= unix_ms)?;
+        Some(number * BLOCK_REVISIONS + i64::from(row.offset))
     }
 
     /// The blocks with their numbers.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = (i64, Bytes)> {
-        self.blocks.iter().map(|(number, block)| (*number, block.clone()))
+        self.blocks.iter().map(|(number, block)| (*number, block.bytes.clone()))
     }
 }
 
 /// Whether `block` is well-formed.
 pub(crate) fn is_block(block: &[u8]) -> bool {
-    block::decode(block).is_some()
+    Block::parse(block).is_some()
 }
 
 impl<B: Backend> State<B> {
@@ -174,16 +171,10 @@ impl<B: Backend> State<B> {
     /// # Errors
     /// If that revision is compacted, or has no stamp.
     pub fn revision_at(&self, unix_ms: u64) -> Result<i64, RequestError> {
-        let is_by_then =
-            |revision| self.stamps.last_unix_ms(revision).is_none_or(|written| written <= unix_ms);
-        let (mut low, mut high) = (self.compact_revision().max(1), self.revision);
-        while low < high {
-            let middle = high - (high - low) / 2;
-            if is_by_then(middle) { low = middle } else { high = middle - 1 }
-        }
-        // Revision 1, the empty store, has no stamp.
-        let is_known = low == 1 || self.stamps.get(low).is_some_and(|(at, _)| at <= unix_ms);
-        if is_known { Ok(low) } else { Err(RequestError::TimeUnknown) }
+        // Revision 1, the empty store, has no stamp. It lasted until the time of revision 2.
+        let was_empty = || (self.revision == 1 || self.stamps.get(2).is_some()).then_some(1);
+        let revision = self.stamps.last_by(unix_ms).or_else(was_empty);
+        revision.filter(|it| *it >= self.compact_revision()).ok_or(RequestError::TimeUnknown)
     }
 
     /// The stamps for a backup, as blocks with their numbers; see [`Import::stamps`](crate::Import::stamps).

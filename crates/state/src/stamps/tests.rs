@@ -186,3 +186,22 @@ fn stamps_live_as_long_as_their_records() {
     let stamped = (1..=eager.revision()).rev().filter(|it| eager.stamps.get(*it).is_some());
     assert_eq!(stamped.collect::<Vec<_>>(), listed);
 }
+
+#[test]
+fn times_find_their_revisions_after_a_correction() {
+    let mut state = State::latest();
+    for (unix_ms, revisions) in [(100_000, 98), (9_000_000, 200), (200_000, 10), (300_000, 1)] {
+        state.run_at(unix_ms, &vec![put("a", ""); revisions]);
+    }
+    let found = [150_000, 250_000, 9_000_000].map(|unix_ms| state.revision_at(unix_ms));
+    assert_eq!(found, [99, 309, 310].map(Ok));
+}
+
+#[test]
+fn pages_omit_compacted_values_that_are_not_deleted_yet() {
+    let mut state = State::latest();
+    state.run_at(1, &[put("a", "compacted"), put("b", ""), put("a", ""), put("c", "")]);
+    state.request_compaction(5);
+    let revisions: Vec<i64> = changes(&state, 1).iter().map(|change| change.revision).collect();
+    assert_eq!(revisions, [5, 4, 3]);
+}
