@@ -20,8 +20,15 @@ use crate::transport::status;
 /// The attempts of one write.
 struct Attempts {
     id: MetadataValue<Ascii>,
-    /// When each attempt was sent that may have been applied, by [`uptime`].
-    in_doubt: Mutex<Vec<Duration>>,
+    /// The attempts that may have been applied.
+    in_doubt: Mutex<Vec<Sent>>,
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    /// By [`uptime`].
+    at: Duration,
+    is_logged_in: bool,
 }
 
 impl Attempts {
@@ -43,13 +50,15 @@ impl Attempts {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let lifetime = session.request_id_lifetime().await?;
-        let age = self.in_doubt.lock().first().map_or(Duration::ZERO, |sent| uptime() - *sent);
-        // Leave half of the lifetime for this attempt to reach the log.
-        if age >= lifetime / 2 {
+        let sent = Sent { at: uptime(), is_logged_in: session.is_logged_in() };
+        let first = self.in_doubt.lock().first().copied().unwrap_or(sent);
+        // Leave half of the lifetime for this attempt to reach the log. An id belongs to its user, who changes when
+        // authentication is enabled or disabled.
+        if sent.at - first.at >= lifetime / 2 || sent.is_logged_in != first.is_logged_in {
             return Ok(Response::new(None));
         }
         request.metadata_mut().insert("quorate-request-id", self.id.clone());
-        self.in_doubt.lock().push(uptime());
+        self.in_doubt.lock().push(sent);
         let result = send(session, request).await;
         if result.as_ref().is_err_and(status::had_no_effect) {
             self.in_doubt.lock().pop();

@@ -68,6 +68,10 @@ impl Session {
         request
     }
 
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.token.is_some()
+    }
+
     /// Whether both are clones of one session.
     pub(crate) fn is(&self, other: &Session) -> bool {
         Arc::ptr_eq(&self.health, &other.health)
