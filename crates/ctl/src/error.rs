@@ -53,6 +53,14 @@ pub(crate) enum Error {
     /// Any other failure.
     #[error("{0}")]
     General(String),
+    /// Any other failure, for which the command knows the next step.
+    #[error("{text}")]
+    Hinted {
+        /// What has failed.
+        text: String,
+        /// What the user can do about it.
+        hint: String,
+    },
     /// The user interrupted a long-running command, or the server ended its watch.
     #[error("{0}")]
     Interrupted(String),
@@ -81,6 +89,7 @@ impl Error {
             | Self::Deadline
             | Self::Usage { .. }
             | Self::General(_)
+            | Self::Hinted { .. }
             | Self::Reported => 1,
             Self::Connection(_) | Self::NoEndpoints => 2,
             Self::InvalidInput(_) => 3,
@@ -98,7 +107,7 @@ impl Error {
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             Self::Usage { hint, .. } => hint.clone(),
-            Self::DiskFull { hint, .. } => Some(hint.clone()),
+            Self::DiskFull { hint, .. } | Self::Hinted { hint, .. } => Some(hint.clone()),
             Self::Rpc(status) => hints::for_server_error(status.message()).map(str::to_owned),
             Self::Connection(error) => error.hint(),
             Self::General(text) => hints::for_server_error(text).map(str::to_owned),

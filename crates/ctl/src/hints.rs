@@ -7,8 +7,9 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// All commands by topic, in the order in which new users need them.
-pub(crate) const TOPICS: [(&str, &[&str]); 7] = [
-    ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit", "diff", "compaction"]),
+pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
+    ("Keys", &["get", "put", "del", "txn", "watch", "ls", "tree", "edit"]),
+    ("History", &["history", "diff", "rollback", "compaction"]),
     ("Files", &["export", "import", "sync"]),
     ("Coordination", &["lock", "locks", "elect", "lease"]),
     ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
@@ -17,10 +18,11 @@ pub(crate) const TOPICS: [(&str, &[&str]); 7] = [
     ("Other", &["zookeeper", "check", "bench", "completion", "options", "version", "help"]),
 ];
 
-/// Commands of other tools (redis-cli, consul, kubectl, zkCli, etcd's v2 API), and ours for the same purpose.
-const OTHER_TOOLS: [(&str, &str); 38] = [
+/// Commands of other tools (redis-cli, consul, kubectl, git, zkCli, etcd's v2 API), and ours for the same purpose.
+const OTHER_TOOLS: [(&str, &str); 43] = [
     ("add", "put"),
     ("apply", "import"),
+    ("blame", "history"),
     ("cat", "get"),
     ("cluster-health", "endpoint health --cluster"),
     ("count", "get --prefix '' --count-only -w fields"),
@@ -36,6 +38,7 @@ const OTHER_TOOLS: [(&str, &str); 38] = [
     ("leases", "lease list"),
     ("list", "ls"),
     ("load", "import"),
+    ("log", "history"),
     ("login", "--user=NAME COMMAND"),
     ("members", "member list"),
     ("mk", "put"),
@@ -44,8 +47,10 @@ const OTHER_TOOLS: [(&str, &str); 38] = [
     ("read", "get"),
     ("remove", "del"),
     ("restore", "snapshot restore"),
+    ("revert", "rollback"),
     ("rm", "del"),
     ("roles", "role list"),
+    ("rollout", "rollback"),
     ("save", "snapshot save"),
     ("scan", "ls"),
     ("sessions", "zookeeper sessions"),
@@ -54,6 +59,7 @@ const OTHER_TOOLS: [(&str, &str); 38] = [
     ("stats", "top"),
     ("status", "endpoint status"),
     ("subscribe", "watch"),
+    ("undo", "rollback"),
     ("update", "put"),
     ("users", "user list"),
     ("watches", "zookeeper watches"),
@@ -173,6 +179,7 @@ mod tests {
             (&["gte", "a"][..], "quoratectl get"),
             (&["status"], "quoratectl endpoint status"),
             (&["rm", "a"], "quoratectl del"),
+            (&["undo"], "quoratectl rollback"),
             (&["SET", "a", "b"], "quoratectl put"),
             (&["get", "a", "--prefx"], "--prefix"),
         ] {

@@ -42,6 +42,7 @@ use crate::commands::access::{auth, cert, role, user};
 use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
+use crate::commands::keys::history::{self, rollback};
 use crate::commands::keys::{browse, diff, edit, follow, kv, sync, transfer, txn, watch};
 use crate::commands::performance::{bench, check};
 use crate::commands::{completion, dynamodb, zookeeper};
@@ -87,6 +88,12 @@ enum Verb {
     /// Compare keys at two revisions
     #[command(long_about = diff::HELP)]
     Diff(diff::DiffArgs),
+    /// List who changed keys, when, and how
+    #[command(long_about = history::list::HELP)]
+    History(history::list::HistoryArgs),
+    /// Restore the keys with a prefix to an earlier revision or time
+    #[command(long_about = rollback::HELP)]
+    Rollback(rollback::RollbackArgs),
     /// Write the keys with a prefix as YAML or JSON
     #[command(long_about = transfer::EXPORT_HELP)]
     Export(transfer::ExportArgs),
@@ -306,6 +313,8 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Tree(args) => browse::tree(&args, flags, out).await,
         Verb::Edit(args) => edit::run(&args, flags, out).await,
         Verb::Diff(args) => diff::run(&args, flags, out).await,
+        Verb::History(args) => history::list::run(&args, flags, out).await,
+        Verb::Rollback(args) => rollback::run(&args, flags, out).await,
         Verb::Export(args) => transfer::export(&args, flags, out).await,
         Verb::Import(args) => transfer::import(&args, flags, out).await,
         Verb::Sync(args) => sync::run(&args, flags, out).await,

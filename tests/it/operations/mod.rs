@@ -5,6 +5,7 @@ pub(crate) mod backup;
 mod console;
 mod ctl;
 mod deploy;
+mod history;
 mod migrate;
 mod operator;
 mod pages;

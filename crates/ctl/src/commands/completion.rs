@@ -290,7 +290,7 @@ impl Line {
                 0,
             ) => Source::Roles,
             ("lease revoke" | "lease timetolive" | "lease keep-alive", 0) => Source::Leases,
-            ("sync", 0) => Source::Keys,
+            ("sync" | "history" | "rollback", 0) => Source::Keys,
             ("import" | "sync", _) => Source::Files,
             ("zookeeper ls" | "zookeeper get" | "zookeeper stat", 0) => Source::Znodes,
             (
@@ -408,6 +408,8 @@ mod tests {
             ("-wjson get /con", Source::Keys),
             ("get a=", Source::Keys),
             ("get kw=", Source::Keys),
+            ("history --prefix /con", Source::Keys),
+            ("rollback --to 3 /con", Source::Keys),
             ("put /a ", Source::Nothing),
             ("get a --sort-by=", Source::Words(&["KEY", "VERSION", "CREATE", "MODIFY", "VALUE"])),
             ("get a --order ", Source::Words(&["ASCEND", "DESCEND"])),

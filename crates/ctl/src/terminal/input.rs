@@ -1,6 +1,6 @@
-//! Input from the terminal: hidden passwords, and single keys.
+//! Input from the terminal: confirmations, hidden passwords, and single keys.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
@@ -11,6 +11,23 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 use tokio::task::JoinHandle;
+
+use crate::error::Error;
+
+/// Asks whether to apply the changes that were shown. Fails unless the user agrees.
+pub(crate) fn confirm_changes() -> Result<(), Error> {
+    if !io::stdin().is_terminal() {
+        let text = "--yes is needed to apply changes without a terminal; nothing was changed";
+        return Err(Error::BadArgs(text.to_owned()));
+    }
+    eprint!("Apply these changes? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Error::General("nothing was changed".to_owned())),
+    }
+}
 
 /// Prompts on `out`, and reads a line without echoing it.
 pub(crate) fn ask_hidden(prompt: &str, out: &mut dyn Write) -> io::Result<String> {

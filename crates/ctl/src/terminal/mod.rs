@@ -1,6 +1,6 @@
 //! The terminal and the process: input, colours, signals and child processes.
 //!
-//! - [`input`]: password prompts and single key presses
+//! - [`input`]: confirmations, password prompts and single key presses
 //! - [`paint`]: colours, plurals, and escaping of untrusted bytes
 //! - [`progress`]: progress indicators
 //! - [`signals`]: SIGINT and SIGTERM
@@ -12,4 +12,4 @@ pub(crate) mod program;
 pub(crate) mod progress;
 pub(crate) mod signals;
 
-pub(crate) use self::input::{Keys, ask_hidden};
+pub(crate) use self::input::{Keys, ask_hidden, confirm_changes};

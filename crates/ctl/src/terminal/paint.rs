@@ -14,6 +14,8 @@ pub(crate) enum Paint {
     Bad,
     /// Headings.
     Faint,
+    /// Headings above other headings.
+    Strong,
 }
 
 /// Whether to print colours.
@@ -30,6 +32,7 @@ impl Paint {
             Self::Good => "32",
             Self::Bad => "31",
             Self::Faint => "2",
+            Self::Strong => "1",
         };
         format!("\x1b[{code}m{text}\x1b[0m")
     }

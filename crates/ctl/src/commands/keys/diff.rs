@@ -10,7 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::mvccpb::event::EventType;
+use quorate_proto::mvccpb::{Event, KeyValue};
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 
@@ -27,8 +28,8 @@ use crate::terminal::paint::{self, Paint, counted, harmless, readable};
 pub(crate) const HELP: &str = "\
 Compares the keys that begin with PREFIX at two revisions, in the format of `diff -u`.
 
-Without NEW, the second revision is the current one. `get KEY -w fields` and `watch` print revisions. Revisions before \
-the last compaction are not available.";
+Without NEW, the second revision is the current one. `history`, `get KEY -w fields` and `watch` print revisions. \
+Revisions before the last compaction are not available.";
 
 /// Number of unchanged lines printed around a change.
 const CONTEXT_LINES: usize = 3;
@@ -46,13 +47,27 @@ pub(crate) struct DiffArgs {
 
 /// A key that differs between two revisions. At least one side has it.
 pub(crate) struct Difference {
-    /// The key before; `None` if it was created.
+    /// The key before; `None` if it was created. If that pair is compacted, it has only the key, and revision 0.
     pub(crate) old: Option<KeyValue>,
     /// The key after; `None` if it was deleted.
     pub(crate) new: Option<KeyValue>,
 }
 
 impl Difference {
+    /// The difference that `event` makes. The event must have its previous pair, unless that is compacted.
+    pub(crate) fn of_event(event: &Event) -> Difference {
+        let kv = event.kv.clone().unwrap_or_default();
+        let is_put = event.r#type() == EventType::Put;
+        let existed = !is_put || kv.version > 1;
+        let compacted = || KeyValue { key: kv.key.clone(), ..KeyValue::default() };
+        let old = event.prev_kv.clone().or_else(|| existed.then(compacted));
+        Difference { old, new: is_put.then_some(kv) }
+    }
+
+    fn is_old_compacted(&self) -> bool {
+        self.old.as_ref().is_some_and(|old| old.mod_revision == 0)
+    }
+
     pub(crate) fn key(&self) -> &[u8] {
         self.old.as_ref().or(self.new.as_ref()).map_or(&[], |kv| &kv.key)
     }
@@ -170,7 +185,15 @@ async fn fetch(client: &Client, kv: &mut Option<KeyValue>, revision: i64) -> Res
     Ok(())
 }
 
-fn describe(difference: &Difference) -> Value {
+/// How many keys the differences create, change and delete.
+pub(crate) fn summary(differences: &[Difference]) -> String {
+    let count = |kind| differences.iter().filter(|it| it.kind() == kind).count();
+    let [created, changed, deleted] = ["created", "changed", "deleted"].map(count);
+    format!("{created} to create, {changed} to change, {deleted} to delete")
+}
+
+/// One difference as JSON.
+pub(crate) fn describe(difference: &Difference) -> Value {
     let side = |kv: &KeyValue| {
         json!({
             "value": STANDARD.encode(&kv.value),
@@ -183,7 +206,7 @@ fn describe(difference: &Difference) -> Value {
         "key": STANDARD.encode(difference.key()),
         "name": readable(difference.key()),
         "kind": difference.kind(),
-        "old": difference.old.as_ref().map(side),
+        "old": difference.old.as_ref().filter(|_| !difference.is_old_compacted()).map(side),
         "new": difference.new.as_ref().map(side),
     })
 }
@@ -198,7 +221,9 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
         Some(kv) => format!("{name}\trevision {}", kv.mod_revision),
         None => "/dev/null".to_owned(),
     };
-    writeln!(out, "{}", Paint::Bad.on(&format!("--- {}", head(&difference.old)), is_painted))?;
+    let is_compacted = difference.is_old_compacted();
+    let before = if is_compacted { format!("{name}\tcompacted") } else { head(&difference.old) };
+    writeln!(out, "{}", Paint::Bad.on(&format!("--- {before}"), is_painted))?;
     writeln!(out, "{}", Paint::Good.on(&format!("+++ {}", head(&difference.new)), is_painted))?;
     let bytes = |kv: &Option<KeyValue>| kv.as_ref().map(|kv| kv.value.clone()).unwrap_or_default();
     let old = bytes(&difference.old);
@@ -206,7 +231,11 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
     let (Ok(old), Ok(new)) = (str::from_utf8(&old), str::from_utf8(&new)) else {
         let old = old.len();
         let new = new.len();
-        writeln!(out, "The values are not text: {} before, {new} after", counted(old, "byte"))?;
+        if is_compacted {
+            writeln!(out, "The value is not text: {}", counted(new, "byte"))?;
+        } else {
+            writeln!(out, "The values are not text: {} before, {new} after", counted(old, "byte"))?;
+        }
         return Ok(());
     };
     // Mention a missing final newline only if the other side has one: most values have none.

@@ -7,17 +7,21 @@ use quorate_client::raw::{End, Leader, Watcher};
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 
 use crate::client::Client;
+use crate::commands::keys::history::Time;
 use crate::commands::keys::kv::{self, GetArgs};
 use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, Output};
 
-/// Flags and arguments of `get`, and `--watch`, which etcdctl lacks.
+/// Flags and arguments of `get`, with `--at` and `--watch`, which etcdctl and the lines of `txn` lack.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FollowArgs {
     #[command(flatten)]
     pub(crate) get: GetArgs,
+    /// Read the store as it was at this time, such as '2026-12-26 14:05' (UTC) or 10m
+    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "rev")]
+    at: Option<Time>,
     /// Then print changes of these keys, as `watch` does
     #[arg(long)]
     watch: bool,
@@ -30,19 +34,19 @@ pub(crate) async fn get(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     if !args.watch {
-        return kv::get(&args.get, flags, out).await.map(drop);
+        return kv::get(&args.get, args.at, flags, out).await.map(drop);
     }
     let request = kv::range_request(&args.get)?;
     if is_selective(&request) {
         let text = "`--watch` cannot be combined with flags that sort, count or filter keys";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    let (client, revision) = kv::get(&args.get, flags, out).await?;
+    let (client, revision) = kv::get(&args.get, args.at, flags, out).await?;
     out.flush()?;
     let watched = WatchCreateRequest {
         key: request.key,
         range_end: request.range_end,
-        start_revision: if request.revision == 0 { revision } else { request.revision } + 1,
+        start_revision: revision + 1,
         ..WatchCreateRequest::default()
     };
     let mut printer = printer(Format::parse(&flags.write_out)?, flags, out);

@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb::{
 
 use crate::client::range::{bytes_of, key_range, range};
 use crate::client::{Client, Repeat};
+use crate::commands::keys::history::{Time, revision_at};
 use crate::commands::{client_and_format, printer};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
@@ -134,14 +135,19 @@ pub(crate) struct CompactionArgs {
     arguments: Vec<OsString>,
 }
 
-/// Runs `get`. Returns the client and the store's revision, from which the caller may continue.
+/// Runs `get`, at the time `at` if there is one. Returns the client and the revision that was read, from which the
+/// caller may continue.
 pub(crate) async fn get(
     args: &GetArgs,
+    at: Option<Time>,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(Client, i64), Error> {
-    let request = range_request(args)?;
+    let mut request = range_request(args)?;
     let (client, format) = client_and_format(flags)?;
+    if let Some(time) = at {
+        request.revision = revision_at(&client, time).await?;
+    }
     let response = range(&client, &request, args.stream).await?;
     // As in etcdctl, these are checked after the request.
     if args.count_only && format != Format::Fields {
@@ -155,7 +161,8 @@ pub(crate) async fn get(
     let mut printer = printer(format, flags, out);
     printer.value_only = args.print_value_only;
     printer.print(&Output::Get(&response))?;
-    Ok((client, response.header.map_or(0, |header| header.revision)))
+    let current = response.header.map_or(0, |header| header.revision);
+    Ok((client, if request.revision == 0 { current } else { request.revision }))
 }
 
 /// Runs `put`.

@@ -7,6 +7,7 @@
 //! - [`browse`]: `ls` and `tree`
 //! - [`edit`]: the command `edit`
 //! - [`diff`]: the command `diff`
+//! - [`history`]: `history`, `rollback` and the flag `--at`
 //! - [`transfer`]: `export` and `import`
 //! - [`sync`]: the command `sync`
 //! - [`path`]: keys as paths
@@ -15,6 +16,7 @@ pub(crate) mod browse;
 pub(crate) mod diff;
 pub(crate) mod edit;
 pub(crate) mod follow;
+pub(crate) mod history;
 pub(crate) mod kv;
 mod path;
 pub(crate) mod sync;

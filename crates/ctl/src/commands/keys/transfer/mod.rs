@@ -11,7 +11,7 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -25,9 +25,11 @@ use self::plan::Plan;
 use crate::client::pages::Pages;
 use crate::client::range::key_range;
 use crate::commands::client_and_format;
+use crate::commands::keys::history::{Time, revision_at};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
+use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, readable};
 
 /// Long help of `export`.
@@ -59,6 +61,9 @@ pub(crate) struct ExportArgs {
     /// Read the store at this revision; 0 is the current one
     #[arg(long, default_value = "0", value_parser = crate::flags::parse_int)]
     rev: i64,
+    /// Read the store as it was at this time, such as '2026-12-26 14:05' (UTC) or 10m
+    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "rev")]
+    at: Option<Time>,
     /// Only keys that begin with this; '' for all
     #[arg(value_name = "PREFIX")]
     prefix: OsString,
@@ -103,7 +108,11 @@ pub(crate) async fn export(
         }
     };
     let (key, range_end) = key_range(&args.prefix, None, true, false);
-    let request = RangeRequest { key, range_end, revision: args.rev, ..RangeRequest::default() };
+    let revision = match args.at {
+        Some(time) => revision_at(&client, time).await?,
+        None => args.rev,
+    };
+    let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
     let mut pages = Pages::new(&client, request);
     // Buffer the whole export: `import --prune` would delete the keys that a truncated file lacks.
     let mut text = Vec::new();
@@ -143,8 +152,8 @@ pub(crate) async fn import(
     if args.dry_run || plan.is_empty() {
         return Ok(());
     }
-    if !args.yes && !confirm()? {
-        return Err(Error::General("nothing was changed".to_owned()));
+    if !args.yes {
+        confirm_changes()?;
     }
     let applied = plan.apply(&client).await?;
     writeln!(out, "Applied {}", counted(applied, "change"))?;
@@ -161,18 +170,6 @@ fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Err
         "no key in the files begins with {prefix:?}, so --prune would delete all that do; nothing was changed. To \
          delete them, use `quoratectl del --prefix {prefix:?}`"
     )))
-}
-
-/// Asks whether to apply the changes.
-fn confirm() -> Result<bool, Error> {
-    if !io::stdin().is_terminal() {
-        let text = "--yes is needed to apply changes without a terminal; nothing was changed";
-        return Err(Error::BadArgs(text.to_owned()));
-    }
-    eprint!("Apply these changes? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// The keys of all files. A key that is in two of them is an error.

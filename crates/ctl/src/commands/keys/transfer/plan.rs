@@ -72,15 +72,7 @@ impl Plan {
         for difference in &self.changes {
             diff::show(difference, out)?;
         }
-        let count = |kind| self.changes.iter().filter(|change| change.kind() == kind).count();
-        let created = count("created");
-        let changed = count("changed");
-        let deleted = count("deleted");
-        let unchanged = self.unchanged;
-        writeln!(
-            out,
-            "{created} to create, {changed} to change, {deleted} to delete, {unchanged} unchanged"
-        )?;
+        writeln!(out, "{}, {} unchanged", diff::summary(&self.changes), self.unchanged)?;
         Ok(())
     }
 

@@ -1,0 +1,71 @@
+//! The commands that use Quorate's service `History`, which etcd lacks.
+//!
+//! - [`list`]: the command `history`
+//! - [`rollback`]: the command `rollback`
+//! - [`mod@time`]: the times that `--at` and `--to` accept
+
+pub(crate) mod list;
+pub(crate) mod rollback;
+mod time;
+
+use quorate_proto::quorate::operate::RevisionAtRequest;
+use quorate_proto::quorate::operate::history_client::HistoryClient;
+use tonic::Code;
+
+pub(crate) use self::time::Time;
+use crate::client::{Client, Repeat, Session};
+use crate::error::Error;
+
+/// A time that is further ahead of this machine's clock causes a warning. It is not refused: the clock may be wrong.
+const FUTURE_MS_MAX: u64 = 10_000;
+
+/// The last revision that was written at or before `time`.
+pub(crate) async fn revision_at(client: &Client, time: Time) -> Result<i64, Error> {
+    if time.unix_ms.saturating_sub(Time::now().unix_ms) > FUTURE_MS_MAX {
+        eprintln!("Warning: {time} is in the future. A time without a zone is UTC.");
+    }
+    let call = |session: Session, request| async move {
+        HistoryClient::new(session.channel).revision_at(request).await
+    };
+    let request = RevisionAtRequest { time_unix_ms: time.unix_ms };
+    match client.call(Repeat::Safe, &request, call).await {
+        Ok(response) => Ok(response.revision),
+        Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => Err(Error::Hinted {
+            text: format!(
+                "the revision at {time} is unknown: it was compacted, or written before times were recorded"
+            ),
+            hint:
+                "`quoratectl history PREFIX --prefix` lists the revisions and times that are left."
+                    .to_owned(),
+        }),
+        Err(error) => Err(explain_unsupported(error, "selecting a revision by time")),
+    }
+}
+
+/// Replaces the error of a server that lacks the service. `feature` is the subject of the message.
+fn explain_unsupported(error: Error, feature: &str) -> Error {
+    match error {
+        Error::Rpc(status) if status.code() == Code::Unimplemented => Error::Hinted {
+            text: format!(
+                "{feature} needs Quorate 0.4.0 or later; this server is etcd or an older release"
+            ),
+            hint: "`diff PREFIX REVISION`, `get --rev` and `export --rev` work with any server."
+                .to_owned(),
+        },
+        error => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn server_without_the_service_is_explained() {
+        let error = explain_unsupported(Status::unimplemented("unknown service").into(), "history");
+        assert!(error.to_string().starts_with("history needs Quorate 0.4.0"), "{error}");
+        assert!(matches!(explain_unsupported(Error::Deadline, "history"), Error::Deadline));
+    }
+}

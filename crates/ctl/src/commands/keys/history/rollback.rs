@@ -1,0 +1,317 @@
+//! `rollback`: restores the keys with a prefix to an earlier revision.
+//!
+//! A dry run gets the difference. The rollback itself names the revision of the dry run, so the server applies exactly
+//! what was shown, or nothing.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use quorate_proto::quorate::operate::history_client::HistoryClient;
+use quorate_proto::quorate::operate::{RollbackRequest, RollbackResponse};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::time::EXAMPLES;
+use super::{Time, explain_unsupported, revision_at};
+use crate::client::range::key_range;
+use crate::client::{Client, Repeat, Session};
+use crate::commands::client_and_format;
+use crate::commands::keys::diff::{self, Difference};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::terminal::confirm_changes;
+use crate::terminal::paint::{counted, harmless_json, readable};
+
+/// Long help of `rollback`.
+pub(crate) const HELP: &str = "\
+Restores the keys that begin with PREFIX to an earlier revision, after showing what changes and asking for confirmation.
+
+The rollback is one new revision, so it is atomic and can be undone. If another client changes a key with the prefix \
+meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone. A rollback of more than 32 MiB \
+is refused.
+
+--to names the last good state: a revision from `history`, a time, or a duration before now. A time without a zone is \
+UTC.
+
+  quoratectl rollback /app/ --to=41
+  quoratectl rollback /app/ --to='2026-12-26 14:05+01:00'
+  quoratectl rollback /app/ --to=10m --dry-run";
+
+/// Flags and arguments of `rollback`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RollbackArgs {
+    /// The state to restore: a revision, or a time such as '2026-12-26 14:05' (UTC) or 10m
+    #[arg(long, value_name = "REVISION|TIME", value_parser = Target::parse)]
+    to: Target,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Apply the changes without asking
+    #[arg(long, short = 'y')]
+    yes: bool,
+    /// Only keys that begin with this; '' for all
+    #[arg(value_name = "PREFIX")]
+    prefix: OsString,
+}
+
+/// The value of `--to`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Revision(i64),
+    Time(Time),
+}
+
+impl Target {
+    fn parse(text: &str) -> Result<Target, String> {
+        match text.parse() {
+            Ok(revision @ 1..) => Ok(Target::Revision(revision)),
+            Ok(revision) => Err(format!("{revision} is not a revision; the first one is 1")),
+            Err(_) => Time::parse_at(text, Time::now())
+                .map(Target::Time)
+                .ok_or_else(|| format!("expected a revision, or a time such as {EXAMPLES}")),
+        }
+    }
+}
+
+/// Runs `rollback`.
+pub(crate) async fn run(
+    args: &RollbackArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let (client, format) = client_and_format(flags)?;
+    let is_json = format.is_json()?;
+    if is_json && !args.yes && !args.dry_run {
+        return Err(Error::BadArgs("-w json needs --yes or --dry-run".to_owned()));
+    }
+    let revision = match args.to {
+        Target::Revision(revision) => revision,
+        Target::Time(time) => revision_at(&client, time).await?,
+    };
+    let rollback = Rollback { prefix: &args.prefix, revision };
+    let plan = rollback.send(&client, None).await?;
+    if !is_json {
+        if let Target::Time(time) = args.to {
+            writeln!(out, "At {time}, the store was at revision {revision}")?;
+        }
+        rollback.show(&plan, out)?;
+        out.flush()?;
+    }
+    let mut written = None;
+    if !args.dry_run && !plan.changes.is_empty() {
+        if !args.yes {
+            confirm_changes()?;
+        }
+        written =
+            Some(header_revision(&rollback.send(&client, Some(header_revision(&plan))).await?));
+    }
+    if is_json {
+        writeln!(out, "{}", harmless_json(&rollback.describe(&plan, written)))?;
+    } else if let Some(written) = written {
+        writeln!(out, "Applied {} as revision {written}", counted(plan.changes.len(), "change"))?;
+        let undo = Rollback { revision: written - 1, ..rollback };
+        writeln!(out, "To undo: {}", undo.command_line())?;
+    }
+    Ok(())
+}
+
+fn header_revision(response: &RollbackResponse) -> i64 {
+    response.header.as_ref().map_or(0, |header| header.revision)
+}
+
+/// A prefix, and the revision to restore.
+struct Rollback<'a> {
+    prefix: &'a OsString,
+    revision: i64,
+}
+
+impl Rollback<'_> {
+    /// Applies the changes that a dry run has listed at `seen_revision`. Without one, it makes the dry run.
+    async fn send(
+        &self,
+        client: &Client,
+        seen_revision: Option<i64>,
+    ) -> Result<RollbackResponse, Error> {
+        let (key, range_end) = key_range(self.prefix, None, true, false);
+        let request = RollbackRequest {
+            key,
+            range_end,
+            revision: self.revision,
+            seen_revision: seen_revision.unwrap_or(0),
+            dry_run: seen_revision.is_none(),
+        };
+        let limit = client.response_bytes_max();
+        let call = |session: Session, request| async move {
+            let mut history = HistoryClient::new(session.channel).max_decoding_message_size(limit);
+            history.rollback(request).await
+        };
+        let repeat = if request.dry_run { Repeat::Safe } else { Repeat::Never };
+        // Call the library directly: only its error tells whether the outcome is unknown.
+        let result = quorate_client::Client::call(client, repeat, &request, call);
+        let mut is_outcome_unknown = false;
+        let result = async {
+            result.await.inspect_err(|error| is_outcome_unknown = error.is_outcome_unknown())
+        };
+        let result = client.explained(result).await;
+        result.map_err(|error| self.explain(error, is_outcome_unknown))
+    }
+
+    /// Adds the next step to an error. Its commands name the revision, because a duration would select another one.
+    fn explain(&self, error: Error, is_outcome_unknown: bool) -> Error {
+        let (code, message) = match &error {
+            Error::Rpc(status) => (status.code(), status.message()),
+            Error::DiskFull { .. } => return error,
+            _ => (Code::Unknown, ""),
+        };
+        let revision = self.revision;
+        let again = self.command_line();
+        let (text, hint) = match code {
+            Code::Aborted => (
+                "another client changed a key with the prefix meanwhile; nothing was changed".to_owned(),
+                format!("Run `{again}` to see the current difference."),
+            ),
+            Code::InvalidArgument if message.starts_with("the rollback is too large") => (
+                message.to_owned(),
+                "Nothing was changed: a rollback is never split. Roll back longer prefixes one by one.".to_owned(),
+            ),
+            Code::OutOfRange if message.ends_with("has been compacted") => (
+                format!("revision {revision} is compacted; nothing was changed"),
+                "Choose a later revision, or restore a backup elsewhere and copy the keys with `export` and `import`."
+                    .to_owned(),
+            ),
+            Code::OutOfRange if message.ends_with("is a future revision") => (
+                format!("revision {revision} does not exist yet; nothing was changed"),
+                "`quoratectl history PREFIX --prefix` lists the revisions.".to_owned(),
+            ),
+            Code::PermissionDenied => (
+                format!("{message}; nothing was changed"),
+                "A rollback needs permission to read the whole prefix, and to write each key that changes. \
+                 `quoratectl user get NAME --detail` shows what a user may read and write."
+                    .to_owned(),
+            ),
+            Code::FailedPrecondition if message == "etcdserver: not capable" => (
+                "rollback needs Quorate 0.4.0 or later on all members; nothing was changed".to_owned(),
+                "Finish the upgrade. `quoratectl endpoint status --cluster` shows the members.".to_owned(),
+            ),
+            _ if is_outcome_unknown => (
+                format!("the outcome of the rollback is unknown: {error}"),
+                format!("It is applied completely or not at all. Run `{again}` to see whether anything is left to do."),
+            ),
+            _ => return explain_unsupported(error, "rollback"),
+        };
+        Error::Hinted { text, hint }
+    }
+
+    /// Writes every difference, the keys that are left alone, and a summary.
+    fn show(&self, plan: &RollbackResponse, out: &mut dyn Write) -> Result<(), Error> {
+        let differences: Vec<_> = plan.changes.iter().map(Difference::of_event).collect();
+        for difference in &differences {
+            diff::show(difference, out)?;
+        }
+        for key in &plan.leased_keys {
+            writeln!(out, "Left alone because of a lease: {}", readable(key))?;
+        }
+        let revision = self.revision;
+        if differences.is_empty() {
+            let other = if plan.leased_keys.is_empty() { "" } else { "other " };
+            writeln!(out, "Nothing to roll back: no {other}key differs from revision {revision}")?;
+        } else {
+            writeln!(out, "Back to revision {revision}: {}", diff::summary(&differences))?;
+        }
+        Ok(())
+    }
+
+    /// `written` is the new revision, if there is one.
+    fn describe(&self, plan: &RollbackResponse, written: Option<i64>) -> Value {
+        let differences = plan.changes.iter().map(|it| diff::describe(&Difference::of_event(it)));
+        let leased = plan.leased_keys.iter();
+        let leased =
+            leased.map(|key| json!({ "key": STANDARD.encode(key), "name": readable(key) }));
+        json!({
+            "from": header_revision(plan),
+            "to": self.revision,
+            "revision": written,
+            "differences": differences.collect::<Value>(),
+            "leased_keys": leased.collect::<Value>(),
+        })
+    }
+
+    /// The command for this rollback, to paste into a shell.
+    fn command_line(&self) -> String {
+        let prefix = self.prefix.as_bytes();
+        let (word, revision) = (shell_word(prefix), self.revision);
+        if prefix.starts_with(b"-") {
+            return format!("quoratectl rollback --to={revision} -- {word}");
+        }
+        format!("quoratectl rollback {word} --to={revision}")
+    }
+}
+
+/// Quotes `bytes` as one word for a POSIX shell, without control characters.
+fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_-.:".contains(byte);
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(char::is_control) => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStringExt;
+
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn number_is_a_revision_and_anything_else_a_time() {
+        assert_eq!(Target::parse("2026"), Ok(Target::Revision(2026)));
+        assert_eq!(Target::parse("1970-01-02"), Ok(Target::Time(Time { unix_ms: 86_400_000 })));
+        assert!(matches!(Target::parse("10m"), Ok(Target::Time(_))));
+        assert!(Target::parse("-1").unwrap_err().contains("the first one is 1"));
+        assert!(Target::parse("").unwrap_err().starts_with("expected a revision"));
+    }
+
+    #[test]
+    fn suggested_command_quotes_the_prefix() {
+        for (prefix, expected) in [
+            (&b"/app/"[..], "/app/ --to=3"),
+            (b"", "'' --to=3"),
+            (b"it's $a", r"'it'\''s $a' --to=3"),
+            (b"\x1b'\xff", r"$'\x1b\'\xff' --to=3"),
+            (b"-a", "--to=3 -- -a"),
+        ] {
+            let rollback = Rollback { prefix: &OsString::from_vec(prefix.to_vec()), revision: 3 };
+            assert_eq!(rollback.command_line(), format!("quoratectl rollback {expected}"));
+        }
+    }
+
+    #[test]
+    fn only_refusals_claim_that_nothing_was_changed() {
+        let rollback = Rollback { prefix: &"/app/".into(), revision: 3 };
+        for (status, is_outcome_unknown, expected) in [
+            (Status::aborted("changed"), true, "meanwhile; nothing was changed"),
+            (Status::failed_precondition("etcdserver: not capable"), false, "on all members"),
+            (Status::unimplemented("unknown service"), false, "this server is etcd"),
+            (
+                Status::unavailable("etcdserver: leader changed"),
+                true,
+                "unknown: etcdserver: leader",
+            ),
+            (Status::deadline_exceeded(""), true, "unknown: context deadline exceeded"),
+        ] {
+            let error = rollback.explain(status.into(), is_outcome_unknown);
+            assert!(error.to_string().contains(expected), "{error}");
+            assert!(error.hint().is_some(), "{error}");
+        }
+        assert!(matches!(rollback.explain(Error::Deadline, false), Error::Deadline));
+    }
+}
