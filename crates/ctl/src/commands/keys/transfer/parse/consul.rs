@@ -19,7 +19,12 @@ pub(super) fn is_export(documents: &[Node]) -> Result<bool, Problem> {
                       values are base64, or else --format=json";
         return Err(Problem::new(first.line, reason));
     }
-    Ok(has("key") && has("flags"))
+    let mut flags = items.iter().filter_map(|item| field(item, "flags"));
+    Ok(has("key") && has("flags") && flags.all(is_unsigned))
+}
+
+fn is_unsigned(node: &Node) -> bool {
+    matches!(&node.value, Value::Literal(text) if text.iter().all(u8::is_ascii_digit))
 }
 
 /// Adds the keys of exports.

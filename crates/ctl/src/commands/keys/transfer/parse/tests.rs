@@ -97,6 +97,22 @@ fn yaml_is_flattened_and_scalars_keep_their_spelling() {
 }
 
 #[test]
+fn block_scalar_at_the_end_of_the_file_gains_no_line_break() {
+    check(&[
+        ("a: |\n  secret", "a=secret"),
+        ("a: >\n  x\n  é", "a=x é"),
+        ("a: |+\n  x\n\n    y", r"a=x\n\n  y"),
+        ("a: |-\n  x", "a=x"),
+        ("é: |\n  x\nb:\n- |\n  # y", r"b/0=# y | é=x\n"),
+        ("a: |\n  x\n  ", r"a=x\n"),
+        ("a: |\n  x\n# c", r"a=x\n"),
+        ("a:\n  b: |\n    x\n  c: \"y\\n\"", r"a/b=x\n | a/c=y\n"),
+        ("a: |\n  x\n...", r"a=x\n"),
+        ("a: |", "a="),
+    ]);
+}
+
+#[test]
 fn aliases_and_merge_keys_are_resolved() {
     check(&[
         ("a: &x 1\nb: *x\nc: &y [*x]\nd: *y", "a=1 | b=1 | c/0=1 | d/0=1"),
@@ -210,6 +226,18 @@ fn consul_exports_are_decoded() {
         outcome_of(doubtful, "-", Some(FileFormat::Json), "p"),
         "p/0/key=a | p/0/value=Yg=="
     );
+}
+
+#[test]
+fn list_whose_flags_are_not_unsigned_numbers_is_not_an_export() {
+    for flags in [r#"["x"]"#, r#""1""#, "true", "-1", "1.5"] {
+        let item = format!(r#"{{"key":"beta","flags":{flags},"value":"blue"}}"#);
+        let second = format!(r#"[{{"key":"a","flags":0,"value":"Yg=="}},{item}]"#);
+        for text in [format!("[{item}]"), second] {
+            let outcome = outcome_of(&text, "-", None, "p");
+            assert!(outcome.ends_with("/value=blue"), "{text}: {outcome}");
+        }
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
 
 use super::entries::Problem;
 use super::tree::{Field, Node, Value, check_depth, check_unique, decode_base64};
@@ -17,6 +17,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Problem> {
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
         line: 1,
+        last_line: LastLine::of(text),
         anchors: HashMap::new(),
         nodes: 0,
         aliased_nodes: 0,
@@ -38,10 +39,30 @@ struct Anchor {
     nodes: usize,
 }
 
+/// The line that the end of the file leaves without a line break, unless it is blank.
+#[derive(Clone, Copy)]
+struct LastLine {
+    number: usize,
+    indentation: usize,
+}
+
+impl LastLine {
+    fn of(text: &str) -> Option<Self> {
+        let indentation = text.rsplit('\n').next()?.find(|c| c != ' ')?;
+        Some(Self { number: text.split('\n').count(), indentation })
+    }
+
+    /// Whether the block scalar that ends at `end` includes this line.
+    fn is_in_block(self, end: Marker) -> bool {
+        end.line() == self.number && end.col() > self.indentation
+    }
+}
+
 struct Reader<'t> {
     parser: Parser<'t, StrInput<'t>>,
     /// The line of the last event.
     line: usize,
+    last_line: Option<LastLine>,
     anchors: HashMap<usize, Anchor>,
     /// Nodes so far, with all aliases expanded.
     nodes: usize,
@@ -52,8 +73,16 @@ struct Reader<'t> {
 impl<'t> Reader<'t> {
     fn next(&mut self) -> Result<Event<'t>, Problem> {
         match self.parser.next_event() {
-            Some(Ok((event, span))) => {
+            Some(Ok((mut event, span))) => {
                 self.line = span.start.line();
+                // The parser adds a line break that the file does not have, which would change a password.
+                if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) =
+                    &mut event
+                    && self.last_line.is_some_and(|line| line.is_in_block(span.end))
+                    && text.ends_with('\n')
+                {
+                    text.to_mut().pop();
+                }
                 Ok(event)
             }
             Some(Err(error)) => Err(Problem::new(error.marker().line(), error.info())),
