@@ -82,6 +82,61 @@ fn lock_spares_a_daemon_but_no_other_child() {
 }
 
 #[test]
+fn lock_stops_daemons_when_its_program_is_asked_to_stop_or_dies_of_a_signal() {
+    // Without a signal for `quoratectl`, the program is killed.
+    for (trap, signal) in [
+        (":", Some(Signal::TERM)),
+        ("trap 'exit 0' TERM", Some(Signal::TERM)),
+        ("trap 'exit 0' INT", Some(Signal::INT)),
+        (":", None),
+    ] {
+        let (_server, contest) = Contest::alone();
+        let script = format!(
+            r#"{trap}; setsid sh -c 'trap "" INT TERM; echo >daemon; exec sleep 60' >&- 2>&- &
+            until [ -s daemon ]; do sleep 0.01; done; started; wait"#
+        );
+        let mut holder = contest.start(&["lock", "job", "--ttl=4"], "a", &script);
+        let term = contest.term(0);
+        match signal {
+            Some(signal) => holder.signal(signal),
+            None => kill_process(term.program, Signal::KILL).unwrap(),
+        }
+        holder.exit();
+        assert!(!contest.is_running(), "{trap}, {signal:?}");
+    }
+}
+
+#[test]
+fn program_that_starts_a_session_holds_the_lock_and_gets_signals() {
+    for verb in [&["lock", "job"][..], &["elect", "job", "a"]] {
+        let (_server, contest) = Contest::alone();
+        let script = r#"exec setsid sh -c 'trap "exit 7" TERM; sleep 60 & echo $$ >pid; wait'"#;
+        let mut holder = contest.start(verb, "a", &format!("started; {script}"));
+        let term = contest.term(0);
+        let pid = until("the session starts", || contest.file("pid").trim().parse().ok());
+        assert_eq!(Pid::from_raw(pid), Some(term.program), "setsid has forked");
+        assert_eq!(contest.queue_of(1), [term.lease()]);
+        holder.signal(Signal::TERM);
+        assert_eq!(holder.exit().0, Some(7));
+        assert!(!contest.is_running());
+    }
+}
+
+#[test]
+fn group_that_the_program_creates_is_killed_with_the_watchdog() {
+    for wrapper in ["setsid", "timeout 60"] {
+        let (_server, contest) = Contest::alone();
+        let script = format!("started; exec {wrapper} sh -c 'sleep 60 & echo >ready; wait'");
+        let holder = contest.elect("a", LONG_TTL, &script);
+        let term = contest.term(0);
+        until("the child runs", || (!contest.file("ready").is_empty()).then_some(()));
+        holder.signal(Signal::STOP);
+        kill_process(term.watchdog, Signal::KILL).unwrap();
+        until("the program is gone", || (!contest.is_running()).then_some(()));
+    }
+}
+
+#[test]
 fn signals_are_forwarded_and_the_lock_is_held_until_the_exit() {
     let (_server, contest) = Contest::alone();
     let script = "for s in HUP INT TERM; do trap \"echo $s >>signals\" $s; done; trap 'exit 3' USR2

@@ -46,19 +46,33 @@ pub(super) fn adopt_orphans() -> io::Result<Process> {
     process.ok_or_else(|| io::Error::other("/proc is not mounted for this PID namespace"))
 }
 
+fn parse_pid(word: &str) -> Option<Pid> {
+    Pid::from_raw(word.parse().ok()?)
+}
+
+/// Answers [`has_child`] without a scan, which takes long on a large machine; `None` if the kernel lists no children.
+fn has_listed_child(includes: impl Fn(&Process) -> bool) -> Option<bool> {
+    let children = fs::read_to_string("/proc/thread-self/children").ok()?;
+    let children = children.split_ascii_whitespace().filter_map(parse_pid);
+    Some(children.filter_map(Process::read).any(|child| includes(&child)))
+}
+
+/// Whether `includes` is true for any child.
+pub(super) fn has_child(includes: impl Fn(&Process) -> bool) -> io::Result<bool> {
+    match has_listed_child(&includes) {
+        Some(has_child) => Ok(has_child),
+        None => Ok(!descendants(includes)?.is_empty()),
+    }
+}
+
 /// The children for which `includes` is true, with all their descendants.
 pub(super) fn descendants(includes: impl Fn(&Process) -> bool) -> io::Result<Vec<Process>> {
-    let parse = |word: &str| Pid::from_raw(word.parse().ok()?);
-    // Usually there are none. Most kernels can tell without a scan, which takes long on a large machine.
-    if let Ok(children) = fs::read_to_string("/proc/thread-self/children") {
-        let children = children.split_ascii_whitespace().filter_map(parse);
-        if !children.filter_map(Process::read).any(|child| includes(&child)) {
-            return Ok(Vec::new());
-        }
+    if has_listed_child(&includes) == Some(false) {
+        return Ok(Vec::new());
     }
     let mut others = Vec::new();
     for entry in fs::read_dir("/proc")? {
-        others.extend(entry?.file_name().to_str().and_then(parse).and_then(Process::read));
+        others.extend(entry?.file_name().to_str().and_then(parse_pid).and_then(Process::read));
     }
     let own = getpid().as_raw_pid();
     let mut found: Vec<Process> =

@@ -5,10 +5,10 @@
 
 use std::ffi::{CString, OsString};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{SIGCHLD, SIGKILL, SigEvent, SigSet, SigevNotify};
@@ -38,8 +38,8 @@ const DETACH_TIME: Duration = Duration::from_millis(20);
 /// How often processes that were told to exit are looked for again.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, they are
-/// always stopped with it.
+/// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, is asked
+/// to stop, or dies of a signal, they are always stopped with it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Daemons {
     /// They keep running, since a command may hold a lock to restart a service.
@@ -118,16 +118,20 @@ impl Watchdog {
 
     /// Ends the remaining processes: with SIGTERM now, and with SIGKILL at the deadline. Returns when they are gone.
     fn clean_up(&mut self, outcome: Outcome) -> io::Result<()> {
-        let has_exited = outcome != Outcome::Stopped;
-        self.program.spares_daemons = has_exited && self.daemons == Daemons::Spare;
-        if self.program.spares_daemons && !self.program.processes()?.is_empty() {
+        // A request to stop may have arrived together with the exit.
+        self.read_messages()?;
+        self.program.spares_daemons = self.daemons == Daemons::Spare
+            && !self.program.was_asked_to_stop
+            && matches!(outcome, Outcome::Exited(status) if ExitStatus::from_raw(status).signal().is_none());
+        if self.program.spares_daemons && self.program.has_processes()? {
             std::thread::sleep(DETACH_TIME);
         }
         // Many programs skip their orderly shutdown on a second SIGTERM.
-        if !(has_exited && self.program.was_terminated) {
-            self.program.signal_all(Signal::TERM)?;
+        if outcome != Outcome::Stopped && self.program.was_terminated {
+            self.program.signal_all(&[Signal::CONT])?;
+        } else {
+            self.program.signal_all(&[Signal::TERM, Signal::CONT])?;
         }
-        self.program.signal_all(Signal::CONT)?;
         // Further renewals do not postpone SIGKILL.
         let mut kill_at = self.deadlines.kill_at;
         while !self.program.is_gone()? {
@@ -136,7 +140,7 @@ impl Watchdog {
             let now = uptime();
             let mut wake_at = now + POLL_INTERVAL;
             if now >= kill_at {
-                self.program.signal_all(Signal::KILL)?;
+                self.program.signal_all(&[Signal::KILL])?;
                 self.fuse.set(Duration::ZERO)?;
             } else {
                 wake_at = wake_at.min(kill_at);
@@ -173,12 +177,16 @@ struct Program {
     status: Option<i32>,
     launcher: Channel,
     tripwire: Option<Child>,
+    /// The process group that was created for the program; `None` if it shares that of `quoratectl`.
+    group: Option<Pid>,
     /// The session in which the program was started.
     session: i32,
     /// Whether processes in other sessions no longer count as part of the program.
     spares_daemons: bool,
     /// Whether SIGTERM was forwarded.
     was_terminated: bool,
+    /// Whether SIGTERM or SIGINT was forwarded.
+    was_asked_to_stop: bool,
 }
 
 impl Program {
@@ -187,29 +195,39 @@ impl Program {
         let own = processes::adopt_orphans()?;
         // At a terminal, the program stays in the job's process group, where it can read input and gets Ctrl-C.
         let has_terminal = File::open("/dev/tty").is_ok();
+        let tripwire = match has_terminal {
+            false => start_tripwire(None),
+            // A group that `quoratectl` does not lead belongs to the script that started it.
+            true => getppid()
+                .filter(|parent| parent.as_raw_pid() == own.group)
+                .and_then(|parent| start_tripwire(Some(parent))),
+        };
+        // The program must not lead its group: `setsid(2)` would fail, and `setsid(1)` would fork and exit.
+        let group = tripwire.as_ref().filter(|_| !has_terminal).map(Pid::from_child);
         let (launcher, input) = Channel::pair()?;
         let main = {
             let mut command = helper(launcher::NAME);
-            if !has_terminal {
-                command.process_group(0);
+            if let Some(group) = group {
+                command.process_group(group.as_raw_pid());
             }
             Pid::from_child(&command.args(words).stdin(input).spawn()?)
         };
+        if let Some(mut pipe) = tripwire.as_ref().and_then(|tripwire| tripwire.stdin.as_ref()) {
+            // This fails only if the tripwire was killed.
+            writeln!(pipe, "{main}").ok();
+        }
         // This fails if the launcher was killed, which `Watchdog::watch` finds out.
         launcher.receive().ok();
-        let group = match has_terminal {
-            false => Some(main),
-            // A group that `quoratectl` does not lead belongs to the script that started it.
-            true => getppid().filter(|parent| parent.as_raw_pid() == own.group),
-        };
         Ok(Self {
             main,
             status: None,
             launcher,
-            tripwire: group.and_then(|group| start_tripwire(group, has_terminal)),
+            tripwire,
+            group,
             session: own.session,
             spares_daemons: false,
             was_terminated: false,
+            was_asked_to_stop: false,
         })
     }
 
@@ -223,18 +241,20 @@ impl Program {
         })
     }
 
-    fn processes(&self) -> io::Result<Vec<Process>> {
-        let tripwire = self.tripwire.as_ref().map(Pid::from_child);
-        processes::descendants(|child| {
-            let is_spared = self.spares_daemons && child.session != self.session;
-            Some(child.pid) != tripwire && !is_spared
-        })
+    /// Whether a child of the watchdog counts as part of the program.
+    fn includes(&self, child: &Process) -> bool {
+        let is_spared = self.spares_daemons && child.session != self.session;
+        Some(child.pid) != self.tripwire.as_ref().map(Pid::from_child) && !is_spared
+    }
+
+    fn has_processes(&self) -> io::Result<bool> {
+        processes::has_child(|child| self.includes(child))
     }
 
     /// Whether all processes have exited. Ends the tripwire when only that is left.
     fn is_gone(&mut self) -> io::Result<bool> {
         let has_children = self.reap()?;
-        if !self.processes()?.is_empty() {
+        if self.has_processes()? {
             return Ok(false);
         }
         if let Some(tripwire) = &mut self.tripwire {
@@ -250,7 +270,8 @@ impl Program {
         let Some(signal) = Signal::from_named_raw(number) else { return Ok(()) };
         self.was_terminated |= signal == Signal::TERM;
         if signal == Signal::TERM || signal == Signal::INT {
-            return self.signal_all(signal);
+            self.was_asked_to_stop = true;
+            return self.signal_all(&[signal]);
         }
         if self.status.is_none() {
             kill_process(self.main, signal).ok();
@@ -258,30 +279,43 @@ impl Program {
         Ok(())
     }
 
-    /// Sends a signal to each process once. Ignores those that have exited meanwhile or belong to another user.
-    fn signal_all(&self, signal: Signal) -> io::Result<()> {
-        let (in_group, others): (Vec<Process>, Vec<Process>) =
-            self.processes()?.iter().partition(|process| process.group == self.main.as_raw_pid());
-        // The id of an empty group may be reused.
-        if !in_group.is_empty() {
-            kill_process_group(self.main, signal).ok();
+    /// Sends the signals to each process once. Ignores those that have exited meanwhile or belong to another user.
+    fn signal_all(&self, signals: &[Signal]) -> io::Result<()> {
+        let mut others = processes::descendants(|child| self.includes(child))?;
+        // Signalling a group also reaches children forked since the scan. The main process may have created its own.
+        for group in self.group.into_iter().chain([self.main]) {
+            let members = others.extract_if(.., |process| process.group == group.as_raw_pid());
+            // The id of an empty group may be reused.
+            if members.count() == 0 {
+                continue;
+            }
+            for signal in signals {
+                kill_process_group(group, *signal).ok();
+            }
         }
         for process in others {
-            kill_process(process.pid, signal).ok();
+            for signal in signals {
+                kill_process(process.pid, *signal).ok();
+            }
         }
         Ok(())
     }
 }
 
-/// Starts a process in `group` that kills the group when the watchdog dies, which closes its standard input. It is a
-/// shell, so that it survives when all processes of this executable are killed; `None` on a system without one.
-fn start_tripwire(group: Pid, includes_quoratectl: bool) -> Option<Child> {
+/// Starts a process that kills its group when the watchdog dies, which closes its standard input. It joins the group of
+/// `quoratectl` if that is given, and otherwise leads a new one. Its first line of input is the id of the main process,
+/// whose group it kills as well, since programs such as `timeout` and `setsid` create their own.
+///
+/// It is a shell, so that it survives when all processes of this executable are killed; `None` on a system without one.
+fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
     // Give `quoratectl` a chance to clean up and report the error.
-    let pause = if includes_quoratectl { "sleep 0.1;" } else { "" };
-    let script =
-        format!("trap '' HUP INT QUIT TERM TSTP USR1 USR2; read _; {pause} kill -s KILL 0");
+    let pause = if quoratectl.is_some() { "sleep 0.1;" } else { "" };
+    let script = format!(
+        "trap '' HUP INT QUIT TERM TSTP USR1 USR2; read main && {{ read _; kill -s KILL -- -$main; }}; \
+         {pause} kill -s KILL 0"
+    );
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", &script]).env_clear().process_group(group.as_raw_pid());
+    shell.args(["-c", &script]).env_clear().process_group(quoratectl.map_or(0, Pid::as_raw_pid));
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
