@@ -178,11 +178,13 @@ impl Campaign {
             self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
         }
         let mut watcher = self.queue.watch(revision);
+        // `Notice::Ended` vanishes with the term lease, which saves reading that. If it does exist, the grant fails.
+        let mut is_released = false;
         loop {
             let mut patience = Duration::MAX;
             if ahead.is_empty() {
                 let left = self.bound_predecessor().await?.saturating_sub(uptime());
-                if left.is_zero() && !self.has_term_lease().await? {
+                if left.is_zero() && (is_released || !self.has_term_lease().await?) {
                     return Ok(Some(ticket));
                 }
                 patience = left.max(POLL_INTERVAL);
@@ -195,6 +197,10 @@ impl Campaign {
             for event in events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let Some(kv) = event.kv else { continue };
+                if kv.key == self.queue.notice_key {
+                    is_released = is_deletion
+                        && matches!(self.predecessor, Predecessor::StoppedBy(Duration::ZERO));
+                }
                 if !is_deletion {
                     let notice =
                         Notice::parse(&kv.value).filter(|_| kv.key == self.queue.notice_key);
