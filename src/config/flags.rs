@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::table::{self, Flag, Support};
@@ -167,18 +167,21 @@ impl Values {
     }
 
     /// Takes the ports and settings of ZooKeeper clients from the text of a `zoo.cfg`. Flags take precedence.
-    pub(super) fn fill_from_zoo_cfg(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {
+    pub(super) fn fill_from_zoo_cfg(
+        &mut self,
+        file: &zoo_cfg::File<'_>,
+    ) -> Result<(), ConfigError> {
         let protection = Protection {
             of_clients: self.bool("client-cert-auth"),
             of_members: !self.text("peer-cert-file").is_empty() || self.bool("peer-auto-tls"),
         };
-        let found = zoo_cfg::read(path, text, protection)?;
+        let found = zoo_cfg::read(file, protection)?;
         self.warnings.extend(found.warnings);
         if !self.is_given("quorate-zookeeper-urls") {
             if found.urls.is_empty() {
                 let reason = "it is missing; --quorate-zookeeper-urls can replace it";
                 return Err(ConfigError::ZooCfg {
-                    place: path.display().to_string(),
+                    place: file.path.display().to_string(),
                     name: "clientPort".to_owned(),
                     reason,
                 });

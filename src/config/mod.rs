@@ -268,7 +268,8 @@ impl Config {
         let zoo_cfg = PathBuf::from(values.text("quorate-zookeeper-config"));
         if !zoo_cfg.as_os_str().is_empty() {
             let text = read(&zoo_cfg).map_err(|error| ConfigError::unreadable(&zoo_cfg, &error))?;
-            values.fill_from_zoo_cfg(&zoo_cfg, &text)?;
+            let accepts = ZooKeeperSettings::accepts;
+            values.fill_from_zoo_cfg(&zoo_cfg::File { path: &zoo_cfg, text: &text, accepts })?;
         }
         values.check_support()?;
         let mut config = Self::from_values(&values)?;

@@ -9,7 +9,6 @@ use std::str::Chars;
 
 use super::error::ConfigError;
 use super::url;
-use super::zookeeper::ZooKeeperSettings;
 
 /// Settings that have the same name and meaning in `--quorate-zookeeper-settings`.
 const HONOURED: &[&str] = &[
@@ -146,9 +145,17 @@ impl Settings {
     }
 }
 
-/// Reads the text of the file at `path`.
-pub(super) fn read(path: &Path, text: &str, protection: Protection) -> Result<ZooCfg, ConfigError> {
-    let file = Settings::read(path, text);
+/// A file that was read.
+pub(super) struct File<'a> {
+    pub(super) path: &'a Path,
+    pub(super) text: &'a str,
+    /// Whether a value is valid for a setting.
+    pub(super) accepts: fn(&str, &str) -> bool,
+}
+
+/// Converts a file to flags.
+pub(super) fn read(source: &File<'_>, protection: Protection) -> Result<ZooCfg, ConfigError> {
+    let file = Settings::read(source.path, source.text);
     check(&file, protection)?;
     let mut settings = Vec::new();
     let mut inert = BTreeMap::new();
@@ -159,7 +166,7 @@ pub(super) fn read(path: &Path, text: &str, protection: Protection) -> Result<Zo
             if value.contains(',') && !is_list {
                 return Err(file.refusal(bare, "the value must not contain a comma"));
             }
-            if !ZooKeeperSettings::accepts(bare, value) {
+            if !(source.accepts)(bare, value) {
                 return Err(file.invalid(bare));
             }
             settings.push(format!("{bare}={value}"));
@@ -325,7 +332,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str, protection: Protection) -> Result<ZooCfg, ConfigError> {
-        super::read(Path::new("a/zoo.cfg"), text, protection)
+        let accepts = crate::config::zookeeper::ZooKeeperSettings::accepts;
+        super::read(&File { path: Path::new("a/zoo.cfg"), text, accepts }, protection)
     }
 
     const OPEN: Protection = Protection { of_clients: false, of_members: false };
