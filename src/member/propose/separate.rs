@@ -23,6 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The maximum number of groups of expensive commands that a follower has in flight.
 const FORWARDED_MAX: usize = 16;
 
+#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to the usual case")]
 pub(super) enum Waiting {
     Local(QueuedCommand),
     Forwarded(ForwardedGroup),

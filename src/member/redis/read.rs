@@ -31,6 +31,13 @@ struct Attempt {
     is_late: bool,
 }
 
+/// One attempt to execute read-only commands; see [`Member::redis_read_all`].
+struct Reads<'a> {
+    commands: &'a [RedisCommand],
+    touches_keys: &'a dyn Fn(usize) -> bool,
+    is_repeated: bool,
+}
+
 impl Member {
     /// Reads database `number` with `read`, which may be called twice. The read is linearizable unless the client
     /// accepts stale data.
@@ -81,8 +88,8 @@ impl Member {
         loop {
             let inline = {
                 let state = self.read_state().await;
-                let execute =
-                    || self.execute_reads(&state, client, commands, &touches_keys, is_repeated);
+                let reads = Reads { commands, touches_keys: &touches_keys, is_repeated };
+                let execute = || self.execute_reads(&state, client, reads);
                 is_short(&state, commands).then(execute)
             };
             let attempt = match inline {
@@ -118,22 +125,17 @@ impl Member {
         let (member, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
         let read = tasks::spawn_blocking(move || {
             let state = member.node.replica().state.read();
-            let touches_keys = |at: usize| are_uses[at];
+            let reads =
+                Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };
             // Return the permit, so that the next read does not begin before the caller can reserve these replies.
-            (member.execute_reads(&state, &client, &commands, touches_keys, is_repeated), permit)
+            (member.execute_reads(&state, &client, reads), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.
         read.await.map(|(attempt, _permit)| attempt).map_err(|_| Error::Stopped)
     }
 
-    fn execute_reads(
-        &self,
-        state: &Store,
-        client: &Client,
-        commands: &[RedisCommand],
-        touches_keys: impl Fn(usize) -> bool,
-        is_repeated: bool,
-    ) -> Attempt {
+    fn execute_reads(&self, state: &Store, client: &Client, reads: Reads<'_>) -> Attempt {
+        let Reads { commands, touches_keys, is_repeated } = reads;
         let view = self.redis_view(state, 0, is_repeated);
         let mut misses = Vec::new();
         let mut began = view.stopwatch();
