@@ -25,7 +25,7 @@ pub(super) fn check(
     };
     let of_name = format!("{name}=");
     let all_advertised = lacking(advertised, &[], "");
-    // As in etcd, the message presents these as the URLs in `--initial-cluster`, although they are the advertised ones.
+    // As in etcd, the error prints the advertised URLs where it claims to quote `--initial-cluster`.
     let cluster = lacking(advertised, &[], &of_name);
     let unlisted = lacking(advertised, listed, "");
     let unadvertised = lacking(listed, advertised, &of_name);

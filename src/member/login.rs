@@ -33,7 +33,7 @@ pub struct AuthStatus {
     pub revision: i64,
 }
 
-/// A user whose password was verified. The fields belong to that password, even if it has been changed since.
+/// A user whose password was verified. The fields are as of that check, even if the password has been changed since.
 struct VerifiedUser {
     /// The key that signs the user's tokens.
     token_key: Bytes,
@@ -221,7 +221,8 @@ impl Member {
             // Hashing is expensive, so check the permission first.
             self.permits(client, Access::Root)?;
             *hash = match (std::mem::take(password), std::mem::take(hash)) {
-                // Store a random hash that matches no password. Release 0.2.0 would sign tokens with an empty one.
+                // Store a random hash that matches no password. If the hash were empty, release 0.2.0 would use it to
+                // sign tokens.
                 (password, hash) if password.is_empty() && hash.is_empty() => unusable_hash(),
                 // As in etcd, a request may contain a hash instead of a password.
                 (password, hash) if password.is_empty() => hash,

@@ -252,7 +252,7 @@ impl Inner {
         registry.send_progress();
     }
 
-    /// Makes watchers catch up on events below `next` that were not received.
+    /// Makes watchers catch up on the events below `next` that this hub has missed.
     fn resync(&mut self, next: i64) {
         self.registry.resync(next);
         self.registry.send_progress();

@@ -29,7 +29,7 @@ pub struct Field {
 
 /// A type that was generated from a message.
 pub trait Described {
-    /// The message's table; `None` for the messages of reflection.
+    /// The message's descriptor table; `None` for the messages of gRPC server reflection.
     const TABLE: Option<&'static Message> = None;
 }
 

@@ -83,7 +83,7 @@ pub(super) struct Session {
     pub(super) caller: Caller,
     pub(super) sasl: Option<Exchange>,
     timeout: Duration,
-    /// Frames that have arrived, and when the last of them arrived.
+    /// Requests that have arrived and are not executed yet. The last one arrived at `arrived_at`.
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
     arrived_at: Instant,
@@ -317,8 +317,8 @@ impl Session {
             let is_refused =
                 matches!(outcome, Err(Error::Request(RequestError::NoSpace) | Error::NoMemory));
             self.lacks_space = is_refused || (self.lacks_space && adding == 0);
-            // If a mixed command is refused, nothing was executed. The next attempt sends the writes that add no data
-            // separately, because those can succeed.
+            // Retry a refused command if only some of its writes add data: nothing was executed. The next attempt sends
+            // the writes that add no data separately, because those can succeed.
             if !(is_refused && is_mixed) {
                 if outcome.is_err() {
                     // Only the writes before the first read fail. The read is executed next, and the writes after it

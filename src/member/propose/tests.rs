@@ -214,7 +214,7 @@ fn commands_of(attempt: Attempt) -> Vec<Command> {
     attempt.proposal.groups.into_iter().flat_map(|group| group.commands).collect()
 }
 
-/// Writes the next separate entry as the leader, and applies it in `took`.
+/// Proposes the next entry of the `separate` queue as the leader, and reports `took` as its apply time.
 fn apply_separate(proposer: &Proposer, took: Duration) -> Vec<Command> {
     let (attempt, shares) = proposer.next_separate(LEADER, None).expect("something is due");
     assert!(proposer.next_separate(LEADER, None).is_none(), "one entry is in flight at a time");

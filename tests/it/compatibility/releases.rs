@@ -224,7 +224,8 @@ async fn four_apis_survive_a_rolling_upgrade() {
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
         assert_eq!(ApiClients::new(&cluster.members[away]).await.describe().await, data);
-        // Expect no snapshot in the fourth step: after sending this member one, the leader may retain the log for it.
+        // Do not wait for a snapshot in the fourth step: this member has just received one, so the leader may still
+        // retain the entries that it needs.
         if step != 3 {
             cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
         }
@@ -249,8 +250,8 @@ async fn change_and_compare(cluster: &Cluster) -> String {
     data
 }
 
-/// A cluster that an earlier release has restored must not raise its feature level as a new cluster does: the absent
-/// member may return with that release.
+/// Unlike a new cluster, one that an earlier release has restored must not raise its feature level while a member is
+/// absent: that member may return with the earlier release.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn absent_member_holds_back_a_restored_cluster() {
@@ -325,7 +326,7 @@ async fn assert_not_capable(cluster: &Cluster, load: &Load, members: &[Server]) 
     assert_same_data(&cluster.endpoints()).await;
 }
 
-/// Enables or cancels a downgrade, which holds the cluster's feature level.
+/// Enables or cancels a downgrade. While one is enabled, the cluster's feature level does not rise.
 async fn downgrade(endpoint: &str, action: DowngradeAction, version: &str) {
     let request = DowngradeRequest { action: action.into(), version: version.to_owned() };
     let answer = maintenance(channel(endpoint, TIMEOUT)).downgrade(request).await;

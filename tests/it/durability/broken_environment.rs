@@ -198,7 +198,8 @@ async fn new_cluster_starts_without_a_minority() {
     assert_has(&last, 3).await;
 }
 
-/// The log of a member without a majority may lack the entry which shows that the empty member has run before.
+/// A member without data waits until the others have a majority. Until then, their logs may lack the entry which shows
+/// that it has run before.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_without_data_waits_for_a_majority() {
@@ -396,7 +397,7 @@ async fn flipped_bit_in_the_log_is_refused() {
     assert_has(&home.start().await, 200).await;
 }
 
-/// What a crash may leave after the last acknowledged record.
+/// After a crash, the segment may contain garbage after the last acknowledged record, or end right there.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn torn_end_of_the_log_is_truncated() {
@@ -654,7 +655,8 @@ async fn full_disk_reuses_old_segments_of_the_log() {
     assert_has(&server, count).await;
 }
 
-/// Panics unless all that an operator sees names the full disk. Regression: the advice was to delete keys.
+/// Panics unless status, metrics, health checks and errors all report the full disk. Regression: the advice was to
+/// delete keys.
 async fn assert_names_the_full_disk(server: &Server) {
     let at = server.endpoint();
     let full = "the disk of alone is full: free some space on it";

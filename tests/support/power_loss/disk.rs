@@ -83,7 +83,7 @@ type Names = BTreeMap<PathBuf, Node>;
 /// The contents of a directory: `None` for subdirectories.
 pub(crate) type Image = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-/// The model of this file.
+/// A simulated disk: its durable state, and the changes that are not synced yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     root: PathBuf,

@@ -23,7 +23,7 @@ pub(super) fn encode(output: &Output<'_>) -> Option<Vec<u8>> {
                     let member = Some(member.clone());
                     MemberAddResponse { header, member, members }.encode_to_vec()
                 }
-                // The responses to other changes are encoded in the same way.
+                // The responses to all other membership changes have the same encoding as this one.
                 None => MemberRemoveResponse { header, members }.encode_to_vec(),
             })
         }

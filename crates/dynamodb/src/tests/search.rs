@@ -55,7 +55,7 @@ fn query(key: &str, condition: &str) -> Json {
 #[test]
 fn a_query_begins_where_an_item_behind_can_follow() {
     let mut cluster = letters();
-    // The condition, the partition and sort key to start from, the direction, and the items or the fault.
+    // Each case: the condition, the start key (partition and sort key), the direction, and the item count or error.
     for (condition, start, is_forward, expected) in [
         (">= m", "p m", true, Ok(1)),
         (">= m", "p a", true, Err(RANGE)),

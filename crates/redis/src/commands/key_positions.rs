@@ -12,7 +12,7 @@ impl Spec {
         self.keys_at(Rules::default(), args)
     }
 
-    /// The keys among `args` for members that apply a log entry by `rules`.
+    /// The keys among `args`, as determined at the feature level of `rules`.
     pub fn keys_at<'a>(&self, rules: Rules, args: Args<'a>) -> Vec<&'a Bytes> {
         if self.is(flag::MOVABLEKEYS) {
             return movable_keys(rules, self.name, args);

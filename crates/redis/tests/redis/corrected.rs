@@ -74,7 +74,7 @@ fn antipodal_positions_have_a_distance() {
     check(&[add, only, &shown], &found("0.0000"), &found("20020.7340"));
 }
 
-/// Regression: go-redis sends the options of GEOSEARCH twice.
+/// Regression test for go-redis, which sends the options of GEOSEARCH twice. The last value must apply.
 #[test]
 fn last_value_of_a_repeated_option_applies() {
     let refusal = Reply::Error(Error::SYNTAX);

@@ -211,7 +211,7 @@ impl CompareScan {
     }
 }
 
-/// Whether the compare needs more of a pair than the index has.
+/// Whether the compare needs the pair's value or lease, which are not in the index.
 pub(crate) fn needs_pair(compare: &Compare) -> bool {
     match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Value | CompareTarget::Lease) => true,

@@ -19,8 +19,8 @@ pub(super) const EPHEMERALS_AT_ONCE: usize = 4000;
 const DATA_READ_MAX: usize = 1024 * 1024;
 /// The memory that an ACL entry takes besides its strings. It is a constant, so that all members apply the same limit.
 const ACL_ENTRY_BYTES: usize = 100;
-/// The number of low bits in a zxid, below the Unix time at which the leader's term began. They are enough for a
-/// million changes per millisecond.
+/// The width of the counter in a zxid's low bits; the high bits hold the Unix time at which the leader's term began.
+/// The counter is wide enough for a million changes per millisecond.
 const ZXID_TIME_SHIFT: u32 = 20;
 /// A wall clock beyond the year 2109 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: i64 = 1 << 42;
@@ -118,7 +118,8 @@ impl Tree {
         let mut data_read = 0;
         let mut touched = 0;
         for write in writes {
-            // Stop early only if the command has a limit: release 0.3.0, whose commands have none, executes the rest.
+            // Enforce `TOUCHED_BYTES_MAX` only if the command has a size limit. Commands of release 0.3.0 have none,
+            // and that release does not stop here.
             let has_touched_enough =
                 touched > TOUCHED_BYTES_MAX && caller.rules.bytes_max.is_some();
             if data_read > DATA_READ_MAX || has_touched_enough {

@@ -1,8 +1,8 @@
 //! etcd clients that send their writes with request ids, and repeat them on other members.
 //!
-//! All attempts of a write are one call in the history, so the checkers require that it took effect once, and that its
-//! response is that of this execution. This also holds in plans with lost or restored disks: they lose no committed
-//! entry, and therefore no id.
+//! All attempts of a write are one call in the history, so the checkers require that the write took effect once, and
+//! that the client got the response of that one execution. This also holds in plans with lost or restored disks: they
+//! lose no committed entry, and therefore no id.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -32,8 +32,8 @@ impl RepeatingClient {
         RepeatingClient { connection, ids: Cell::new(0) }
     }
 
-    /// Whether `op` gets an id. Only a third of the clients use ids, which would hide a member that proposes a write
-    /// twice.
+    /// Whether `op` gets an id. Only a third of the clients use ids, because deduplication would mask a bug where a
+    /// member proposes a write twice.
     fn needs_id(&self, op: &Op) -> bool {
         let SimClient { world, client, .. } = &self.connection;
         let is_supported = !matches!(op, Op::Compact(_) | Op::KeepAlive(_));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::{Commit, Violation};
 
-/// Checks the invariant of this file.
+/// Checks that every member applies each entry once, in log order.
 #[derive(Default)]
 pub(crate) struct AppliedInOrder {
     last: BTreeMap<usize, Last>,

@@ -9,7 +9,7 @@ use super::config::{Config, DEPTH_MAX};
 use crate::number::c_number;
 use crate::script::budget::{BUDGET_EXHAUSTED, Budget};
 
-/// The number of steps for a value that is neither text nor a table.
+/// The steps charged to the script's budget for a value that is neither a string nor a table.
 const PLAIN_STEPS: u64 = 15;
 
 /// Converts JSON to a Lua value.
