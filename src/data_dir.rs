@@ -242,7 +242,7 @@ impl DataDir {
     /// open, because only CURRENT changes. The previous state stays until [`DataDir::remove_stale_states`].
     pub fn switch_to(&mut self, mut staging: StagingDir) -> Result<(), DataDirError> {
         // From here on, dropping `staging` keeps the directory, because CURRENT may name it even if a later step fails.
-        // If CURRENT does not, the next start removes the directory.
+        // If CURRENT does not name it, the next start removes it.
         staging.is_adopted = true;
         sync_dir(&staging.path)?;
         sync_dir(&self.state_dir())?;

@@ -158,7 +158,7 @@ impl Demo {
         command.arg(format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"));
         command.arg(format!("--initial-cluster={cluster}"));
         command.arg(format!("--quorate-redis-urls=redis://127.0.0.1:{redis}"));
-        // In a process group of its own, a member does not receive Ctrl-C. The demo does, and stops its members.
+        // Use a separate process group, so that only the demo receives Ctrl-C. It then stops its members.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         member.process = Some(command.spawn()?);
         member.down = 0;
@@ -194,7 +194,7 @@ impl Demo {
         }
         let [client, _, redis] = self.members[0].ports;
         let program = quoratectl();
-        // Name the ports unless they are the defaults, which another demo or member may have taken.
+        // Include the ports in the commands if they are not the defaults, which another process may have taken.
         let ctl = match client {
             2379 => program,
             _ => format!("{program} --endpoints=127.0.0.1:{client}"),

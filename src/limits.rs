@@ -66,7 +66,7 @@ pub const PEER_MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// The interval at which the leader checks membership changes in progress.
 pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 
-/// The timeout for the request with which a member without data asks another member whether it is new.
+/// The timeout for requests of a joining member to its peers, such as the one that asks whether it has run before.
 pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a new member waits until the host names in its peer URLs can be resolved, as in etcd.
@@ -136,7 +136,7 @@ pub const WATCH_QUEUE_BYTES_MAX: usize = 1024 * 1024;
 /// The number of events after which a catch-up step ends. All events of a revision stay together.
 pub const WATCH_CHUNK_EVENTS_MAX: usize = 1000;
 
-/// The size of pairs and previous pairs after which a catch-up step ends.
+/// The total size of key-value pairs, including previous ones, after which a catch-up step ends.
 pub const WATCH_CHUNK_BYTES_MAX: usize = 512 * 1024;
 
 /// The default of `--watch-progress-notify-interval`.

@@ -135,7 +135,7 @@ fn hide_sync_program() {
         return;
     };
     // Read from `/proc`, because `args_os` may lack arguments. If the program was started through the dynamic loader
-    // (`ld.so ./quorate --name=…`), `current_exe` is the loader, which needs all of them.
+    // (`ld.so ./quorate --name=…`), `current_exe` is the loader, which needs the full command line.
     let arguments = arguments.strip_suffix(&[0]).unwrap_or(&arguments);
     let mut arguments = arguments.split(|byte| *byte == 0).map(OsStr::from_bytes);
     let name = arguments.next().unwrap_or_default();

@@ -135,8 +135,8 @@ impl InitialMembership {
         });
     }
 
-    /// Starts comparing callers with the members in `log`, because the disk may be an old copy. A copy from before the
-    /// first vote has no members yet, so for a single-member cluster the membership is taken from the flags.
+    /// Starts checking calling peers against the members in `log`, to detect a disk that is an old copy. A copy from
+    /// before the first vote has no members yet, so for a single-member cluster the membership is taken from the flags.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
@@ -233,7 +233,7 @@ pub enum BootError<E: std::error::Error + 'static> {
 pub struct PreparedMember {
     identity: Identity,
     is_new: bool,
-    /// Whether its disk shows an earlier start.
+    /// Whether its files show that it has run before.
     is_restart: bool,
     /// Whether it is one of the initial members of a cluster that starts without data.
     forms: bool,

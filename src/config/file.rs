@@ -277,7 +277,7 @@ fn type_of(flag: &Flag) -> &'static str {
     }
 }
 
-/// etcd's name for the struct that has the flag.
+/// The name of the Go struct in which etcd declares the flag's setting.
 fn owner(flag: &str) -> &'static str {
     match flag {
         "listen-peer-urls"

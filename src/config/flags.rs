@@ -1,8 +1,8 @@
 //! Flag values from arguments and the environment, by the rules of Go's `flag` package and etcd.
 //!
 //! `-name` and `--name` are the same. A value follows `=` or is the next argument; for booleans only `=` is possible.
-//! The last duplicate wins. `--` and the first other word end the flags. The variables `ETCD_*` set the remaining
-//! flags. A flag that is set both ways is an error, because one of the values would be ignored silently.
+//! The last duplicate wins. Parsing stops at `--` or at the first non-flag argument. The variables `ETCD_*` set the
+//! remaining flags. A flag that is set both ways is an error, because one of the values would be ignored silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

@@ -145,7 +145,7 @@ pub struct Config {
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
     pub force_new_cluster: bool,
-    /// `--quorate-skip-entry`: commands that crash the members.
+    /// `--quorate-skip-entry`: the commands of a log entry to skip, because applying them crashes members.
     pub skip_entry: Option<SkipEntry>,
     /// `--snapshot-count`: the number of log entries between snapshots, never 0.
     pub snapshot_count: u64,
@@ -300,7 +300,7 @@ impl Config {
     /// members with data ignore these flags. `resolve` is only called if the flags refer to a host by different names.
     pub fn check_bootstrap(&self, resolve: Resolve<'_>) -> Result<(), ConfigError> {
         let cluster = &self.initial_cluster;
-        // As in etcd, a name that the flag cannot express is refused, even if the cluster has only this member.
+        // As in etcd, refuse a name that `--initial-cluster` cannot express, even in a single-member cluster.
         InitialCluster::parse(&cluster.to_string()).map_err(ConfigError::InitialCluster)?;
         let Some(in_cluster) = cluster.peer_urls(&self.name) else {
             return Err(ConfigError::NameNotInCluster(self.name.clone()));

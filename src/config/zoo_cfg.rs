@@ -96,7 +96,7 @@ pub(super) struct Protection {
 struct Settings {
     /// Each setting by its name without the prefix `zookeeper.`: the name in the file and the value.
     by_name: BTreeMap<String, (String, String)>,
-    /// The line on which each starts.
+    /// The line on which each setting starts.
     lines: BTreeMap<String, usize>,
     path: PathBuf,
 }
@@ -247,8 +247,8 @@ fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The address and port for clients in lines such as `server.1=host:2888:3888;127.0.0.1:2181`, if they are the same in
-/// all. The file does not say which line is this server's.
+/// The address and port for clients in lines such as `server.1=host:2888:3888;127.0.0.1:2181`, if all such lines agree.
+/// The file does not say which line is this server's.
 fn address_in_servers(file: &Settings) -> Option<(Option<&str>, &str)> {
     let servers = file.by_name.iter().filter(|(name, _)| name.starts_with("server."));
     let addresses = servers.filter_map(|(_, (_, server))| server.split_once(';'));

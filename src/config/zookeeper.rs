@@ -108,8 +108,8 @@ impl ZooKeeperFlags {
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
         let is_protected = values.bool("quorate-zookeeper-protected-mode");
-        // Default to `--quota-backend-bytes`, which covered znodes before release 0.4.0, so that existing ones still
-        // fit.
+        // Default to `--quota-backend-bytes`, which covered znodes before release 0.4.0, so that an existing tree still
+        // fits.
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = super::quota_bytes(super::nonzero(quota, values.int("quota-backend-bytes")));
         let bytes_max = quota.unwrap_or(u64::MAX);

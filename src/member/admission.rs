@@ -127,7 +127,7 @@ impl Member {
     /// Reserves `space`, and room for the response to a request with an id.
     fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
-            // Tell the client if the command fits without its id, as every deletion does.
+            // Blame the request id only if the command would fit without it, as every deletion does.
             if space.stored_bytes > 0 {
                 self.reserve_fixed(space)?;
             }

@@ -31,7 +31,7 @@ use crate::state::{Applied, Event, Response};
 use crate::watch::{Feed, Hub};
 use crate::{limits, tasks};
 
-/// The outcomes of an entry may take this much memory even if the member is short of it.
+/// The outcomes of an entry may take this many bytes even if the member is low on memory.
 const OUTCOME_BYTES_MIN: usize = 16 << 20;
 
 /// Builds a member in two steps. Raft is started between them, because it needs the member's observer, and the member

@@ -118,7 +118,7 @@ impl Member {
         let (caller, planned) = (client.caller().clone(), command.clone());
         let preview =
             move |member: &Member, memory: &mut Charge| member.preview(&caller, &planned, memory);
-        // Check everything here first, so that only a rollback that changes keys costs all members their time.
+        // Do a local dry run first, so that all members spend time only on a rollback that changes keys.
         let Preview { response, bytes: bytes_max, is_outdated } =
             self.until_done(memory, preview).await?;
         if is_outdated && !dry_run {

@@ -188,8 +188,8 @@ impl Compactor {
         Ok(if state.compaction_pending() { CompactStep::More } else { CompactStep::Pinned })
     }
 
-    /// Waits until no watcher needs events from `oldest` to `revision`. Watchers that take too long are canceled later,
-    /// because they would retain history forever.
+    /// Waits until no watcher needs events from `oldest` to `revision`. The wait is bounded, or slow watchers would
+    /// retain history forever; they are canceled later.
     async fn wait_for_watchers(&self, oldest: i64, revision: i64) {
         if oldest >= revision {
             return;

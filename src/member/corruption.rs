@@ -133,7 +133,7 @@ impl Member {
         replies.len() > 1 || members == 1
     }
 
-    /// Writes to each data model in use, because the checksum for a time is saved with the first log entry after it.
+    /// Writes a no-op to each data model in use: the checksum for a point in time is saved only by the next entry.
     async fn complete_model_sums(&self, client: &Client) {
         let mut used = ModelKind::ALL.to_vec();
         {

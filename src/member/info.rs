@@ -85,7 +85,7 @@ impl Member {
         .await
     }
 
-    /// The etcd release for which the cluster's feature level is held back, if any.
+    /// The etcd version that a downgrade targets, if any. The downgrade holds back the cluster's feature level.
     pub fn downgrade_target(&self) -> Option<String> {
         self.node.replica().state.summarize(
             |known| known.downgrade_target.clone(),

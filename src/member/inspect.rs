@@ -85,7 +85,7 @@ impl Member {
         }
         let mut found = search.found;
         for lease in &mut found.leases {
-            // Only the leader knows of unreplicated renewals, which extend a lease by at most a second.
+            // Prefer the leader's table: only it has the unreplicated renewals, which add at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }

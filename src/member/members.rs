@@ -28,8 +28,8 @@ impl Member {
     /// that knows this one from the old cluster. If the first request of such a member arrives after
     /// `NEW_CLUSTER_WATCH_TIME`, that member is considered outdated instead.
     ///
-    /// The flags of a cluster's first member may name only that member. If it is started without its data, it contacts
-    /// no other member and leads a new cluster under the old ids, alongside its original cluster.
+    /// The flags of a cluster's first member may name only that member. If that member starts without its data, it
+    /// contacts no other member and leads a new cluster under the old ids, alongside its original cluster.
     ///
     /// The log is marked as stale, so that a supervisor that restarts the member does not bring the new cluster back.
     pub async fn wait_lost_cluster(&self) -> u64 {

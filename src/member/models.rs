@@ -1,5 +1,5 @@
 //! What the member needs to know about each API and data model, apart from their commands. All matches are exhaustive,
-//! so that the compiler asks for a new model.
+//! so that a new model does not compile until it is handled here.
 
 use crate::limits;
 use crate::pb::quorate::command::RedisCommands;
@@ -26,7 +26,7 @@ pub(super) fn counts_for_quota(api: Api) -> bool {
     }
 }
 
-/// Whether a connection of `api` has several commands in admission, so that one that waited would be overtaken.
+/// Whether a connection of `api` submits commands concurrently, so that waiting in admission could reorder them.
 pub(super) fn admits_in_order(api: Api) -> bool {
     match api {
         Api::ZooKeeper => true,

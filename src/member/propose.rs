@@ -365,7 +365,7 @@ impl Proposer {
             let shares = queue.separate.fill(&mut entry, leadership.is_leader, now)?;
             match self.begin_attempt(&mut queue, entry, state) {
                 Some(attempt) => return Some((attempt, shares)),
-                // The entry is empty: all of its groups may no longer be written.
+                // The entry is empty: none of its groups may be written any more.
                 None => queue.separate.finished(&shares, false, now),
             }
         }

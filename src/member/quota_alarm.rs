@@ -21,8 +21,8 @@ const QUOTA_POLL: Duration = Duration::from_millis(500);
 /// An upper bound for the rate at which clients can fill the disk.
 const DISK_BYTES_PER_MICROSECOND: u64 = 100;
 
-/// The space of a compaction is reclaimed once less than `quota / MARGIN_PART` is left. Until that is done, the quota
-/// may be exceeded by the same amount.
+/// Compacted space is reclaimed once less than `quota / MARGIN_PART` of the quota is left. Until that is done, the
+/// quota may be exceeded by the same amount.
 const MARGIN_PART: u64 = 8;
 
 impl Member {

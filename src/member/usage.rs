@@ -47,7 +47,7 @@ impl Usage {
                 (Api::of(one), one.is_own, &one.user) == (Api::of(next), next.is_own, &next.user)
             });
             for run in runs {
-                // Only the groups of clients have an epoch.
+                // Epoch 0 marks a member's own groups; those of clients have another epoch.
                 let is_own = run[0].is_own || group.epoch == 0;
                 let user = if is_own { MEMBERS } else { &run[0].user };
                 let totals = totals_of(by_api.entry(Api::of(&run[0])).or_default(), user);

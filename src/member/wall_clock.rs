@@ -17,7 +17,7 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 /// Every member compares the clocks at this interval, so that it knows the time when it becomes the leader.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The interval at which it retries a failed comparison, and checks its own clock for a jump.
+/// The interval at which a member retries a failed comparison, and checks its own clock for a jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change of the wall clock by more than this, compared with monotonic time, is a jump.
@@ -84,7 +84,7 @@ fn agreed_ahead_ms(node: &Node) -> i64 {
     node.replica().time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
 }
 
-/// How far the wall clock of each other one of `members` that responds is ahead of this member's.
+/// Polls the other `members`. Returns, for each that responds, how far its wall clock is ahead of this member's.
 async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
@@ -98,7 +98,7 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
 }
 
 /// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
-/// `agreed` offset is added as a tie-breaker, or else that of the time of day in the state.
+/// `agreed` offset is added as a tie-breaker. Without one, the offset of the state's time of day is used.
 async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>, agreed: Option<i64>) -> i64 {
     ahead_ms.push(0);
     if ahead_ms.len().is_multiple_of(2) {

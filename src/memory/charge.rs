@@ -9,7 +9,7 @@ use super::ledger::{Stage, Turn};
 /// Requests and responses up to this size are never refused and never wait for memory.
 pub const SMALL_BYTES_MAX: usize = 64 * 1024;
 
-/// Waiting cannot get a response its memory: it is too large, or its consumer was evicted.
+/// Memory for a response cannot be reserved, even by waiting: the response is too large, or its consumer was evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the response does not fit into the memory of this member; request less at a time")]
 pub struct OutOfMemory;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::param::page_size;
 
-/// Writes leave an eighth of the limit free, but no more than this. It is for scripts, deletions and compactions.
+/// The cap on the reserve: the eighth of the limit that writes leave free for scripts, deletions and compactions.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 /// Writes that need no more than this may use three quarters of the reserve, so that locks can still be taken.

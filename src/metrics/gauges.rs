@@ -14,7 +14,7 @@ pub struct Distribution {
     pub family: Family,
     /// The labels in the text format.
     pub labels: String,
-    /// The values are divided by this.
+    /// Recorded values are divided by this on export: 1e9 converts nanoseconds to seconds.
     pub unit: f64,
     /// The counts.
     pub counted: HistogramSnapshot,
@@ -107,9 +107,9 @@ pub struct Gauges {
     pub watchers: u64,
     /// Watchers that have fallen behind.
     pub slow_watchers: u64,
-    /// Sent events.
+    /// Watch events sent to clients.
     pub watch_events: u64,
-    /// Queued events.
+    /// Watch events that are queued for sending.
     pub pending_events: u64,
     /// Requests for a read index to the leader.
     pub read_rounds: u64,
@@ -121,7 +121,8 @@ pub struct Gauges {
     pub distributions: Vec<Distribution>,
 }
 
-/// Appends Prometheus's text, except for the writes and the other APIs, which have files of their own.
+/// Appends the gauges in Prometheus's text format. Other modules render those of `writes`, Redis, ZooKeeper and
+/// DynamoDB.
 pub(super) fn render(gauges: &Gauges, text: &mut String) {
     render_raft(gauges, text);
     render_reads(gauges, text);

@@ -75,7 +75,7 @@ fn request_type(method: &MethodName) -> Option<&'static str> {
     }
 }
 
-/// Appends Prometheus's text. `times` returns the durations of a method from all threads.
+/// Appends the metrics in Prometheus's text format. `times` returns the durations of a method from all threads.
 pub(super) fn render<'a, I: Iterator<Item = &'a Times>>(
     text: &mut String,
     methods: &[&MethodName],

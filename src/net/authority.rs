@@ -2,8 +2,8 @@
 //!
 //! For the target `ipv4:10.0.0.1:2379,10.0.0.2:2379`, clients based on gRPC core (C++, Python, Ruby) and grpc-js send
 //! `10.0.0.1:2379,10.0.0.2:2379` as `:authority`. grpc-go accepts that; h2 resets the stream before hyper sees the
-//! request, and has no option for it. Therefore, an [`AuthorityFilter`] overwrites such values in place before h2 reads
-//! the bytes.
+//! request, and has no option to allow such values. Therefore, an [`AuthorityFilter`] overwrites such values in place
+//! before h2 reads the bytes.
 //!
 //! Only `--host-whitelist` reads `:authority`, and no whitelist contains the replacement.
 //!

@@ -280,7 +280,7 @@ fn shutdown(mut stopped: watch::Receiver<bool>) -> Shutdown {
     })
 }
 
-/// Time for the rest of HTTP/2's connection preface after its first bytes.
+/// The timeout for the rest of HTTP/2's connection preface, once its first bytes have arrived.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the client has sent enough bytes to determine the protocol. Returns false if it disconnects first, or
@@ -472,7 +472,7 @@ mod tests {
         }
     }
 
-    /// Sends `start`, then `rest` every 20 seconds. Returns after how many seconds the connection ends.
+    /// Sends `start`, then `rest` every 20 seconds. Returns the number of seconds until the connection ends.
     async fn seconds_open(start: &[u8], rest: &[u8]) -> u64 {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let begun = clock::now();

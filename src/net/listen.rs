@@ -68,7 +68,7 @@ impl Protocol {
         }
     }
 
-    /// The clients of the protocol, for the log; `None` for etcd's.
+    /// The name of the protocol's clients in log messages; `None` for etcd's.
     pub(crate) fn other_clients(self) -> Option<&'static str> {
         match self {
             Protocol::Http(Port::DynamoDb) => Some("DynamoDB's clients"),

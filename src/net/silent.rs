@@ -1,7 +1,7 @@
 //! Connections whose clients have not sent anything yet.
 //!
 //! As in etcd, they stay open for a long time: load balancers and connection pools connect in advance, and a request is
-//! lost if its connection is closed at the same time. But any client can open many, and each takes a file descriptor.
+//! lost if its connection is closed just as it is sent. But any client can open many, and each takes a file descriptor.
 //! So their number is limited: beyond it, the oldest connection is closed.
 
 use std::collections::BTreeMap;

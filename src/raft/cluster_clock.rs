@@ -120,7 +120,7 @@ impl ClusterClock {
     /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id && self.own_term.load(Ordering::Acquire) != at.term {
-            // Reset the suspension's time: all timestamps of this term follow it, even if the clock was set back.
+            // Forget the last suspension: all timestamps of this term are newer, even if the clock was set back.
             self.suspension.lock().clock_ms = 0;
             self.own_term.store(at.term, Ordering::Release);
         }
@@ -366,7 +366,7 @@ mod tests {
         first.applied(of(2, 2), timestamp, later(start, 3002));
         assert!(second.is_confirmed(2));
         assert!(first.read(later(start, 4000)) <= second.read(later(start, 4000)));
-        // A deposed leader that catches up is set back, and its clock must not be used.
+        // When a deposed leader catches up, its clock is set back and must not be used.
         second.applied(of(1, 3), timestamp + 5, later(start, 5000));
         assert!(!second.is_confirmed(2));
     }

@@ -22,7 +22,7 @@ const LEVEL_POLL: Duration = Duration::from_millis(250);
 /// The polling interval in a new cluster, where the level is raised immediately.
 const LEVEL_POLL_NEW: Duration = Duration::from_millis(5);
 
-/// The index of the first entry that a leader writes after imported data, which count as entry 1.
+/// The index of the first entry that a leader writes after imported data. The data itself counts as entry 1.
 const FIRST_INDEX: u64 = 2;
 
 impl Node {

@@ -25,7 +25,7 @@ struct Progress {
     snapshots: u64,
 }
 
-/// Follows the applied entries.
+/// Tracks which leader wrote the last applied entry.
 #[derive(Debug)]
 pub(crate) struct AppliedLeaders(watch::Sender<Progress>);
 

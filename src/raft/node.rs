@@ -112,7 +112,8 @@ pub struct AppendedEntry<'n> {
 }
 
 impl<'n> AppendedEntry<'n> {
-    /// Returns two futures. The first completes if the entry is committed, the second like [`Node::write`].
+    /// Returns two futures. The first completes only if the entry is committed; the second behaves like
+    /// [`Node::write`].
     pub fn into_stages(
         self,
     ) -> (impl Future<Output = ()>, impl Future<Output = Result<(), WriteError>> + 'n) {

@@ -157,7 +157,8 @@ impl Node {
         }
     }
 
-    /// The read index from `leader`, confirmed by the request itself. `None` if that does not suffice.
+    /// Requests the read index from `leader`. The request counts as this member's confirmation; `None` if that does not
+    /// suffice.
     async fn read_index_from(&self, leader: u64) -> Option<u64> {
         let vote = self.replica().log.saved_vote()?;
         if vote.leader_id.node_id != leader {

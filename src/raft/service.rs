@@ -181,7 +181,7 @@ impl Peer for PeerService {
         });
         let answers = running.node.raft().stream_append(requests);
         // Defer replies that report no progress, which usually acknowledge a new commit index. The leader does not wait
-        // for them. Not below level 2: earlier releases measure the round-trip time with them.
+        // for them. Below level 2, defer nothing: earlier releases measure the round-trip time with these replies.
         let mut last_matched = None;
         let peers = Arc::clone(&self.peers);
         let answers = defer(answers, move |answer| match answer {

@@ -35,7 +35,7 @@ struct EffectiveMembership {
 }
 
 impl SoleMember {
-    /// Starts without a known membership, and so without permission to read.
+    /// Starts without a known membership, so local reads are not allowed yet.
     pub fn new(member_id: u64) -> Self {
         SoleMember {
             member_id,

@@ -332,7 +332,7 @@ impl Drop for LongApply<'_> {
     }
 }
 
-/// Makes clients wait before they read, until it is dropped.
+/// Makes new client reads wait until this guard is dropped.
 struct StarvedWriter<'s>(&'s StateLock);
 
 impl StarvedWriter<'_> {

@@ -142,7 +142,7 @@ impl StateMachine {
         state.apply_blank(at).map_err(to_io_error)
     }
 
-    /// Marks the files first, because an older release must not open data written from now on.
+    /// Marks the files with the new version before `raise` is applied: older releases must not open data written later.
     async fn prepare_version(&self, raise: &RaiseLevel) -> io::Result<()> {
         let (before, cluster_version) = {
             let state = self.replica.state.read_async().await;

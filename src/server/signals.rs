@@ -87,8 +87,8 @@ impl Signals {
     }
 
     /// The handlers to use during startup. Normally there are none, so that a signal terminates the process at once,
-    /// even if a slow disk delays the start. The exception is a takeover from etcd, which removes its files if it is
-    /// interrupted.
+    /// even if a slow disk delays the start. The exception is a takeover from etcd, which has to remove the files that
+    /// it has written if it is interrupted.
     pub(super) fn during_start(takes_over: bool) -> io::Result<Option<Signals>> {
         takes_over.then(Signals::new).transpose()
     }

@@ -212,7 +212,7 @@ impl Ciphers {
         warn_of_other_purpose(&certificates, Purpose::Server, pair);
         let certified = quorate_tls::certified(certificates, key).map_err(unusable(pair))?;
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-        // Like Go's servers, accept clients that support only HTTP/1.1, although etcd does not list it.
+        // Like Go's servers, accept clients that support only HTTP/1.1, although etcd does not offer it in ALPN.
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;

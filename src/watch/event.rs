@@ -21,7 +21,7 @@ const TYPE_DELETE: u8 = 1;
 /// Memory use of an event in addition to its pairs: the struct and the reference counts.
 const EVENT_BYTES: usize = size_of::<Event>() + 2 * size_of::<usize>();
 
-/// Tag and length of the event, its type, tag and length of its pair.
+/// The maximum size of what precedes an event's pair: the event's tag, length and type, and the pair's tag and length.
 const HEAD_BYTES_MAX: usize = 1 + 10 + 2 + PAIR_HEAD_BYTES_MAX;
 
 /// Tag and length of a pair.

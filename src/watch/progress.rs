@@ -25,7 +25,7 @@ impl Registry {
             return;
         }
         match &mut stream.requested_progress {
-            // Keep the first revision, so that a client that keeps repeating its request still gets a response.
+            // Keep the first request's revision, so that a client that keeps asking still gets a response.
             Some((_, last)) => *last = revision,
             none => {
                 *none = Some((revision, revision));

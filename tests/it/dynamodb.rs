@@ -1,5 +1,5 @@
 //! DynamoDB clients on real members: no lock is held twice and no increment counts twice, whichever members fail.
-//! Streams are the same everywhere, and exports can be imported.
+//! Streams are the same on all members, and exports can be imported.
 //!
 //! `crates/dynamodb/src/tests` checks the operations, `tests/interop/dynamodb.sh` real SDKs.
 
@@ -59,7 +59,7 @@ impl Workers {
             Ok(_) => {
                 assert!(!self.is_held.swap(true, Relaxed), "two clients hold the lock");
                 self.locked.fetch_add(1, Relaxed);
-                // This call takes long enough for another client to get the lock by mistake.
+                // Read the holder. This takes long enough for another client to get the lock by mistake.
                 assert_eq!(self.holder().await, Some(owner.clone()), "the lock was lost");
                 self.is_held.store(false, Relaxed);
                 self.release(&owner).await;
@@ -474,7 +474,7 @@ async fn consumer_of_a_stream_misses_no_change_after_a_restore() {
     assert_eq!(page["Records"].as_array().unwrap().len(), 15);
 }
 
-/// Regression: backups lacked the table with the first record.
+/// Regression: backups lacked the first table.
 #[tokio::test]
 async fn backup_contains_every_table() {
     let folder = tempfile::tempdir().unwrap();

@@ -44,7 +44,7 @@ pub(crate) struct Failpoint {
     pub(crate) with: &'static str,
 }
 
-/// Failpoints that make certain events more frequent, or crash only for the argument of a test.
+/// Failpoints that make certain events more frequent, or crash only on a key that a test passes as their argument.
 pub(crate) const KNOBS: [&str; 7] = [
     "apply_put_of_key",
     "exchange_is_unknown",

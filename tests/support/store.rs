@@ -195,7 +195,7 @@ fn path(store: &Store, txn: &TxnRequest) -> Path {
     Path { succeeded, nested: nested.collect() }
 }
 
-/// Whether every existing key in the compare's range satisfies it. If there is none, a pair of zeros has to satisfy it.
+/// Whether `compare` holds for every key in its range. An empty range is tested as one pair whose fields are zero.
 pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
     let from = (Bound::Included(&compare.key[..]), Bound::Unbounded);
     let in_range = |key: &Bytes| inside(key, &compare.key, &compare.range_end);

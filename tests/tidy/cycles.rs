@@ -27,7 +27,7 @@ fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module
         modules.keys().map(|module| (module.clone(), BTreeSet::new())).collect();
     let (reexports, used) = paths_within(&modules);
     for (module, mut path) in used {
-        // A re-export may name another one. Few files chain more than two.
+        // Follow up to four chained re-exports. Few chains are longer than two.
         for _ in 0..4 {
             let is_reexport = |end: &usize| {
                 !modules.contains_key(&path[..*end]) && reexports.contains_key(&path[..*end])

@@ -170,7 +170,7 @@ pub(crate) fn check(files: &BTreeMap<String, String>) -> Vec<Finding> {
             let subject = line.split('|').nth(1).filter(|_| path == TABLE).unwrap_or_default();
             let files: Vec<&str> = subject.split('`').skip(1).step_by(2).collect();
             let selections = selections_in(line);
-            // Each of several commands in a row covers a part of it.
+            // Do not check the files of a table row with several commands: each command covers only some of them.
             let files = if selections.len() == 1 { &files[..] } else { &[] };
             let problems = selections.iter().filter_map(|it| it.problem(&tests, files));
             findings.extend(problems.map(|problem| Finding::new(path, number + 1, problem)));

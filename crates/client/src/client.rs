@@ -175,7 +175,7 @@ impl Client {
         let mut attempts = 0;
         loop {
             let session = match self.current.get_checked().await {
-                // The login may have been started by an earlier call, and have run out of that call's time.
+                // Retry: an earlier call may have started this login, which then ended at that call's deadline.
                 Err(error) if self.current.connector.is_login_temporary(&error) => continue,
                 session => session?,
             };
@@ -190,7 +190,7 @@ impl Client {
                 }
                 Some(Err(status)) => status,
                 None => {
-                    // A large response on a slow network also delays probes.
+                    // Wait longer next time: a large response on a slow network delays probes, too.
                     patience = (patience * 2).min(self.settings().timeout);
                     continue;
                 }
@@ -216,8 +216,8 @@ impl Client {
         request
     }
 
-    /// Waits for a response while the member is probed; `None` if the request should go to the member that has
-    /// replaced this one.
+    /// Waits for a response, and probes the member meanwhile. Returns `None` if the client has failed over and the
+    /// request should be sent again.
     async fn supervised<R>(
         &self,
         response: impl Future<Output = R>,
@@ -234,7 +234,7 @@ impl Client {
         }
         match repeat {
             Repeat::Safe => None,
-            // Only this member can still report the outcome.
+            // Keep waiting: only this member can still report the outcome.
             Repeat::Never => Some(response.await),
         }
     }

@@ -15,7 +15,7 @@ use crate::range::prefix_range;
 use crate::transport::session::Session;
 use crate::txn::{Compare, Op, OpResult};
 
-/// How often a prefix is read from its start if compactions overtake the read. It then fails.
+/// Maximum number of attempts to read a prefix. The read starts over if its revision is compacted meanwhile.
 const PASSES_MAX: usize = 5;
 
 /// After a conflict, [`Client::update`] pauses for a random time. Its limit doubles from 1 ms up to this.

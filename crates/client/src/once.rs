@@ -1,7 +1,8 @@
 //! Writes with a request id, which are retried like reads and still take effect once.
 //!
-//! etcd and earlier releases ignore the id, and would apply every attempt. So each session asks its member first. If
-//! the cluster lacks the feature, or has no room for the id, the write is sent without one, and at most once.
+//! etcd and earlier releases ignore the id, and would apply every attempt. So each session first asks its member
+//! whether request ids are supported. If the cluster lacks the feature, or has no room for the id, the write is sent
+//! without one, and at most once.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -26,14 +27,14 @@ struct Attempts {
 
 #[derive(Clone, Copy)]
 struct Sent {
-    /// By [`uptime`].
+    /// A value of [`uptime`].
     at: Duration,
     is_logged_in: bool,
 }
 
 impl Attempts {
     fn new() -> Attempts {
-        // The operating system seeds these hashers. An application may have seeded `fastrand` with a constant.
+        // Use hashers, which the operating system seeds: an application may have seeded `fastrand` with a constant.
         let [high, low] = [(); 2].map(|()| RandomState::new().hash_one(uptime()));
         let id = format!("{high:016x}{low:016x}").try_into().expect("hexadecimal digits are ASCII");
         Attempts { id, in_doubt: Mutex::default() }
@@ -52,8 +53,8 @@ impl Attempts {
         let lifetime = session.request_id_lifetime().await?;
         let sent = Sent { at: uptime(), is_logged_in: session.is_logged_in() };
         let first = self.in_doubt.lock().first().copied().unwrap_or(sent);
-        // Leave half of the lifetime for this attempt to reach the log. An id belongs to its user, who changes when
-        // authentication is enabled or disabled.
+        // Leave half of the lifetime for this attempt to reach the log. Ids are scoped to a user, so do not retry after
+        // authentication was enabled or disabled.
         if sent.at - first.at >= lifetime / 2 || sent.is_logged_in != first.is_logged_in {
             return Ok(Response::new(None));
         }

@@ -56,7 +56,7 @@ pub struct Compare(etcdserverpb::Compare);
 #[derive(Clone, Debug)]
 pub struct ValueOf(Bytes);
 
-/// A number of a key, as the left side of a [`Compare`]. It is 0 if the key does not exist.
+/// A key's version, revision or lease, as the left side of a [`Compare`]. It is 0 if the key does not exist.
 #[derive(Clone, Debug)]
 pub struct NumberOf(Bytes, fn(i64) -> TargetUnion);
 

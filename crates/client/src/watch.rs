@@ -104,7 +104,7 @@ impl WatchBuilder {
     async fn start(self) -> Result<Watch, Error> {
         let Self { client, mut request } = self;
         if request.start_revision == 0 {
-            // A member that lags would start the watch before writes that were already acknowledged.
+            // Get the start revision with a linearizable read, or a lagging member would replay acknowledged writes.
             let key = request.key.clone();
             let read = RangeRequest { key, count_only: true, ..RangeRequest::default() };
             let header = client.range(&read).await?.header.unwrap_or_default();

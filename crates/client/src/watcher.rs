@@ -28,7 +28,7 @@ use crate::transport::session::{Session, require_leader};
 use crate::transport::settings::Notice;
 use crate::transport::status;
 
-/// Queue length for requests: one to create the watcher, and others for its progress. Further ones are dropped.
+/// Capacity of a stream's queue of create and progress requests. Requests that do not fit are dropped.
 const REQUESTS_MAX: usize = 16;
 
 /// A watcher ends if this many new tokens in a row are refused.

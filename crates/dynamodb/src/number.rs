@@ -247,7 +247,7 @@ impl Pairs<'_> {
 pub(crate) fn size(encoded: &[u8]) -> usize {
     let Some(number) = Pairs::of(encoded) else { return 1 };
     let len = number.pairs.len();
-    // If all digits are on one side of the point, they are not aligned with it, which may save a pair.
+    // If all digits are on one side of the point, DynamoDB pairs them regardless of the point, which may save a byte.
     let is_one_sided = number.power <= 0 || number.power >= len as i32;
     let is_padded = number.digit(0) < 10 && number.digit(len - 1).is_multiple_of(10);
     1 + len - usize::from(is_one_sided && is_padded) + usize::from(number.is_negative)

@@ -137,7 +137,7 @@ impl<S: Source> Reader<S> {
 
     /// The name of each bucket, and the value that contains its root page.
     fn list(&self, visited: &mut VisitedPages) -> Result<Vec<Pair>, BoltError> {
-        // The meta pages.
+        // Mark the two meta pages as visited.
         visited.mark(0)?;
         visited.mark(1)?;
         let mut buckets = Vec::new();

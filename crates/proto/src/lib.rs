@@ -1,7 +1,7 @@
 //! The messages of etcd's API and Quorate's own, generated from the `.proto` files in `proto/`.
 //!
 //! The types are in `generated/`, so that a build needs no protobuf compiler. After a change of a `.proto` file,
-//! `QUORATE_BLESS=1 cargo test -p quorate-proto` generates them again; without that the test fails. Every `bytes` field
+//! `QUORATE_BLESS=1 cargo test -p quorate-proto` generates them again; until then, that test fails. Every `bytes` field
 //! is a shared [`bytes::Bytes`].
 #![allow(
     missing_docs,
@@ -15,7 +15,7 @@
 pub mod describe;
 pub mod descriptors;
 
-/// The stored pair and its event.
+/// Stored key-value pairs and watch events.
 pub mod mvccpb {
     include!("generated/mvccpb.rs");
 }

@@ -1,4 +1,4 @@
-//! The generated types and descriptors are those of the `.proto` files.
+//! Checks that the generated types and descriptors match the `.proto` files.
 //!
 //! `QUORATE_BLESS=1` generates them again.
 
@@ -38,7 +38,7 @@ const REFLECTED: [&str; 7] = [
     REFLECTION_ALPHA,
 ];
 
-/// The packages that have tables.
+/// The packages for which `quorate_proto::describe` has tables.
 const DESCRIBED: [&str; 6] =
     ["mvccpb", "authpb", "etcdserverpb", "v3lockpb", "v3electionpb", "quorate.operate"];
 

@@ -48,7 +48,7 @@ const SCRIPTING: &[Spec] = table! {
     "script", -2, Write(script::script), [NOSCRIPT], (0 0 0), "Manages loaded scripts.";
 };
 
-/// Scripts are commands that call other commands, so the table passes its own lookup to them.
+/// Runs EVAL. Passes [`find`] to the script, so that it can look up the commands that it calls.
 fn eval(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     script::eval(work, args, find)
 }

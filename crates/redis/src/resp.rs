@@ -188,8 +188,8 @@ impl Reader {
         self.arguments = Vec::new();
     }
 
-    /// Discards the received part of an argument. `left` bytes of the argument and its line end are still to be
-    /// discarded. Returns false if more data has to arrive.
+    /// Discards the received part of an argument. `left` is the number of its bytes that remain to be discarded,
+    /// without the line end. Returns false if more data has to arrive.
     fn pass_over(&mut self, left: usize, buffer: &mut BytesMut) -> bool {
         // The line end is only discarded once both of its bytes are here: `length` counts the argument's bytes only.
         let there = left.min(buffer.len());

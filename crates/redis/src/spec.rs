@@ -198,7 +198,7 @@ macro_rules! table {
 
 pub(crate) use table;
 
-/// A table by command name. Clients cannot add names, so it needs no protection against collisions.
+/// A hash map by command name. Clients cannot add names, so it needs no protection against hash flooding.
 pub(crate) type ByName<T> = HashMap<&'static [u8], T, BuildHasherDefault<NameHasher>>;
 
 /// FNV-1a, which hashes a short name several times as fast as the default does.

@@ -166,7 +166,7 @@ impl View<'_> {
             }
             Growth::Payload => rdb::stored_bytes_max(&args[3], self.space) as u64,
             Growth::Delivered => {
-                // The consumer is created in each stream.
+                // Count the consumer's name once per stream, because the consumer may be created in each.
                 let name = args.iter().map(Bytes::len).max().unwrap_or(0) as u64;
                 let streams = spec.keys_of(args).len() as u64;
                 commands::read(&view, args) as u64 * ELEMENT_BYTES

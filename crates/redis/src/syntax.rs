@@ -203,7 +203,7 @@ mod tests {
     use super::*;
     use crate::command;
 
-    /// The smallest number of words.
+    /// The smallest number of words that `arguments` accept.
     fn shortest(arguments: &[Argument]) -> usize {
         let words = |it: &Argument| match it.kind {
             _ if it.is_optional => 0,

@@ -87,7 +87,7 @@ impl DiskAccount {
         Some(DiskReservation { _state: state, _log: Some(self.log.admit(logged, is_small)?) })
     }
 
-    /// The size of the pairs that fit above the reserve: the inverse of [`stored_bytes`]. Makes no system call.
+    /// How many bytes of pairs fit without using the reserve: the inverse of [`stored_bytes`]. Makes no system call.
     pub fn room_bytes(&self) -> u64 {
         self.state.available_bytes().saturating_sub(self.state.reserve_bytes()) / 3 * 2
     }

@@ -21,7 +21,7 @@ use crate::{KeyRange, State};
 /// The API through which a client has sent a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Api {
-    /// etcd's API, and the commands of members that belong to no other one.
+    /// etcd's API. Also covers the members' own commands that belong to no other API.
     Etcd,
     /// Redis's API.
     Redis,

@@ -67,7 +67,7 @@ pub enum RequestError {
     /// There is no room to keep the id. The request can be sent without one.
     #[error("too many request ids; retry later, or without one")]
     TooManyRequestIds,
-    /// The store's revision at a time is compacted, or has no time.
+    /// The revision at the requested time is compacted, or has no timestamp.
     #[error(
         "the revision at that time is unknown: it was compacted, or written before times were recorded"
     )]
@@ -75,7 +75,7 @@ pub enum RequestError {
     /// A rollback to a revision below 1, or above the one that the client has seen.
     #[error("the revision to restore must be between 1 and the revision that was seen")]
     RollbackRevision,
-    /// A key has changed since the client saw the difference.
+    /// A key has changed since the client previewed the rollback.
     #[error("a key of the range has changed in the meantime; nothing was rolled back")]
     RollbackOutdated,
     /// A rollback beyond [`ROLLBACK_BYTES_MAX`](crate::ROLLBACK_BYTES_MAX).

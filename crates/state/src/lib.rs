@@ -3,7 +3,7 @@
 //! [`State::apply`] executes the commands of one log entry in order. A command either takes full effect or is refused,
 //! and every member computes the same result. The changes of an entry are committed to the storage in one batch
 //! together with the entry's position, so that after a crash the log continues exactly where the data ends. Only very
-//! large deletions take several batches, which a start undoes unless the last one is stored.
+//! large deletions take several batches, which are undone at startup unless the last one is stored.
 //!
 //! ```text
 //!            commands ──▶ apply ──▶ responses, events        the only writer
@@ -219,8 +219,8 @@ impl<B: Backend> State<B> {
         self.apply_observed(at, time_unix_ms, commands, &|_| {})
     }
 
-    /// Like [`State::apply_awaited`]. Calls `before` with the position of each command before it is executed, and with
-    /// the number of commands before the commit, so that a crash can be attributed.
+    /// Like [`State::apply_awaited`]. Calls `before` with each command's index before executing it, and with the
+    /// command count before committing, so that a crash can be traced to a command or to the commit.
     pub fn apply_observed<'c>(
         &mut self,
         at: Position,

@@ -234,7 +234,7 @@ pub(super) fn get<B: Backend>(
             });
         if is_sound { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    // Return `None` if chunks are missing: a compaction may have removed the first or all since the head was read.
+    // Return `None` if chunks are missing: a compaction may have removed some or all since the head was read.
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 

@@ -56,7 +56,7 @@ impl State<Memory> {
         Position { index: self.applied().map_or(1, |at| at.index + 1), term: 1, leader: 1 }
     }
 
-    /// Applies an entry in which both clocks show `unix_ms`.
+    /// Applies an entry with `unix_ms` as both the cluster's clock and the time of day.
     pub(crate) fn run_at(&mut self, unix_ms: u64, commands: &[Command]) -> Vec<Applied> {
         self.set_time_of_day(unix_ms);
         self.apply(self.next_position(), unix_ms, commands).unwrap()

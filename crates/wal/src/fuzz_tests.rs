@@ -136,7 +136,7 @@ fn fuzz_log_words() {
     let samples = [0, SALT].map(|salt| sample(salt).encode_to_vec());
     for salt in [0, SALT] {
         let (name, bytes) = file(&sample(salt)).unwrap();
-        // The purge and the vote of the checkpoint, and the records.
+        // The replay counts the checkpoint's purge and vote as well as the records.
         assert_eq!(open(&name, bytes).unwrap().1, 12);
     }
     fuzz("log_words", "--lib fuzz_log_words", &samples, |input, _| {

@@ -19,7 +19,7 @@ pub(super) fn name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 
-/// The newest segment according to the files `names`; 0 if there is no marker.
+/// The newest segment according to the marker among the file `names`; 0 if there is no marker.
 pub(super) fn read(names: &[String]) -> u64 {
     let digits = names.iter().filter_map(|name| name.strip_suffix(SUFFIX));
     digits.filter_map(|digits| u64::from_str_radix(digits, 16).ok()).max().unwrap_or(0)

@@ -197,7 +197,7 @@ impl SegmentPool {
 
     /// Creates the file for the first segment, before the thread exists.
     pub(super) fn make_first(&self) -> Result<(), WalError> {
-        // Require at most a quarter of a segment in reserve, so that a member with small segments can start on a disk
+        // Cap the required reserve at a quarter of a segment, so that a member with small segments can start on a disk
         // that is smaller than the reserve.
         let volume = &self.account.log;
         let bytes_min = self.segment_bytes + volume.reserve_bytes().min(self.segment_bytes / 4);
@@ -311,7 +311,7 @@ impl SegmentPool {
         matches!(self.workers, Workers::Threads)
     }
 
-    /// Measures the disks, and fails if a part of a reserve is in use. Other programs can use it up at any time.
+    /// Measures the free space, and fails if it is below the reserve. Other programs can fill the disk at any time.
     fn check_reserve(&self) -> io::Result<()> {
         if !self.has_thread() {
             return Ok(());

@@ -1,9 +1,9 @@
 //! Checksums of arbitrary ranges of a segment, in nearly constant time.
 //!
 //! Beyond the end of the log, recovery looks at every offset where a record could begin. A client can fill a segment
-//! with values that look like headers of long records. Reading each of these to its end would delay the start by hours.
-//! But a CRC is linear: the checksum of a range follows from those of the two prefixes that end at its bounds, and one
-//! prefix checksum is kept every 4 KiB.
+//! with values that look like headers of long records. Reading each such record to its end would delay startup by
+//! hours. But a CRC is linear: the checksum of a range follows from those of the two prefixes that end at its bounds,
+//! and one prefix checksum is kept every 4 KiB.
 
 use super::error::WalError;
 use super::record::RecordHeader;

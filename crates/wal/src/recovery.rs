@@ -342,10 +342,10 @@ struct TailScan<'a> {
 }
 
 impl TailScan<'_> {
-    /// The header of a valid record of this segment at offset `at`, if its number can follow the end of the log.
+    /// The header of a valid record of this segment at offset `at`, if its LSN can follow the end of the log.
     fn header_at(&mut self, at: u64) -> Result<Option<RecordHeader>, WalError> {
         let Some(head) = self.scanner.head(at)? else { return Ok(None) };
-        // The minimum size of a record bounds the numbers that can follow.
+        // Records have a minimum size, which bounds the LSN that a record at this offset can have.
         let furthest = self.next_lsn + at / super::record::RECORD_HEADER_BYTES as u64;
         if head.lsn < self.next_lsn || head.lsn > furthest {
             return Ok(None);

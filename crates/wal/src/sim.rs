@@ -97,7 +97,7 @@ struct State {
 }
 
 impl State {
-    /// Counts an operation. Returns `Err` if the power is off, and `Ok(true)` if it fails during this operation.
+    /// Counts an operation. Returns `Err` if the power is off, and `Ok(true)` if it goes off during this one.
     fn operation(&mut self) -> io::Result<bool> {
         if self.crashed {
             return Err(io::Error::other("simulated power loss"));

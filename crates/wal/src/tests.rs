@@ -424,7 +424,7 @@ impl WalObserver for Flushes {
     }
 }
 
-/// Regression: the write time covered only writes made during the flush, and there are none.
+/// Regression: the write time counted only writes during the flush, although all writes precede it.
 #[test]
 fn write_time_includes_all_writes() {
     let flushes = Arc::new(Flushes::default());
@@ -667,7 +667,7 @@ fn recovery_rewrites_cached_records() {
     assert_eq!(open(&disk).unwrap().1.next, 4);
 }
 
-/// Raft waits until its votes are written, and a member can stop only once Raft has stopped.
+/// `begin_close` fails writes that wait for space. Otherwise Raft would wait for its vote, and the member never stop.
 #[test]
 fn stop_on_full_disk() {
     let disk = SimDisk::new();

@@ -23,10 +23,10 @@ use super::segment::{
 use super::segment_index::{IndexPoint, SegmentIndex};
 use super::{Batch, FlushStats, Op, Options, Shared, Workers, newest_marker};
 
-/// Number of encoded bytes after which the writer writes. Larger batches take several writes.
+/// The buffer is written out once it reaches this size. Larger batches take several writes.
 const LOG_WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A larger buffer is freed after the batch that needed it.
+/// A buffer larger than this is freed after the batch that needed it.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
 
 /// The writer thread's state.

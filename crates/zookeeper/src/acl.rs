@@ -14,8 +14,8 @@ use crate::jute::Jute;
 
 /// The maximum number of entries in an ACL, because every access to the node searches them. A longer ACL is invalid.
 const ACL_LEN_MAX: usize = 1000;
-/// The identities of a client with more than this many are sorted and searched, instead of being compared with every
-/// entry of an ACL.
+/// If a client has more identities than this, they are sorted and searched instead of being compared with every entry
+/// of an ACL.
 const IDS_COMPARED_MAX: usize = 8;
 
 /// The permissions in an ACL's entry.
@@ -202,7 +202,7 @@ fn compare_all<'a>(
     list.iter().any(has) || ids.any(|id| id.scheme == "super")
 }
 
-/// The size of entries of ACLs.
+/// The number and encoded size of some ACL entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) entries: u64,
@@ -246,8 +246,8 @@ pub(crate) fn copied_size(list: &[Acl], ids: &[Id]) -> Size {
     Size { entries: count * own.entries, bytes: count * own.bytes }
 }
 
-/// Converts the list in a request to that of a node: removes duplicates, and replaces `auth` with the client's own
-/// identities.
+/// Converts the ACL in a request to the form that a node stores: removes duplicates, and replaces `auth` with the
+/// client's own identities.
 pub(crate) fn resolve<'a>(list: &'a [Acl], ids: &[Id]) -> Result<Cow<'a, [Acl]>, Code> {
     if let [only] = list
         && only.id.is_valid()

@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i32)]
 pub enum Code {
-    /// The operation follows the one that failed in a `multi`.
+    /// The operation was skipped because an earlier one in its `multi` failed.
     RuntimeInconsistency = -2,
     /// The connection to the leader was lost.
     ConnectionLoss = -4,

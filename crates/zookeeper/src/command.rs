@@ -1,7 +1,7 @@
 //! Commands and their encoding in the log.
 //!
-//! A command is encoded as a byte for its kind and its fields in jute. Both are permanent: members replay what earlier
-//! releases have written.
+//! A command is one byte for its kind, followed by its fields in jute. This format is permanent: members replay what
+//! earlier releases have written.
 
 use crate::acl::Id;
 use crate::frame::Password;

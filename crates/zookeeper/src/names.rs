@@ -51,7 +51,7 @@ fn first_name(page: &[u8]) -> &[u8] {
 /// The names of a node's children.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// In the order of their names; none is empty.
+    /// The pages, sorted by the names in them. No page is empty.
     pages: Vec<Arc<[u8]>>,
     len: u32,
 }

@@ -4,7 +4,7 @@ use crate::Code;
 use crate::acl::{self, Acl, Id};
 use crate::jute::Jute;
 
-/// Numbers of operations.
+/// Opcodes.
 pub mod op {
     #![expect(missing_docs, reason = "they are the operations of the variants below")]
     pub const CREATE: i32 = 1;
@@ -102,7 +102,7 @@ pub enum Write<'a> {
 }
 
 impl<'a> Write<'a> {
-    /// The number of the operation.
+    /// The opcode.
     pub fn op(&self) -> i32 {
         match self {
             Write::Create(create) => create.op,
@@ -233,7 +233,7 @@ impl<'a> Write<'a> {
     }
 }
 
-/// In the log: the number of the operation and its record.
+/// The encoding in the log: the opcode, then the record of the operation.
 impl<'a> Jute<'a> for Write<'a> {
     fn read(from: &mut &'a [u8]) -> Option<Self> {
         let op = i32::read(from)?;
@@ -525,8 +525,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Appends the request as a frame with its length, as a client sends it. Returns the number of the operation, by
-    /// which the response is decoded.
+    /// Appends the request as a frame with its length, as a client sends it. Returns the opcode, which is needed to
+    /// decode the response.
     pub fn encode(&self, xid: i32, out: &mut Vec<u8>) -> i32 {
         let op = self.op();
         crate::frame::put(out, |out| {

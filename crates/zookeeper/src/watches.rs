@@ -104,7 +104,7 @@ struct Watched {
 
 /// Watches by path. Connections have numbers that the caller chooses.
 ///
-/// The time that a connection's watch takes to set, find or remove does not grow with the other watchers of its path.
+/// Setting, finding or removing a connection's watch does not scan the other watchers of its path.
 #[derive(Debug, Default)]
 pub struct Watches {
     /// A number for each watched path.

@@ -45,7 +45,7 @@ impl Latency {
     }
 }
 
-/// A number in steps of 1/10,000, printed as Java prints a double.
+/// A fixed-point number with four decimal places, printed as Java prints a double.
 struct Average(u64);
 
 impl Display for Average {

@@ -49,7 +49,7 @@ impl Api {
         applied.outcome.map(drop).map_err(Status::from)
     }
 
-    /// The downgrade in the response of Status.
+    /// The downgrade state that Status reports.
     pub(super) fn downgrade_info(&self) -> DowngradeInfo {
         let target_version = self.member.downgrade_target().unwrap_or_default();
         DowngradeInfo { enabled: !target_version.is_empty(), target_version }

@@ -52,7 +52,7 @@ pub(crate) fn response(
     finish(frame, omitted, bytes_max)
 }
 
-/// Encodes the response to the `first` request with an id, for a repetition.
+/// Encodes the response to a retried request from `first`, the stored result of the original request.
 fn repeated(header: &ResponseHeader, first: &Repeated, bytes_max: usize) -> Result<Bytes, Status> {
     let revision = first.revision;
     let Some(kept) = &first.response else {

@@ -1,4 +1,4 @@
-//! The History service, and `Operate/Features`, which tells whether it is complete.
+//! The History service, and `Operate/Features`, which tells whether the cluster's feature level fully supports it.
 
 use bytes::Bytes;
 

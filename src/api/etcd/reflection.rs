@@ -107,7 +107,7 @@ fn descriptors(file: &'static File) -> MessageResponse {
     })
 }
 
-/// The text does not quote the name, because the response contains the request anyway.
+/// A NotFound error. It does not quote the requested name, because the response contains the request anyway.
 fn not_found(what: &str) -> MessageResponse {
     MessageResponse::ErrorResponse(ErrorResponse {
         error_code: Code::NotFound as i32,

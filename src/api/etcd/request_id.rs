@@ -11,7 +11,7 @@ use crate::memory::Charge;
 const ID_BYTES_MAX: usize = 128;
 
 impl Api {
-    /// Handles a unary call with a request id. Other methods than the five writes ignore it, so that a client can add
+    /// Handles a unary call with a request id. All methods but the five writes ignore the id, so that a client can add
     /// one to every call.
     pub(super) async fn handle_once(
         &self,

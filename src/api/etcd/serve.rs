@@ -108,7 +108,7 @@ impl Api {
         }
     }
 
-    /// Opens a bidirectional stream. The first two results are for the handler; the queue is for the connection.
+    /// Opens a bidirectional stream. The handler gets the requests and the sender; the connection gets the queue.
     pub(super) fn open<B: RequestBody>(
         &self,
         call: &Call,

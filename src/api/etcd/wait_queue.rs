@@ -230,8 +230,8 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Enable the deletion only now that the entry is known to wait. An entry from an earlier call may
-                    // hold the lock, and must then outlive this call.
+                    // Enable the deletion only now that the entry is known not to be first. An entry from an earlier
+                    // call may hold the lock, and must then outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;

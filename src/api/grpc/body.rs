@@ -115,7 +115,7 @@ impl Call {
         }
     }
 
-    /// Opens both directions of a bidirectional stream. The first two results are for the handler; the queue is for
+    /// Opens both directions of a bidirectional stream. The handler gets the requests and the sender; the queue is for
     /// [`Call::stream_response`].
     pub(crate) fn open<B: RequestBody>(
         &self,

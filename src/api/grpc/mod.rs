@@ -47,7 +47,7 @@ pub use status::{Code, Status};
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// Longer messages, which quote a request, are truncated. Clients reset a stream whose headers exceed 8 KiB.
+/// Longer status messages, which may quote a request, are truncated. Clients reset a stream whose headers exceed 8 KiB.
 const MESSAGE_BYTES_MAX: usize = 2048;
 
 fn ok_trailers() -> HeaderMap {

@@ -141,7 +141,7 @@ impl ResponseSender {
         self.buffer.lock().put_message(frame, memory);
     }
 
-    /// Sends one message that consists of `head` and `parts`, without a prefix. The first element of each part is
+    /// Sends one message that consists of `head` and `parts`, and adds its prefix. The first element of each part is
     /// copied. The second is shared if it is large, and its memory is charged in equal parts to `sharers` streams.
     /// Fails if the message is too large; the stream should end with this error.
     pub(crate) fn send_parts<'a>(

@@ -71,7 +71,7 @@ pub(super) fn mask_unknown_fields(
     if deepest > MESSAGES_MAX { Err(DecodeFailure::TooDeep) } else { Ok(bytes.into()) }
 }
 
-/// Whether `wire_type` is valid for a field. Repeated numbers can be packed.
+/// Whether `wire_type` is valid for a field. Repeated numeric fields can be packed.
 fn is_of(field: &Field, wire_type: WireType) -> bool {
     match field.kind {
         Kind::Message(_) | Kind::String | Kind::Bytes => wire_type == WireType::LengthDelimited,

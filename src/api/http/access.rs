@@ -57,8 +57,8 @@ impl AccessControl {
                 return Err(Box::new(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(host))));
             }
         }
-        // As in etcd, refuse a gateway request with a certificate user, whom only gRPC accepts: the gateway would
-        // ignore that user, and an error is clearer than running the request without permissions.
+        // As in etcd, refuse a gateway request whose client certificate names a user. Only gRPC authenticates by
+        // certificate, and an error is clearer than running the request without permissions.
         let has_certificate = request.extensions().get::<CommonName>().is_some();
         if needs_auth && has_certificate && request.uri().path().starts_with("/v3/") {
             return Err(Box::new(error(StatusCode::BAD_REQUEST, NAME_IGNORED)));

@@ -95,7 +95,7 @@ impl PipelineReplies {
         self.bytes > Replies::BYTES_MAX
     }
 
-    /// Replies to `count` commands that are not executed.
+    /// Adds an error reply for each of `count` commands that are not executed.
     fn refuse(&mut self, count: usize) {
         self.all.extend(vec![Reply::Error(Replies::REFUSAL); count]);
     }

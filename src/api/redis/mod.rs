@@ -266,7 +266,7 @@ impl Session {
             self.show_to_monitors(self.database, call);
         }
         if call.spec.name.ends_with("unsubscribe") {
-            // Sends the messages that were published before the client unsubscribes.
+            // Send the messages that have already arrived, before the subscription ends.
             self.is_closing |= !matches!(self.push_arrived(connection).await, Ok(true));
         }
         let mut replies = self.dispatch(call, connection).await;

@@ -80,7 +80,7 @@ pub(super) struct ClientInfo {
     pub(super) user: String,
     pub(super) database: usize,
     pub(super) version: Version,
-    /// The name with the subcommand.
+    /// The name of the last command, with its subcommand.
     pub(super) last_command: &'static str,
     /// Number of commands queued since MULTI; `None` outside of a transaction.
     pub(super) queued: Option<usize>,
@@ -166,7 +166,7 @@ impl ClientEntry {
     }
 }
 
-/// The time since the first call.
+/// The time since this function was first called.
 fn stopwatch() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(clock::now);
     clock::now().saturating_duration_since(*START)

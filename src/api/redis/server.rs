@@ -30,7 +30,7 @@ fn is(argument: &Bytes, word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// The number of members and the timeout in milliseconds of WAIT.
+/// Parses the arguments of WAIT: the number of members, and the timeout in milliseconds.
 fn parse_wait(arguments: &[Bytes]) -> Result<(i64, u64), Error> {
     let wanted = integer(&arguments[1])?;
     let timeout_ms = integer(&arguments[2])

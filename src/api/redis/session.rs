@@ -94,7 +94,7 @@ impl Transaction {
 /// A key at the time of WATCH.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SeenKey {
-    /// 0: the key did not exist.
+    /// The key's version; 0 if it did not exist.
     pub(super) version: u64,
     /// A lower bound for the version of any later change.
     pub(super) next_version: u64,

@@ -49,7 +49,7 @@ impl CommandStats {
             let count = count.load(Relaxed);
             total += count;
             if count > 0 {
-                // As in Redis, whose histograms have a precision of 1 in 128.
+                // Report the same bucket bound as Redis, whose histograms have a precision of 1 in 128.
                 let ns_max = (1024 << bucket) + (8 << bucket) - 1;
                 buckets.extend([Reply::Integer(ns_max / 1000), signed(total)]);
             }

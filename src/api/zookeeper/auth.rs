@@ -17,8 +17,8 @@ const COPIED_BYTES_MAX: u64 = 1 << 20;
 /// Enough for a `multi` of any size that creates znodes for a client with several identities.
 const COPIED_PER_REQUEST_BYTE: u64 = 16;
 
-/// Whether protected mode admits a client because of this identity. Any password gives an identity of the scheme
-/// `digest`, so that scheme proves nothing.
+/// Whether protected mode admits a client because of this identity. The scheme `digest` proves nothing, because it
+/// accepts any password.
 fn is_trusted(id: &Id) -> bool {
     match id.scheme.as_str() {
         "ip" => id.id.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
@@ -74,7 +74,7 @@ impl Session {
         request_bytes: usize,
     ) -> Result<usize, Code> {
         // One request can use up all sequence numbers of a znode, so if `super` has a password, only `super` may raise
-        // them.
+        // counters.
         if matches!(write, Write::RaiseCounters { .. })
             && self.api.config.settings.super_digest.is_some()
             && !self.caller.ids.iter().any(|id| id.scheme == "super")

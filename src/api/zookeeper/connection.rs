@@ -238,7 +238,7 @@ impl Connection {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.input.len() >= 4 + self.frame_bytes_max {
-            // Stop reading. This happens only while a request executes: otherwise frames are taken between calls.
+            // Stop reading. The buffer fills up only while a request executes: otherwise the caller drains it.
             return Poll::Pending;
         }
         let received = self.socket.poll_receive(context, &mut self.input);

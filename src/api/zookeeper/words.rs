@@ -1,6 +1,6 @@
 //! The four-letter words, with which monitoring tools request the state of a member. Words that change something are
-//! refused. Words need no login. So while authentication is enabled or clients need a login, those that list paths are
-//! refused unless the client is on this machine or has a certificate.
+//! refused. Words carry no credentials, so while authentication is enabled or clients need a login, words that list
+//! paths are refused unless the client is on this machine or has a certificate.
 
 use std::net::SocketAddr;
 

@@ -17,8 +17,8 @@ use crate::data_dir;
 pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError> {
     let has_data = |name: &&str| config.data_dir.join(name).exists();
     if ["member/IDENTITY", "member/snap", "restore"].iter().any(has_data) {
-        // As in etcd: discovery is skipped. The member's identity comes from its data, not from flags, which may be
-        // gone or have changed.
+        // As in etcd: discovery is skipped. The member's identity comes from its data, because the flags may have been
+        // removed or changed.
         return match saved_cluster(config) {
             // Use the saved cluster: the member may have been stopped before its cluster started.
             Some((token, cluster)) => {

@@ -1,7 +1,7 @@
 //! `--discovery-srv`: finds the initial members in the SRV records of a domain.
 //!
-//! Each member finds all members, and recognises itself by its address. Ids are computed from the URLs in the records,
-//! so that all members compute the same ones.
+//! Each member looks up the whole list, and recognises itself by its address. Ids are computed from the URLs in the
+//! records, so that all members compute the same ones.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};

@@ -26,7 +26,7 @@ const IGNORED_BUCKETS: &[&[u8]] = &[b"alarm", b"cluster", b"members", b"members_
 /// The bucket of the other data models (Redis, ZooKeeper, DynamoDB), which etcd does not have.
 pub(crate) const MODELS_BUCKET: &[u8] = b"quorate";
 
-/// Commands from the log that are applied together.
+/// The number of commands from the log that are applied together.
 const COMMAND_BATCH: usize = 100;
 
 /// The result of an import.
@@ -271,7 +271,7 @@ mod tests {
         };
         assert_eq!(revision_after(2, 4), 2);
         assert_eq!(revision_after(0, 0), 2);
-        // etcd 3.4 has refused the write.
+        // No term means etcd 3.4: the alarm is assumed to have been active, so the write is refused.
         assert_eq!(revision_after(0, 4), 1);
     }
 }

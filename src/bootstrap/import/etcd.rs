@@ -27,7 +27,7 @@ const ETCD_POLL: Duration = Duration::from_millis(200);
 /// The number of such checks between log messages.
 const ETCD_POLLS_PER_LOG_LINE: u32 = 50;
 
-/// The timeout for the response of that etcd.
+/// The timeout for each of these checks.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Looks for the files of an etcd, and waits until all etcd members of its cluster are stopped.

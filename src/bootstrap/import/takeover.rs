@@ -149,7 +149,7 @@ impl Paths {
         if self.member.join(IDENTITY).exists() {
             let mut left = file_names(wal_dir)?;
             left.retain(|name| is_log_file(Path::new(name)));
-            // Move the oldest log file first, because etcd cannot start without it.
+            // Move the oldest log file first: once it is gone, an etcd refuses to start on the partial log.
             left.sort();
             if !left.is_empty() {
                 fs::create_dir_all(&log_archive)?;
@@ -260,7 +260,7 @@ pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
     let is_owned = paths.member.join(IDENTITY).exists();
     let earlier = paths.data_dir.join("etcd");
     if is_owned && earlier.join("member").exists() && !earlier.join(TAKEN).exists() {
-        // Release 0.2.0 was interrupted before it wrote the marker.
+        // Write the marker that an interrupted takeover by release 0.2.0 has left out.
         write_marker(&earlier).map_err(failed)?;
     }
     if !is_owned

@@ -39,7 +39,7 @@ impl Roles {
         Some(Roles { user: user.clone(), before, revoked })
     }
 
-    /// Adds the roles to the record of a change that `auth` contains.
+    /// Adds the user's roles to `record`. The change must already be applied to `auth`.
     pub(super) fn add_to(&self, record: &mut Record, auth: &Auth) {
         let roles = auth.roles_of(&self.user).unwrap_or_else(|_| self.before.clone());
         let Some(revoked) = &self.revoked else {
@@ -159,7 +159,7 @@ impl Member {
             match &result {
                 Ok(reply) if is_addition => _ = record.details.id("added-peer-id", reply.added),
                 Ok(_) => {}
-                // Unlike for a command, an earlier attempt may have reached a leader.
+                // The outcome is unknown: unlike for a command, an earlier attempt may have reached a leader.
                 Err(error @ Error::TimeoutNoLeader) => {
                     record.outcome = Outcome::Unknown(error.to_string());
                 }

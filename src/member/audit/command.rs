@@ -132,7 +132,7 @@ fn add_response(record: &mut Record, response: &Response, revision: i64) {
         Response::Repeated(first) => {
             record.details.plain("revision", first.revision).plain("repeated", true);
         }
-        // It deletes the keys of the lease.
+        // Record the revision, because a revocation deletes the lease's keys.
         Response::LeaseRevoke(_) => _ = record.details.plain("revision", revision),
         _ => {}
     }

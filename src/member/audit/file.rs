@@ -1,4 +1,4 @@
-//! The file of the audit log. It follows its path, so rotation needs no signal, and it survives a full disk.
+//! The file of the audit log. It is reopened if it was moved, so rotation needs no signal. It survives a full disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -83,7 +83,7 @@ impl AuditFile {
         let complete = memchr::memrchr(b'\n', &lines[..written]).map_or(0, |end| end + 1);
         *lines = &lines[complete..];
         if written > complete {
-            // Remove the incomplete line. If that fails too, the next `open` ends it.
+            // Remove the incomplete line. If that fails too, the next `open` terminates it with a newline.
             let torn = (written - complete) as u64;
             drop(file.metadata().and_then(|it| file.set_len(it.len().saturating_sub(torn))));
         }
@@ -99,7 +99,7 @@ fn is_at(file: &File, path: &Path) -> bool {
     }
 }
 
-/// Opens the file for appending. Other users cannot read a new one. Ends a last line that a crash has cut off.
+/// Opens the file for appending. Other users cannot read a new one. Terminates a line torn by a crash.
 fn open(path: &Path) -> io::Result<File> {
     // Do not wait for the reader of a pipe: its absence is a failure that operators should see.
     let flags = OFlags::NONBLOCK.bits().cast_signed();

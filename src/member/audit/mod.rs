@@ -1,8 +1,8 @@
 //! Records who changed what: changes of access and members in the member's log, and all writes in the audit log.
 //!
-//! A write is recorded by the member that received it, the only one that knows the client's address. It happens on the
-//! worker thread, on the way of the outcome to the client, so neither `apply` nor a replay of the log takes part. A
-//! task of its own waits for the outcome, because the client may disconnect first.
+//! A write is recorded by the member that received it, the only one that knows the client's address. The worker thread
+//! records it while returning the outcome, so neither `apply` nor a replay of the log is involved. A separate task
+//! waits for the outcome, because the client may disconnect first.
 //!
 //! | file | contents |
 //! |---|---|

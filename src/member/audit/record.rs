@@ -29,7 +29,7 @@ pub(super) enum Outcome {
 #[derive(Debug, Clone)]
 pub(super) struct Record {
     api: Api,
-    /// The name that its API has for it.
+    /// The operation's name in its API.
     operation: String,
     /// The user, for an API whose users are not those of the cluster.
     pub(super) user: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct Record {
     pub(super) outcome: Outcome,
 }
 
-/// The record for a DynamoDB command, whose encoding only the state can read. It is attached to the client.
+/// The record for a DynamoDB command. It is attached to the client, because only the state can decode the command.
 pub(in crate::member) struct Note {
     record: Record,
     is_used: AtomicBool,
@@ -79,7 +79,7 @@ impl Note {
         Note { record, is_used: AtomicBool::new(false) }
     }
 
-    /// The record, for a command that is proposed.
+    /// Returns the record for a command that is being proposed.
     pub(super) fn record(&self) -> Record {
         self.is_used.store(true, Relaxed);
         self.record.clone()

@@ -30,7 +30,7 @@ pub(super) fn records(
                 }
             }
         }
-        // It deletes the ephemeral nodes of the session.
+        // Closing a session counts as a write, because it deletes the session's ephemeral nodes.
         Some(Command::CloseSession { session, .. }) => {
             let mut record = Record::new(Api::ZooKeeper, "closeSession");
             record.details.id("session", session.cast_unsigned());

@@ -23,7 +23,7 @@ use crate::state::Caller;
 /// used.
 const TOKENS_MAX: usize = 100_000;
 
-/// The minimum time between searches for expired tokens, when the maximum is reached.
+/// The minimum time between searches for expired tokens while the cache is full.
 const TOKENS_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 const HEAD_BYTES: usize = 8;

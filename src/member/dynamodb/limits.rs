@@ -6,11 +6,12 @@ use super::super::Member;
 use super::DynamoDbError;
 use crate::level::V0_4;
 
-/// Streams are not trimmed below this size for lack of disk space, since that would free next to nothing.
+/// A shortage of disk space never trims streams below this size, since that would free next to nothing.
 const STREAM_BYTES_KEPT: u64 = 4 << 20;
 
-/// The size limit for streams that now take `stream_bytes`, on a disk with `free_bytes`. At the limit, as much space is
-/// free as the streams take. That leaves room for the log, for merging the streams' files, and for the other APIs.
+/// The size limit for streams that now take `stream_bytes`, on a disk with `free_bytes`. At the limit, the free space
+/// equals the size of the streams. That leaves room for the log, for merging the streams' files, and for the other
+/// APIs.
 fn stream_bytes_for_disk(stream_bytes: u64, free_bytes: u64) -> u64 {
     stream_bytes.midpoint(free_bytes).max(STREAM_BYTES_KEPT)
 }

@@ -36,7 +36,7 @@ use crate::storage::StorageError;
 /// clients of the worker thread would wait for longer than a millisecond.
 const BLOCKING_WORK_MIN: usize = 256 * 1024;
 
-/// A response has at most this many bytes of items, however many were searched for it.
+/// A response has at most this many bytes of items, however many bytes were scanned.
 const ITEM_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The memory that is reserved for a page of a stream: about 1 MiB of records, and their JSON.

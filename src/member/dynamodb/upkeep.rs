@@ -67,7 +67,7 @@ impl Member {
 
     /// Writes one log entry per step until there is nothing left to do, or [`STEPS_MAX`] is reached.
     async fn run_dynamodb_upkeep(&self, client: &Client) {
-        // The time of the majority, so that items do not expire early if this member's clock is wrong.
+        // Use the majority's time, so that items do not expire early if this member's clock is wrong.
         let unix_seconds = self.wall_clock.majority_unix_ms(&self.node).await / 1000;
         for _ in 0..STEPS_MAX {
             let command = {

@@ -243,7 +243,7 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let waited = inner.waiting.len();
         let now_ms = node.clock_ms();
-        // Check this after reading the clock: a clock that was set back is no longer confirmed.
+        // Read `now_ms` before this check: if the clock is set back in between, it is no longer confirmed.
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
@@ -407,7 +407,7 @@ impl Lessor {
         }
     }
 
-    /// Creates the table of a new leader; false if no entry with our timestamp of this term is applied yet.
+    /// Creates the table of a new leader. Returns false until an entry that it timestamped in this term is applied.
     async fn promote(&self, node: &Node, leadership: Leadership) -> bool {
         // This runs on the raft thread, which also starts applying entries. So no entry is applied between reading the
         // state and setting the table.
@@ -431,7 +431,8 @@ impl Lessor {
         let before = {
             let mut inner = self.inner.lock();
             inner.term = term;
-            // Forget the last renewal: a replayed entry of an earlier run may have the sequence number of the next one.
+            // Forget the last renewal: an entry replayed from before a restart may have the same sequence number as the
+            // next renewal.
             inner.last_renewal = LastRenewal::default();
             std::mem::replace(&mut inner.table, table)
         };

@@ -2,8 +2,8 @@
 //!
 //! Usually that is when the entry has been applied. Keep-alives do not wait for a state or a disk that is stuck:
 //!
-//! - A **committed** renewal is applied by every later leader, and proves that this member still led. So it is answered
-//!   from the table, unless an earlier entry may remove the lease.
+//! - A **committed** renewal is applied by every later leader, and proves that this member still led. So its
+//!   keep-alives are answered from the table, unless an earlier entry may remove the lease.
 //! - The **only member** of a cluster cannot be deposed. While its disk is stuck, it responds with the time that the
 //!   lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not expire.
 

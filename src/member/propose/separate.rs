@@ -1,8 +1,8 @@
 //! The queue of commands that do not share entries with ordinary ones: renewals, and expensive commands.
 //!
-//! The leader has one expensive entry in flight at a time. Ordinary entries pass the expensive commands that wait, so
-//! an ordinary write waits for one expensive entry at most. While those entries are applied quickly, each takes
-//! everything that waits. After a slow one, shares take turns with one entry each.
+//! The leader has one expensive entry in flight at a time. Ordinary entries overtake queued expensive commands, so an
+//! ordinary write waits for one expensive entry at most. While expensive entries apply quickly, each takes all queued
+//! expensive commands. After a slow one, shares take turns with one entry each.
 //!
 //! A follower sends one group for each share, and leaves the scheduling to the leader.
 
@@ -95,7 +95,7 @@ impl SeparateQueue {
         self.longest_apply = self.longest_apply.max(took);
     }
 
-    /// When the pause after a slow entry ends, if [`SeparateQueue::fill`] has not found it over.
+    /// When the pause after a slow entry ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.
     pub(super) fn paused_until(&self) -> Option<Instant> {
         self.paused_until
     }

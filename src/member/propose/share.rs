@@ -17,7 +17,7 @@ const EXPENSIVE_BYTES: usize = 2 * 1024 * 1024;
 /// Larger ZooKeeper commands are expensive, because they can have thousands of operations.
 const EXPENSIVE_ZOOKEEPER_BYTES: usize = 256 * 1024;
 
-/// Redis commands whose time is known from their arguments are expensive beyond this.
+/// Redis commands whose duration is known from their arguments are expensive if they take longer than this.
 const EXPENSIVE_MICROS: u64 = 1000;
 
 /// Larger commands have a share of their own, so that the same user's small writes do not wait for a queue of them.
@@ -26,10 +26,10 @@ const LARGE_BYTES: usize = 16 * 1024;
 /// Where a command waits for its log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
-    /// Renews sessions. It gets an entry of its own at once.
+    /// Renewals of leases and sessions. They get a separate entry at once.
     Renewal,
-    /// Precedes the ordinary commands. As in etcd, revoking a lease does, so that an overloaded member can reduce its
-    /// number of leases.
+    /// Precedes the ordinary commands. As in etcd, lease revocations are urgent, so that an overloaded member can
+    /// reduce its number of leases.
     Urgent,
     /// Takes time proportional to its size.
     Ordinary,
@@ -44,7 +44,7 @@ pub(super) enum Lane {
 pub(super) struct Share {
     pub(super) lane: Lane,
     api: Api,
-    /// A hash of the user's name. Users with the same hash only share their turns.
+    /// A hash of the user's name. A collision only makes two users share their turns.
     user: u32,
     /// A hash of the script or of the expensive command's name, or whether the command is large.
     kind: u32,

@@ -37,7 +37,7 @@ pub(crate) struct RedisClock {
     checks: AtomicU32,
     /// How long the machine had been suspended when the time of day was last set.
     suspended_ms: AtomicU64,
-    /// The time that this member had left out of the cluster's clock then.
+    /// The total time that this member had left out of the cluster's clock when it last set the clocks.
     omitted_ms: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ impl RedisClock {
         RedisClock { wall, ..RedisClock::default() }
     }
 
-    /// This member has set the clocks.
+    /// Records that this member has set the clocks.
     pub(crate) fn mark_set(&self, update: ClockUpdate) {
         self.term.store(update.term, Relaxed);
         self.omitted_ms.fetch_max(update.omitted_ms, Relaxed);

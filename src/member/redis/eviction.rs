@@ -1,7 +1,7 @@
 //! Evicts Redis keys when memory is nearly full.
 //!
-//! The leader starts a little before the limit is reached. `quorate_redis`'s `evict` is the fallback if that is too
-//! slow.
+//! The leader starts evicting a little before the limit is reached. `quorate_redis`'s `evict` is the fallback if that
+//! is too slow.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -117,7 +117,7 @@ struct Mailbox {
     is_slow: AtomicBool,
     /// How many times the connection was woken for a key and has not retried its command yet.
     wakeups: AtomicUsize,
-    /// The number of the connection's latest wait. All queues are sorted by it, so they agree on who is first.
+    /// The sequence number of the connection's latest wait. All queues are sorted by it, so they agree on who is first.
     ticket: AtomicU64,
     memory: Consumer,
 }
@@ -199,7 +199,7 @@ impl AwaitedKeys {
 #[derive(Default)]
 struct Inner {
     subscriptions: BTreeMap<Subscription, BTreeMap<u64, SubscriberHandle>>,
-    /// The number of keys of `subscriptions`, by [`Subscription::kind`].
+    /// The number of entries in `subscriptions`, by [`Subscription::kind`].
     counts: [usize; 3],
     /// The subscribers that have subscriptions, each with its number of subscriptions.
     subscribers: BTreeMap<u64, (SubscriberHandle, usize)>,
@@ -398,7 +398,7 @@ impl PubSub {
         waiting.send(message, 1)
     }
 
-    /// Wakes the next connection after `subscriber` for each key, because `subscriber` waits for another type. Not
+    /// Wakes the next connection after `subscriber` for each key, because `subscriber` waits for another data type. Not
     /// needed after [`Message::KeyReadyForAll`].
     pub async fn pass_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
         let wake_next = |inner: &mut Inner, key: &Data| {
@@ -458,7 +458,7 @@ impl PubSub {
     pub fn unblock_closed(self: &Arc<Self>, subscriber: &Subscriber, keys: Arc<AwaitedKeys>) {
         let (pubsub, handle) = (Arc::clone(self), Arc::clone(&subscriber.handle));
         let mut leave = Box::pin(async move { pubsub.leave_queues(&handle, &keys).await });
-        // There is no runtime while the process exits.
+        // Finish in a task, unless there is no runtime because the process is exiting.
         if (&mut leave).now_or_never().is_none() && tokio::runtime::Handle::try_current().is_ok() {
             tasks::spawn("redis-unblock", leave);
         }

@@ -120,14 +120,14 @@ impl Member {
         is_repeated: bool,
     ) -> Result<Attempt, Error> {
         let permit = LONG_READS.with(Arc::clone).acquire_owned().await;
-        // Let a writer go first that has waited for the previous read.
+        // Yield to a writer that has been waiting for the previous read.
         self.node.replica().state.wait_readable().await;
         let (member, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
         let read = tasks::spawn_blocking(move || {
             let state = member.node.replica().state.read();
             let reads =
                 Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };
-            // Return the permit, so that the next read does not begin before the caller can reserve these replies.
+            // Pass the permit to the caller, so that no other read begins before it can reserve memory for the replies.
             (member.execute_reads(&state, &client, reads), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.
@@ -141,7 +141,7 @@ impl Member {
         let mut began = view.stopwatch();
         let mut one = |(at, command): (usize, &RedisCommand)| {
             let number = command.database as usize;
-            // Checked here and not before the barrier, so that permissions are as current as the keys.
+            // Check permissions here and not before the read barrier, so that they are as current as the keys.
             match state.permits_redis(client.caller(), number, &command.arguments) {
                 Ok(()) => {
                     self.record_read(&view, command, touches_keys(at));
@@ -177,7 +177,7 @@ fn is_short(state: &Store, commands: &[RedisCommand]) -> bool {
     let mut nanos = 0_u64;
     commands.iter().all(|RedisCommand { database, arguments }| {
         nanos += arguments.len() as u64 * ARGUMENT_NANOS;
-        // Check the arguments first, because the estimate visits each of them.
+        // Skip the estimate if there are too many arguments, because it visits each of them.
         if nanos <= INLINE_NANOS_MAX {
             nanos =
                 nanos.saturating_add(state.redis(*database as usize, 0, 0).nanos_max(arguments));

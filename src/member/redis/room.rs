@@ -1,4 +1,4 @@
-//! The limit that scripts carry into the log, because what they store is unknown before they run.
+//! The size limit that is proposed together with scripts, because what they store is unknown before they run.
 
 use super::super::Member;
 use crate::level::V0_4;

@@ -108,8 +108,8 @@ impl KeyUsage {
         }
     }
 
-    /// Selects the least used of `candidates` until their total size reaches `bytes`, but at most one candidate in
-    /// every `policy.samples`.
+    /// Selects the least used of `candidates` until their total size reaches `bytes`, but at most `1 / policy.samples`
+    /// of the candidates.
     pub(crate) fn least_used(
         &self,
         policy: Policy,

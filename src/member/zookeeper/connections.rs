@@ -68,7 +68,7 @@ pub struct RequestStatistics {
     pub received: u64,
     /// Sent replies and events.
     pub sent: u64,
-    /// The number of the last operation.
+    /// The opcode of the last request.
     pub last_operation: i32,
     /// The last xid of the client.
     pub last_xid: i32,

@@ -57,7 +57,7 @@ impl Member {
         if last_zxid > zxid {
             if let Command::CreateSession { .. } = command {
                 let close = Command::CloseSession { session: grant.session, epoch: grant.epoch };
-                // If this fails, the session expires.
+                // Ignore a failure: the unused session then expires by itself.
                 drop(self.zookeeper_write(client, &close).await);
             }
             return Err(Rejection::Behind(last_zxid, zxid));

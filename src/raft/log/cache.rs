@@ -11,8 +11,8 @@ use openraft::EntryPayload;
 
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// The size of the newest entries that are kept regardless of their number. Followers that keep up need no older ones,
-/// and others get them from the log's files, usually from the page cache.
+/// The size of the newest entries that are kept regardless of their number. Followers that keep up need no older
+/// entries; slower ones get them from the log's files, usually from the page cache.
 const RECENT_BYTES: usize = 1024 * 1024;
 
 /// The number of newest entries that are kept beyond [`RECENT_BYTES`] if there are other members, so that large entries
@@ -247,8 +247,8 @@ impl LogCache {
         }
     }
 
-    /// Returns the index of a committed entry that a snapshot contradicts: there, the snapshot ends with another entry,
-    /// or lacks a membership.
+    /// Returns the index of a committed entry that a snapshot contradicts: the snapshot ends with a different entry at
+    /// that index, or lacks the membership in that entry.
     pub(super) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
         let last = meta.last_log_id?;
         let end = last.index.min(self.committed?.index);

@@ -136,7 +136,7 @@ impl LogStore {
     }
 
     /// Whether this member has voted, or has entries from a leader. Both are checked because a disk may have been
-    /// copied after one and before the other.
+    /// copied when only one of them had been written.
     pub(crate) fn has_seen_term(&self) -> bool {
         let cache = self.inner.cache.lock();
         let voted = cache.vote.map_or(0, |vote| vote.leader_id.term);
@@ -186,7 +186,7 @@ impl LogStore {
         self.inner.cache.lock().min_log_id = Some(marker(0));
     }
 
-    /// Whether the cluster was forced to continue with this log alone. There may be members that the log does not know.
+    /// Whether the cluster was forced to continue with this log alone. If so, the log may not know all members.
     pub(crate) fn is_forced_new_cluster(&self) -> bool {
         self.marker_term() == Some(0)
     }

@@ -628,8 +628,8 @@ mod tests {
         assert!(!is_ready(&|view| view.matched.extend([(2, 950)])));
     }
 
-    /// Regression: a lag of a thousandth of a long log is more than a new voter can catch up on before waiting writes
-    /// time out.
+    /// Regression: if a new voter lacks even a thousandth of a long log, the writes that wait for it time out before it
+    /// has caught up.
     #[test]
     fn readiness_depends_on_missing_entries() {
         let mut all = view(&[1], &[2]);
@@ -672,7 +672,7 @@ mod tests {
         let [promote, remove] =
             [ChangeMembers::AddVoterIds([4].into()), ChangeMembers::RemoveVoters([3].into())];
         assert_eq!(step, ChangeMembers::Batch(vec![promote, remove]));
-        // Without the inactive member, there is no majority.
+        // With members 1 and 2 inactive too, the new voters have no active majority.
         all.active.remove(&2);
         all.active.remove(&1);
         assert!(all.next_voter().is_none());

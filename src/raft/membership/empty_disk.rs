@@ -118,7 +118,7 @@ struct Survey<'a> {
     others: &'a [u64],
     /// The base snapshot that each known member last reported.
     bases: BTreeMap<u64, Option<BaseSnapshot>>,
-    /// When a new member last became known; initially the start of the survey.
+    /// When a member was last added to `bases`; initially the start of the survey.
     since: Instant,
     logged_at: Option<Instant>,
     needs_majority: bool,

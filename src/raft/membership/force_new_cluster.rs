@@ -29,8 +29,8 @@ use crate::raft::types::{Entry, LogId, Vote};
 use crate::state::Position;
 use crate::{clock, limits};
 
-/// How many election timeouts to wait for running members without a leader to elect one. This member may have been
-/// their leader until it was restarted.
+/// How many election timeouts to wait for the running members to elect a leader if they have none. This member may have
+/// been their leader until it was restarted.
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
 /// Why a member does not become a cluster of its own.

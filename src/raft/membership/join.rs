@@ -139,7 +139,8 @@ enum NoMembership {
     NoLeader,
 }
 
-/// The newest membership that the members at `urls` know. A slow one may not know yet that a member was added.
+/// The newest membership that the members at `urls` know. Asks all of them, because a slow one may not know yet that a
+/// member was added.
 async fn request_newest(
     connector: &dyn Connector,
     urls: &[&str],

@@ -1,8 +1,8 @@
 //! Lets a member without a leader find out whether it was removed.
 //!
 //! The leader no longer sends requests to removed members. A removed voter finds out when it requests votes, but a
-//! learner requests none and would wait forever. This module's calls also reveal to an initial member with a restored
-//! disk that other members exist; see `peers/stale_disk.rs`.
+//! learner requests none and would wait forever. These calls also let a sole voter whose disk was restored from an old
+//! copy detect that the cluster has grown since; see `peers/stale_disk.rs`.
 
 use std::sync::Arc;
 

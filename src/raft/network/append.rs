@@ -284,7 +284,8 @@ mod tests {
         assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
     }
 
-    /// Appends with entries wait for the follower's disk, and later empty ones for the next acknowledgement.
+    /// Other appends are not measured: those with entries wait for the follower's disk, and the acknowledgements of
+    /// later empty ones are deferred.
     #[test]
     fn round_trip_is_measured_by_heartbeats() {
         let now = clock::now();

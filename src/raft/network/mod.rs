@@ -37,7 +37,7 @@ pub(crate) struct Network {
     needs_records: NeedsRecords,
 }
 
-/// The members whose last snapshot was rejected or has stalled. The next one consists of records, not of files.
+/// The members whose last snapshot was rejected or has stalled. Their next snapshot is sent as records, not files.
 type NeedsRecords = Arc<Mutex<BTreeSet<u64>>>;
 
 impl Network {

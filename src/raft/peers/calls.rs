@@ -30,7 +30,7 @@ impl Peers {
         request
     }
 
-    /// Records whether `target` could be reached, for a call that every member answers within its timeout.
+    /// Records whether `target` could be reached, based on a call that a running member always answers in time.
     fn record<T>(&self, target: u64, result: Result<T, tonic::Status>) -> Result<T, tonic::Status> {
         match &result {
             Err(status) if is_unanswered(status) => self.mark_unreachable(target, status),

@@ -99,7 +99,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends `group` on the stream to `leader`. If that is not open, returns the group, and opens it if it is worthwhile.
+    /// Sends `group` on the stream to `leader`. If the stream is not open, returns the group, and opens the stream if
+    /// that is worthwhile.
     fn send(
         &self,
         leader: LeaderTerm,

@@ -93,7 +93,7 @@ pub struct Peers {
 #[derive(Default)]
 struct VoteChannels {
     by_url: BTreeMap<String, VoteChannel>,
-    /// The URL of the last vote.
+    /// The URL to which the last vote request was sent.
     last: String,
 }
 
@@ -110,7 +110,7 @@ impl VoteChannel {
         is_new || self.was_answered()
     }
 
-    /// Whether the last vote was answered.
+    /// Whether the last vote request was answered.
     fn was_answered(&self) -> bool {
         self.channel.last_call() == LastCall::Answered
     }

@@ -74,8 +74,8 @@ impl PeerVersion {
         self.others.lock().get(&member).copied()
     }
 
-    /// Records the levels in the metadata of a response. Returns the highest one that `member` supports and the one in
-    /// effect there.
+    /// Records the levels in the metadata of a response. Returns the highest level that `member` supports, and the
+    /// level in effect on that member.
     pub(crate) fn record_response(&self, member: u64, metadata: &MetadataMap) -> (Level, Level) {
         let supported = number(metadata, SUPPORTED_LEVEL);
         self.others.lock().insert(member, supported);

@@ -4,7 +4,7 @@
 //! starts the members with `--quorate-skip-entry`, each asks all others what became of the entry before it starts Raft:
 //!
 //! - If one has **applied** it, its commands may have been acknowledged. The others take that member's snapshot.
-//! - If **every** member has crashed in it or never received it, no client has a response. All skip the same commands.
+//! - If **every** member has crashed in it or never received it, no client got a response. All skip the same commands.
 //!
 //! A member that has the entry but no record of a crash in it tries it first: it may have applied and acknowledged it,
 //! and then have been killed before its state was flushed.
@@ -108,7 +108,7 @@ fn own_fate(
     }
 }
 
-/// The entry in which another member has crashed. Only committed entries are applied.
+/// The entry in which another member has crashed. It is committed, because only committed entries are applied.
 fn crashed_entry(replies: &[(u64, EntryFateReply)]) -> Option<LogId> {
     let crashed = replies.iter().find(|(_, reply)| reply.fate() == EntryFate::Crashed);
     crashed?.1.entry.map(codec::log_id_from_pb)
@@ -196,7 +196,7 @@ pub(in crate::raft) async fn agree(
     }
 }
 
-/// The reply of each other member. That of a member that does not respond is [`EntryFate::Unknown`].
+/// The replies of all other members. A member that does not respond counts as [`EntryFate::Unknown`].
 async fn ask_others(replica: &Replica, skip: &SkipEntry) -> Vec<(u64, EntryFateReply)> {
     let ask = async |id| (id, replica.peers.entry_fate(id, skip, POLL).await.unwrap_or_default());
     join_all(replica.peers.others().into_iter().map(ask)).await

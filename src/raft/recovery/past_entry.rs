@@ -1,5 +1,5 @@
-//! What a member does once it is past an entry that crashes members: it serves its snapshot to those that are not, and
-//! purges the entry from its log, so that no member replays it.
+//! Recovery from a log entry that crashes members. A member that has applied the entry serves its snapshot to those
+//! that have not, and purges the entry from its log, so that no member replays it.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::raft::types::Vote;
 use crate::{limits, tasks};
 
 impl Node {
-    /// The frames of a snapshot that contains the entry `index`, for the member `receiver`, which crashes in that
+    /// Streams a snapshot that includes entry `index` to the member `receiver`, which crashes when it applies that
     /// entry.
     pub(in crate::raft) async fn snapshot_past(
         self: &Arc<Self>,

@@ -132,8 +132,8 @@ async fn request_replies(
     }
 }
 
-/// Extracts the preliminary reply of a new leader from `status`. That leader may be unable to commit an entry of its
-/// term without the restarting member.
+/// Extracts the preliminary reply of a new leader from `status`. A final reply may never come: the leader may need the
+/// restarting member to commit an entry of its term.
 fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
     let details = Some(status.details()).filter(|details| !details.is_empty());
     RejoinReply::decode(details?).ok()

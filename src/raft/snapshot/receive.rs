@@ -100,7 +100,7 @@ pub(super) fn read_header(
     let last_membership = codec::stored_membership_from_pb(membership).map_err(|_| malformed())?;
     let last_log_id = header.last_log_id.map(wire::log_id_from_pb).transpose();
     let last_log_id = last_log_id.map_err(|_| malformed())?;
-    // Refuse an entry of a later leader than the sender: openraft would panic.
+    // Refuse a snapshot whose last entry is from a later leader than the sender: openraft would panic.
     let is_later = last_log_id.is_some_and(|last| last.leader_id > vote.leader_id);
     if is_later || *last_membership.log_id() > last_log_id {
         return Err(malformed());
@@ -156,7 +156,7 @@ impl SnapshotReceiver {
         Ok(SnapshotReceiver { target, adopt, footer: SnapshotFooter::default() })
     }
 
-    /// Bytes that were taken but are not written yet.
+    /// Bytes that were received but are not written yet.
     fn backlog_bytes(&self) -> usize {
         match &self.target {
             Target::Records(backend) => backend.backlog_bytes(),

@@ -16,8 +16,8 @@ use crate::storage::StorageError;
 /// refused because of a snapshot that does not fit.
 const FRAME_BYTES: u64 = 8 << 20;
 
-/// How long a snapshot is refused after one did not fit, unless space was freed. Otherwise, the leader would send it
-/// again at once.
+/// How long snapshots are refused after one did not fit, unless space was freed. Without this delay, the same transfer
+/// would start again at once.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The disk space for incoming snapshots.

@@ -20,7 +20,8 @@ use crate::support::{BUSY, seed};
 const CLIENTS: usize = 64;
 const COUNTERS: usize = 16;
 
-/// Increments for each kill, which comes when a third of them has ended. This bounds the load on a busy machine.
+/// The number of increments per kill, which bounds the load on a busy machine. The leader is killed once a third of
+/// them have finished.
 const INCREMENTS_PER_KILL: usize = 400;
 
 /// What a client was told about an increment.
@@ -37,7 +38,8 @@ fn parse(kv: &KeyValue) -> (String, Option<i64>) {
     (id.to_owned(), count.parse().ok())
 }
 
-/// Even counters hold their count, and need compare-and-swap. Odd ones count in their version, with plain puts.
+/// Even-numbered counters store the count in the value and need compare-and-swap. Odd-numbered ones use plain puts, and
+/// the key's version is the count.
 async fn increment(client: &Client, counter: usize, id: &str) -> Result<i64, Error> {
     let key = format!("counter/{counter}");
     if counter % 2 == 1 {

@@ -55,7 +55,7 @@ async fn requests_and_watches_leave_a_member_without_a_majority() {
         assert_eq!(client.get("k").await.unwrap().unwrap().mod_revision, revision);
         assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
 
-        // Without an alternative, a write is not even sent.
+        // With no other endpoint to fail over to, the client does not even send the write.
         let alone = builder(&endpoints[..1]).timeout(Duration::from_millis(500)).build().unwrap();
         let error = alone.put("k", "v").await.unwrap_err();
         assert!(matches!(error, Error::Timeout(_)), "{error}");

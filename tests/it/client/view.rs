@@ -108,7 +108,7 @@ enum Level {
     Limit(u8),
 }
 
-/// The configuration that `pairs` make, with names and values separated by `=`.
+/// The configuration decoded from `pairs`, each of the form `name=value`.
 async fn config(client: &Client, pairs: &[&str]) -> Result<Config, DecodeError> {
     client.delete_prefix("/app/").await.unwrap();
     for (name, value) in pairs.iter().map(|pair| pair.split_once('=').unwrap()) {

@@ -47,7 +47,7 @@ async fn a_watch_misses_and_repeats_nothing_when_its_member_is_killed() {
             let mut written = Vec::new();
             for number in 0..10 {
                 if number == 5 {
-                    // The other events of this member are still unread.
+                    // Read only one event, so that the others are still unread when the member is killed.
                     assert_eq!(soon(watch.next()).await.unwrap().revision, written.remove(0));
                     cluster.members[used].kill().await;
                 }

@@ -53,7 +53,7 @@ const HASH_TRIES_MAX: usize = 50;
 const ALIVE_CLIENT: usize = 9_000;
 const BULK_CLIENT: usize = 9_900;
 
-/// Writes that fill the log while a disk is full.
+/// The size of the writes that fill the log while a disk is full, and the pause between them.
 const BULK_BYTES: usize = 16_000;
 const BULK_PAUSE: Duration = Duration::from_millis(15);
 

@@ -142,7 +142,7 @@ async fn cluster_grows_to_three_without_interruption() {
     let names: Vec<String> = list(&three).await.into_iter().map(|member| member.name).collect();
     assert_eq!(names.len(), 3);
     assert!(["a", "b", "c"].iter().all(|name| names.iter().any(|it| it == name)), "{names:?}");
-    // If the cluster serves without any one member, all three vote.
+    // Pause each member in turn: if the cluster keeps serving, all three are voters.
     let members = [&one, &two, &three];
     for (at, away) in members.iter().enumerate() {
         serves_without(away, members[(at + 1) % 3], 30 + at).await;

@@ -38,8 +38,8 @@ const VALUE_BYTES: usize = 64 << 10;
 /// Concurrent writes while the state is created.
 const WRITERS: usize = 8;
 
-/// How long writing or sending the state, or purging the log, may take: a second per MiB, on a busy machine, plus a
-/// minute.
+/// How long writing or sending the state, or purging the log, may take: a minute plus a second per MiB, to allow for a
+/// busy machine.
 fn time_limit() -> Duration {
     Duration::from_secs(60 + state_mib())
 }

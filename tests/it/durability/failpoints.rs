@@ -420,8 +420,8 @@ mod crashes {
                 stage.cluster.cut(&mut stage.rng);
                 // Enough writes for the log to be purged, which may be delayed while the third member is being dialed.
                 stage.write(&[0, 1], 4000).await;
-                // All members start together: a sender may crash while it reads the snapshot, before it connects to the
-                // receiver. If the receiver were still down, there would be no majority.
+                // Restart all members together: a sender may crash while it reads the snapshot, before it connects to
+                // the receiver. If the receiver were still down, there would be no majority.
                 stage.cluster.kill().await;
                 stage.cluster.cut(&mut stage.rng);
                 let armed = if point.scenario == Scenario::Receiver { vec![2] } else { vec![0, 1] };

@@ -1,4 +1,5 @@
-//! Values full of forged log records: any client with write permission could keep a member from starting again.
+//! Values full of forged log records. If recovery trusted them, any client with write permission could keep a member
+//! from starting again.
 //!
 //! | variable | meaning |
 //! |---|---|

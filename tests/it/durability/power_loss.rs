@@ -239,7 +239,7 @@ fn record(number: u64) -> (Vec<u8>, Vec<u8>) {
     ([b"r", &number.to_be_bytes()[..]].concat(), value)
 }
 
-/// Whether a record is never removed. Its neighbours are, so that leaves become sparse.
+/// Whether a record is never removed. Its neighbours are removed, so that leaves become sparse.
 fn is_lasting(number: u64) -> bool {
     number.is_multiple_of(40)
 }

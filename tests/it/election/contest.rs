@@ -1,4 +1,4 @@
-//! Candidates for one name, whose programs detect each other.
+//! Candidates in one election, whose programs detect whether two of them ever run at once.
 //!
 //! Each program takes a file lock without waiting, and its children inherit it. The kernel releases that lock only when
 //! all of them have exited, so a program that fails to take it proves an overlap.
@@ -144,7 +144,7 @@ impl Contest {
         until(&format!("program {number} starts"), || self.terms().into_iter().nth(number))
     }
 
-    /// Whether a process of any program exists. Only for moments at which none can start.
+    /// Whether a process of any program exists. This takes the file lock, so call it only while no program can start.
     pub(super) fn is_running(&self) -> bool {
         File::open(self.folder.path().join("running")).unwrap().try_lock().is_err()
     }
@@ -205,7 +205,7 @@ impl Drop for Candidate {
         if self.has_exited() {
             return;
         }
-        // Without its watchdog, the program is killed at once.
+        // Kill the watchdog first, which ends the program at once.
         let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.0.id()));
         for child in children.unwrap_or_default().split_whitespace() {
             kill_process(Pid::from_raw(child.parse().unwrap()).unwrap(), Signal::KILL).ok();

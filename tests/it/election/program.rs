@@ -83,7 +83,7 @@ fn lock_spares_a_daemon_but_no_other_child() {
 
 #[test]
 fn lock_stops_daemons_when_its_program_is_asked_to_stop_or_dies_of_a_signal() {
-    // Without a signal for `quoratectl`, the program is killed.
+    // The signal goes to `quoratectl`. With `None`, the test kills the program instead.
     for (trap, signal) in [
         (":", Some(Signal::TERM)),
         ("trap 'exit 0' TERM", Some(Signal::TERM)),
@@ -171,7 +171,7 @@ fn program_at_a_terminal_reads_it_and_gets_ctrl_c_once() {
     keyboard.write_all(b"one\ntwo\n").unwrap();
     until("the program has read", || (contest.file("log") == "one two\n").then_some(()));
     keyboard.write_all(b"\x03").unwrap();
-    // The shell may run its trap only after the next line.
+    // Type another line, because the shell may not run its trap before it has read one.
     keyboard.write_all(b"4\n").unwrap();
     assert_eq!(terminal.exit().0, Some(4));
     assert_eq!(contest.file("log"), "one two\nINT\n");

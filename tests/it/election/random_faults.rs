@@ -70,7 +70,7 @@ impl Members {
             all.push(MemberAddresses { peer_url: relay.url(), ..addresses });
             relays.push(relay);
         }
-        // The relays wait until the processes are known.
+        // Holding this lock makes the relays wait until the members' process ids are known.
         let mut known = pids.lock().unwrap();
         let spawn = |at: usize| Server::spawn(&program_under_test(), &all[at], &all, &[&flags[at]]);
         let mut members: Vec<Server> = (0..3).map(spawn).collect();
@@ -179,7 +179,7 @@ impl Run {
         self.successor_of(term);
         let time = clock::now() - began;
         if let Some(mut stopped) = victim.filter(|_| fault == Fault::StopHolder) {
-            // It must not disturb its successor when it wakes up.
+            // The stopped holder must not disturb its successor when it wakes up.
             stopped.signal(Signal::CONT);
             assert_eq!(stopped.exit().0, Some(75));
         }

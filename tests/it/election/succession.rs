@@ -1,4 +1,4 @@
-//! A successor waits out its predecessor's deadline, unless that one has confirmed its exit.
+//! A successor waits out its predecessor's deadline, unless the predecessor has confirmed its exit.
 
 use std::process::Stdio;
 
@@ -25,7 +25,7 @@ fn confirmed_exits_hand_over(contest: &Contest) {
     assert_eq!(contest.leases(), [""; 0]);
 }
 
-/// The holder cannot notice anything, and its successor has a shorter TTL and arrives when the queue is empty.
+/// The holder is paused and loses its lease. Its successor has a shorter TTL and arrives when the queue is empty.
 fn late_successor_waits(contest: &Contest) {
     let number = contest.terms().len();
     let first = contest.elect("a", 6, STUBBORN);

@@ -237,7 +237,7 @@ async fn waiters_that_lose_their_permission_leave_the_queue() {
     lock(&root).await.expect("the queue is empty");
 }
 
-/// Regression: the watchers were canceled, after which clientv3 closes their channels without an error.
+/// Regression: the member canceled the watchers instead, and clientv3 then closes their channels without an error.
 #[tokio::test]
 async fn watch_stream_without_a_current_token_ends_as_unavailable() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);

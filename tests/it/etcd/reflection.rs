@@ -111,7 +111,7 @@ async fn client_that_does_not_read_is_slowed_down() {
     let member = Server::start_alone(&program_under_test());
     let sent = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&sent);
-    // The host pads each request to 1 KiB, so that flow control allows a few thousand.
+    // The field `host` pads each request to 1 KiB, so that flow control admits only a few thousand requests.
     let question = MessageRequest::FileByFilename("etcd/rpc.proto".into());
     let padded = ServerReflectionRequest { host: "h".repeat(1024), ..request(question) };
     let endless = stream::repeat(padded).inspect(move |_| _ = counter.fetch_add(1, Relaxed));

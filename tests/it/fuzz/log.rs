@@ -16,7 +16,7 @@ const IDENTITY: Identity = Identity { cluster_id: 7, member_id: 9 };
 const HEADER_BYTES: usize = 4096;
 const SEGMENT_BYTES: u64 = 8192;
 
-/// The files of a directory without their zeros.
+/// The files of a directory in sparse form: runs of zeros are left out.
 #[derive(Clone, PartialEq, Message)]
 struct Image {
     #[prost(message, repeated, tag = "1")]

@@ -275,7 +275,7 @@ fn use_state(state: &mut State<Memory>, random: &mut Rng) {
         while !plan.is_complete() {
             state.continue_plan(&mut plan);
         }
-        // Values that do not match their keys may be refused here.
+        // Ignore errors: the read may refuse values that do not match their keys.
         drop(plan.finish(&**state.backend()));
     }
     read_history(state);

@@ -198,7 +198,7 @@ async fn unread_redis_replies_are_bounded() {
     client.call_bytes(&[b"set", b"k", &vec![b'x'; 1_000_000]]).await.unwrap();
     let at = redis::address(&member).await;
     let requests = async {
-        // The replies to reads after a write come from the log.
+        // Half of the clients write first: reads that are pipelined after a write go through the log.
         let written = send_unread(&at, b"incr n\r\nmget k k k k k k k k\r\n", UNREAD / 2).await;
         (written, send_unread(&at, "get k\r\n".repeat(8).as_bytes(), UNREAD / 2).await)
     };

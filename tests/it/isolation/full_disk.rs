@@ -36,7 +36,8 @@ const FLAGS: [&str; 4] = [
 
 const VALUE_BYTES: usize = 100_000;
 
-/// At least this many values fit on a disk. A refusal before that lasts only until the log has been purged.
+/// At least this many values fit on a disk. If a write is refused earlier, that lasts only until the log has been
+/// purged.
 const VALUES_MIN: usize = 100;
 
 /// Starts `count` members; `None` if this user may not mount.
@@ -213,7 +214,8 @@ async fn scripts_of_locks_work_on_a_full_disk() {
     tokio::time::timeout(TIMEOUT, refused).await.expect("even small writes are refused");
     let reply = redis.call("eval \"return redis.call('set', 'new', 1)\" 0").await;
     assert!(reply.starts_with("-OOM the members have no room"), "{reply}");
-    // A script neither gets other writes past the check, nor leaves a part of its transaction behind.
+    // A script does not exempt the other writes of its transaction from the space check, and a refused script leaves no
+    // part of the transaction applied.
     for (first, script) in
         [("set other 2", "return 1"), ("del lock", "redis.call('set', 'new', 1)")]
     {
@@ -231,7 +233,7 @@ async fn scripts_of_locks_work_on_a_full_disk() {
     }
 }
 
-/// Another program takes the space for data that the member has accepted.
+/// Another program fills the disk, so the member has no space to store data that it has accepted.
 #[tokio::test]
 async fn writing_the_state_pauses_until_there_is_space() {
     let Some(mut cluster) = start(1).await else { return };

@@ -14,7 +14,7 @@ use crate::support::server::{Launch, Server, program_under_test};
 const MEMORY_MIB: u64 = 384;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Regression: members ran out of memory in these entries, and again at every start.
+/// Regression: members ran out of memory while applying such writes, and again at every start.
 #[tokio::test]
 async fn writes_beyond_the_memory_are_refused_until_data_is_deleted() {
     let dir = tempfile::tempdir().unwrap();

@@ -69,7 +69,7 @@ async fn script_may_take_longer_than_the_election_timeout() {
             }
         }
     }
-    // The first round may complete before the entry is applied.
+    // Require several rounds of requests, because the first may complete before the entry is applied.
     assert!(rounds >= 4, "members answer operators meanwhile: {rounds} times in {count} scripts");
     assert_eq!(terms(&cluster).await, before, "no other leader was elected");
 

@@ -174,7 +174,8 @@ fn manifests_are_valid_and_use_existing_flags() {
     }
 }
 
-/// Regression: the alarm made all pods unready, so the service had no endpoints, although members still serve reads.
+/// Regression: the CORRUPT alarm made all pods unready, so the service had no endpoints, although members still serve
+/// reads.
 #[tokio::test]
 async fn pods_stay_ready_during_the_alarm_corrupt() {
     let manifest = text("kubernetes/quorate.yaml");

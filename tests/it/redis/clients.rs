@@ -155,7 +155,7 @@ async fn full_memory_refuses_whole_transactions(client: &mut Redis) {
     client.call("del fill waiting").await;
 }
 
-/// Regression: EXEC executed the other commands of such a transaction.
+/// Regression: EXEC executed the other commands of a transaction that contained a wrong subcommand.
 async fn wrong_subcommands_abort_transactions(client: &mut Redis) {
     for wrong in ["xgroup creat s g 0", "client id 1", "object encoding"] {
         client.send(&format!("multi\r\nset partial 1\r\n{wrong}\r\nexec\r\n")).await;

@@ -200,7 +200,7 @@ async fn exec_notices_a_watched_key_that_came_and_went() {
     }
     assert_eq!(exec(&mut watching).await, ":1");
 
-    // All members make the same decision, also one that has not seen the removal since its start.
+    // All members make the same decision, even one that was restarted after the removal.
     assert_eq!(watching.call("watch queue").await, "+OK");
     other.call("set queue job").await;
     other.call("del queue").await;
@@ -286,7 +286,7 @@ async fn clients_that_wait_for_different_types_are_all_served() {
     assert_eq!(reply(&mut waiting[1]).await, "key member 1");
     client.call("rpush key element").await;
     assert_eq!(reply(&mut waiting[0]).await, "key element");
-    // The destination has another type.
+    // BLMOVE fails if its destination is not a list.
     client.call("set text x").await;
     client.call("rpush list element").await;
     assert!(reply(&mut waiting[2]).await.starts_with("-WRONGTYPE"));

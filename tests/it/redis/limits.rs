@@ -31,7 +31,7 @@ async fn binary_input_does_not_stop_the_member() {
     assert_eq!(client.call("ping").await, "+PONG");
 }
 
-/// Regression: the messages went to the output buffer, whose limit is much higher.
+/// Regression: unread pub/sub messages went to the output buffer, whose limit is much higher.
 #[tokio::test]
 async fn subscriber_that_reads_nothing_is_disconnected() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -198,7 +198,7 @@ async fn transactions_neither_wait_nor_grow_without_limit() {
     client.call("set seen 2").await;
     client.call("watch seen").await;
     client.send("multi\r\nping\r\nexec\r\n").await;
-    // The last one is a null array.
+    // EXEC replies with a null array.
     for expected in ["+OK", "+QUEUED", ""] {
         assert_eq!(client.read().await.unwrap(), expected);
     }

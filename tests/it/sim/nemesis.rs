@@ -282,7 +282,7 @@ impl<'w> Nemesis<'w> {
                 let other = self.random_host();
                 world.net.cut(victim, other);
             }
-            // Skips a member that is down: its start would block on the hung disk, and the nemesis on that start.
+            // Skips a member that is down: its start would block on the hung disk, and so block the nemesis.
             Fault::HungState if !self.hosts[victim].is_up() => {}
             Fault::HungState => {
                 self.hosts[victim].hang_state(true);
@@ -387,7 +387,7 @@ impl<'w> Nemesis<'w> {
     /// Replaces a member that never returns with one on a new machine, in a single change.
     async fn replace(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
-        // The old member is removed at once if it has joined but is not a voter yet.
+        // Allow this error now: the old member is removed at once if it has joined but is not a voter yet.
         self.hosts[victim].allow_error(&[REMOVED]);
         let add = AddMember { peer_urls: peer_urls(victim), is_learner: false, replaces: old };
         if self.change(victim, &Change::Add(add)).await {
@@ -475,7 +475,7 @@ impl<'w> Nemesis<'w> {
             // Skips the member: it may be about to join, which requires the same release as the others.
             return;
         }
-        // The member may be downgraded just before the feature level rises.
+        // Allow this error: the member may be downgraded just before the feature level rises.
         host.allow_error(TOO_OLD);
         host.pause(false);
         host.stop().await;

@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Limit for the membership to match the machines after all faults have ended.
 const SETTLED_MAX: Duration = Duration::from_secs(100);
 
-/// Runs the scenario of this file.
+/// Runs the operators' concurrent membership changes.
 pub(crate) struct Operators<'w> {
     world: &'w World,
     hosts: &'w [Arc<Host>],
@@ -153,7 +153,7 @@ impl<'w> Operators<'w> {
         let host = Arc::clone(host);
         drop(tasks::spawn("start", async move {
             host.start().await;
-            // The nemesis may have started the member first.
+            // Wait for a start in progress: the nemesis may have started the member first.
             while host.is_starting() {
                 sleep(POLL_INTERVAL).await;
             }

@@ -24,7 +24,7 @@ const GROWN_MAX: Duration = Duration::from_secs(60);
 
 const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
 
-/// Runs the scenario of this file.
+/// Grows the cluster, and then restores the first member's disk.
 pub(crate) struct Restoration<'w> {
     world: &'w World,
     hosts: &'w [Arc<Host>],

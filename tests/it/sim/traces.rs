@@ -71,7 +71,7 @@ impl Trace {
             .expect("writing to a String cannot fail");
     }
 
-    /// Whether this is the first message of its kind in which `from` sends this index of the scenario to `to`.
+    /// Whether `index` belongs to the scenario and is the highest yet in a `what` message from `from` to `to`.
     fn is_new(&mut self, (from, to): (usize, usize), what: &'static str, index: u64) -> bool {
         let sent = self.sent.entry((from, to, what)).or_insert(self.before);
         std::mem::replace(sent, index.max(*sent)) < index

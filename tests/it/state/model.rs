@@ -623,7 +623,7 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     }
     finish_compaction(&mut one);
     finish_compaction(&mut two);
-    // Compare snapshots, which store renewals with their leases: the states may store them in different places.
+    // Compare snapshots: the states may store renewals in different places, but snapshots store them with their leases.
     let [copy_of_one, copy_of_two] =
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
     assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());

@@ -64,7 +64,7 @@ async fn t1_events_come_before_the_data(at: &str) {
         });
     }
     assert_eq!(order, ["1", "Created", "2", "3"]);
-    // Another client's write: no reply shows it before the event.
+    // Another client's write: no reply may show it before its event has arrived.
     for round in 0..50u8 {
         other.send(&[set_data("/t1", &[round])]).await;
         loop {
@@ -360,7 +360,7 @@ async fn t24_t25_other_requests_end_the_connection(at: &str) {
     assert!(client.is_closed().await);
 
     let mut client = ZooKeeper::open(at).await;
-    // Request 7 of the unknown operation 999.
+    // A valid request, then one with xid 7 and the unknown opcode 999.
     client.send(&[Request::Read(Read::GetAcl { path: "/" })]).await;
     client.reply().await.unwrap();
     client.send_raw(&[0, 0, 0, 8, 0, 0, 0, 7, 0, 0, 3, 231]).await;

@@ -177,7 +177,7 @@ fn check_late(
     timeline.events().iter().for_each(|(revision, events)| store.apply(*revision, events));
     let mut calls: Vec<&Call> = history.calls.iter().filter(|call| is_recent(call)).collect();
     calls.sort_by_key(|call| call.called_at);
-    // For each call, finds the call with the lowest revision from that call onwards.
+    // `oldest[i]` is the call with the lowest revision in `calls[i..]`.
     let mut oldest: Vec<&Call> = calls.clone();
     for at in (1..oldest.len()).rev() {
         if oldest[at].revision() < oldest[at - 1].revision() {

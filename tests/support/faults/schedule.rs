@@ -12,7 +12,7 @@ use quorate::clock;
 use super::fleet::Fleet;
 use super::network::{Cut, LinkQuality};
 
-/// A write acknowledged later than this after a fault began was not in flight before it.
+/// A write that is acknowledged at least this long after a fault began was not in flight when it began.
 const NOTICED_AFTER: Duration = Duration::from_millis(500);
 
 /// All kinds of faults.
@@ -101,7 +101,7 @@ pub(crate) struct Fault {
     lasts: Duration,
     /// The first affected member; `None` for the leader at that time.
     first: Option<usize>,
-    /// All members, in a random order of this fault.
+    /// All members, in a random order drawn for this fault.
     order: Vec<usize>,
     /// The severity, from 0 to 1.
     severity: f64,

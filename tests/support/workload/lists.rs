@@ -14,7 +14,7 @@ use crate::support::history::{Op, Reply};
 const LIST_BYTES_MAX: usize = 200;
 
 impl Workload {
-    /// Reads some lists, appends to some of them if none has changed, and reads the others.
+    /// Reads some lists. If none has changed since, one Txn then appends to some of them and reads the rest.
     pub(super) async fn appends<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
             let keys = self.draw_lists(&mut rng);

@@ -3,10 +3,10 @@
 //! The order of the candidates is that of etcd's queue (see [`candidate`](super::candidate)). The queue alone is not
 //! enough, because a revoked lease or a deleted key frees it before the holder knows. Two things close that gap:
 //!
-//! 1. **The term lease.** The first candidate in the queue also grants a lease whose ID follows from the name. That
-//!    fails while its predecessor's exists, which lasts until the predecessor revokes it to confirm that its work has
-//!    stopped, or until it expires, after the predecessor's deadline. A lease needs no permission, is invisible in the
-//!    queue, survives the deletion of keys and compactions, and leaves nothing behind.
+//! 1. **The term lease.** The first candidate in the queue also grants a lease whose ID follows from the name. The
+//!    grant fails while the predecessor's term lease exists. The predecessor revokes that lease to confirm that its
+//!    work has stopped; otherwise it expires after the predecessor's deadline. A lease needs no permission, is
+//!    invisible in the queue, survives the deletion of keys and compactions, and leaves nothing behind.
 //! 2. **Notices.** The term lease could be revoked, too. So a holder announces the beginning and the end of its term
 //!    with a key that exists for a moment. A waiting candidate that has not seen the end waits out the holder's
 //!    deadline on its own clock.
@@ -31,8 +31,8 @@ use crate::clock::uptime;
 use crate::error::Error;
 use crate::transport::status;
 
-/// How much longer the term lease lives than that of the key. A successor thus still finds it after a crash, and can
-/// tell the expiry from a revocation.
+/// How much longer the term lease lives than the key's lease. After a holder crashes, its successor thus still finds
+/// the term lease, and can tell an expiry from a revocation.
 const TERM_MARGIN: Duration = Duration::from_secs(1);
 
 /// How often the term lease is read while its end is awaited. Leases cannot be watched.
@@ -97,7 +97,7 @@ impl Campaign {
     ) -> Result<(), Error> {
         let term = self.win(&stop).await;
         if let Ok(Some(term)) = &term {
-            // If the caller has given up, `stop` has completed.
+            // Ignore a failure: if the caller has given up, `stop` has completed, too.
             elected.send(term.clone()).ok();
             self.hold(term, stop).await;
         }
@@ -121,7 +121,7 @@ impl Campaign {
                 _ = stop.clone() => return Ok(None),
                 turn = self.wait_for_turn() => turn,
             };
-            // This is not interrupted, or a term lease could be left behind.
+            // Do not let `stop` cancel this step, or a term lease could be left behind.
             let term = match turn {
                 Ok((ticket, ttl)) => self.begin_term(ticket, ttl).await,
                 Err(error) => Err(error),
@@ -178,7 +178,7 @@ impl Campaign {
             self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
         }
         let mut watcher = self.queue.watch(revision);
-        // `Notice::Ended` vanishes with the term lease, which saves reading that. If it does exist, the grant fails.
+        // Once `Notice::Ended` is deleted, skip reading the term lease. Should it still exist, the grant fails.
         let mut is_released = false;
         loop {
             let mut patience = Duration::MAX;
@@ -223,7 +223,7 @@ impl Campaign {
             Predecessor::StoppedBy(time) => time,
             Predecessor::Running(ttl) => {
                 let term = lease::inspect(&self.queue.client, self.queue.term_lease).await?;
-                // The margin makes up for the rounding to whole seconds.
+                // `term.left` is rounded down to whole seconds; `TERM_MARGIN` makes up for that.
                 uptime() + term.map_or(ttl, |term| term.left.min(ttl))
             }
         };
@@ -278,7 +278,7 @@ impl Campaign {
                 () = guard => drop(stop.await),
             }
         };
-        // Without a notice, the revision is still that of the key. If the removal fails, the lease takes care of it.
+        // Remove the notice, if one was posted (the revisions then differ). If that fails, it vanishes with its lease.
         let tidy = async {
             if *revision != ticket.token {
                 self.queue.remove_notice(ticket).await.ok();
@@ -300,7 +300,7 @@ impl Campaign {
         Ok(self.queue.contains(&term.ticket).await?.then_some(ttl))
     }
 
-    /// Completes when the key is deleted. If the watch ends, the next renewal finds that out instead.
+    /// Completes when the key is deleted. If the watch ends, the next renewal detects the deletion instead.
     async fn deleted(&self, ticket: &Ticket, revision: i64) {
         let is_own_deletion = |event: &Event| {
             event.r#type() == EventType::Delete && event.kv.iter().any(|kv| kv.key == ticket.key)
@@ -314,7 +314,7 @@ impl Campaign {
         std::future::pending().await
     }
 
-    /// Ends the time left if both the key and the term lease are gone, since a successor could then start at any time.
+    /// Sets the time left to zero once the key and the term lease are both gone: a successor could start at any time.
     async fn expire_if_unprotected(&self, term: &Term) {
         while !term.expiry.time_left().is_zero() {
             if matches!(self.has_term_lease().await, Ok(false))

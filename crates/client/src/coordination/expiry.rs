@@ -21,7 +21,7 @@ const PATIENCE_MIN: Duration = Duration::from_millis(500);
 /// Pause before a failed step is tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest sleep before a deadline. Timers stand still while the machine is suspended.
+/// The longest sleep between checks of a deadline, because timers stand still while the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Why a lock, a leadership or a lease was lost.
@@ -152,7 +152,7 @@ where
             Ok(Err(_)) => sleep(RETRY_PAUSE).await,
             Err(_) => {
                 session.inspect(|session| client.current.fail(session));
-                // The cluster may just be slow.
+                // Wait longer next time, in case the cluster is just slow.
                 patience = (patience * 3 / 2).min(ttl);
             }
         }

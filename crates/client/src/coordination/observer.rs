@@ -70,7 +70,7 @@ impl Observer {
         let matters = |kv: KeyValue| self.leader.as_ref().is_none_or(|leader| leader.key == kv.key);
         while let Some(watcher) = &mut self.watcher {
             let Ok(response) = watcher.next().await else {
-                // If the cause persists, the read reports it.
+                // Read the leader again. If the error persists, that read reports it.
                 self.watcher = None;
                 return sleep(RETRY_PAUSE).await;
             };

@@ -29,7 +29,7 @@ pub(super) struct Queue {
     prefix: Bytes,
     /// The key that carries a [`Notice`].
     pub(super) notice_key: Bytes,
-    /// The ID of the lease that the holder has in addition to that of its key.
+    /// The ID of the term lease, which the holder has in addition to its key's lease.
     pub(super) term_lease: i64,
 }
 
@@ -171,8 +171,8 @@ impl Queue {
         self.send(Repeat::Safe, &request).await.map(drop)
     }
 
-    /// Posts [`Notice::Ended`], which vanishes with the term lease. In an empty queue, etcd's observers would take it
-    /// for a leader, so it is left out there.
+    /// Posts [`Notice::Ended`], which vanishes with the term lease. Posts nothing if the queue is empty, because etcd's
+    /// observers would mistake the notice for a leader.
     pub(super) async fn post_ended(&self) -> Result<(), Error> {
         let is_empty = self.all_created(0);
         let notice = put(&self.notice_key, Notice::Ended.value(), self.term_lease);

@@ -77,8 +77,8 @@ impl Current {
         self.state.lock().session.take_if(|current| current.is(session));
     }
 
-    /// Probes the member of `session` whenever it has been silent for `interval`. Completes when it has failed a probe
-    /// and a healthy member is connected instead, so a request that is merely slow is not given up.
+    /// Probes the member of `session` whenever it has been silent for `interval`. Completes only once the member has
+    /// failed a probe and a healthy one is connected, so that callers do not abandon a request that is merely slow.
     pub(crate) async fn replaced(
         self: Arc<Self>,
         session: Session,

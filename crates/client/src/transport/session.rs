@@ -19,7 +19,7 @@ use tonic::{Request, Status};
 use crate::clock::now;
 use crate::transport::status;
 
-/// A member without request ids is asked again after this time, because an upgrade of the cluster may have ended.
+/// A member without request ids is asked again after this time, because the cluster may have been upgraded.
 const FEATURES_RETRY: Duration = Duration::from_secs(30);
 
 /// A connection to one member, with the token for its calls.

@@ -6,7 +6,7 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 const NO_ROOM_FOR_ID: &str = "too many request ids";
 
-/// Refusals that come before a write is executed, although their codes do not say so.
+/// Errors that are returned before a write is executed, although their status codes do not guarantee that.
 const EARLY_REFUSALS: [&str; 4] = [
     "etcdserver: too many requests",
     NO_ROOM_FOR_ID,
@@ -87,15 +87,15 @@ pub(crate) fn is_member_failure(status: &Status) -> bool {
     status.source().is_some() || is_unsent(status) || codes.contains(&status.code())
 }
 
-/// Whether the member gave up waiting for the others.
+/// Whether the request timed out, or the member has no leader.
 pub(crate) fn is_late(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded
         || status.message().starts_with("etcdserver: request timed out")
         || is_no_leader(status)
 }
 
-/// Whether the [reason](crate::Failure::reason) of a failure is that the server demands a client certificate, or
-/// another one.
+/// Whether the [reason](crate::Failure::reason) of a failure is a client certificate that is missing or that the server
+/// has rejected.
 pub fn is_certificate_refused(reason: &str) -> bool {
     let alert = reason.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
     matches!(

@@ -95,8 +95,8 @@ impl<T> View<T> {
         Arc::clone(&self.state.borrow().snapshot)
     }
 
-    /// Waits for a snapshot that is newer than the first one, and than those that this method has returned. Revisions
-    /// in quick succession may be combined. Cancel-safe.
+    /// Waits for a snapshot that is newer than the initial one and than any that this method has returned. Revisions in
+    /// quick succession may be combined. Cancel-safe.
     ///
     /// Fails if the cluster has begun to refuse the view, for example because a permission was revoked. The view keeps
     /// trying, so a later call returns a snapshot once it is allowed again.
@@ -167,7 +167,7 @@ impl<T> Source<T> {
             // Decode before taking the lock, for which readers wait.
             let decoded: Vec<_> = events.map(|event| self.decoded(event)).collect();
             state.send_modify(|state| {
-                // This copies the names only if a reader still holds the old snapshot.
+                // Copy-on-write: the snapshot is cloned only if a reader still holds it.
                 let snapshot = Arc::make_mut(&mut state.snapshot);
                 snapshot.revision = watch.revision();
                 for (key, value) in decoded {

@@ -251,7 +251,7 @@ impl<'a> Deserializer<'a> for Node<'a> {
         self.deserialize_map(visitor)
     }
 
-    /// A variant without data is its name as text. Others are a directory with that name.
+    /// A unit variant is a key whose text is the variant's name. Other variants are a subdirectory with that name.
     fn deserialize_enum<V: Visitor<'a>>(
         self,
         _: &'static str,

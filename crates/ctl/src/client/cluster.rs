@@ -1,5 +1,5 @@
-//! The client of the commands: that of `quorate-client`, configured by the flags, with etcdctl's errors and with
-//! warnings that say why a call failed.
+//! The client that the commands use. It wraps `quorate-client`, configures it from the flags, and adds etcdctl's errors
+//! and warnings that say why a call failed.
 
 use std::io;
 use std::ops::Deref;
@@ -28,7 +28,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// A client of one cluster. It dereferences to the library's client; pass the futures of that one to
+/// A client of one cluster. It dereferences to the library's client; pass the futures that the library returns to
 /// [`Client::explained`].
 pub(crate) struct Client {
     library: quorate_client::Client,

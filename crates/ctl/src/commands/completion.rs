@@ -323,7 +323,7 @@ impl Line {
             let paths = zookeeper::complete(flags, &self.word).await?;
             return Ok(bare(paths.into_iter().take(CANDIDATES_MAX).collect()));
         }
-        // A prompt would take over the command line being completed.
+        // Offer nothing if the password is missing: a prompt would take over the command line being completed.
         if needs_prompt(flags) {
             return Ok(Vec::new());
         }

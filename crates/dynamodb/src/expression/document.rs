@@ -6,7 +6,7 @@ use super::tree::Step;
 use crate::codec::put_bytes;
 use crate::value::{Kind, ValueRef, put_attribute};
 
-/// A value, decoded as far as it is changed.
+/// A value, decoded only as deeply as the update changes it.
 #[derive(Debug)]
 pub(crate) enum Node<'a> {
     Value(ValueRef<'a>),

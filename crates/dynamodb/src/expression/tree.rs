@@ -214,7 +214,7 @@ impl Update {
         paths
     }
 
-    /// The number of values of the item that the update copies.
+    /// The number of values that the update copies from the item.
     pub(crate) fn copy_count(&self) -> usize {
         let mut count = 0;
         let is_sum = |term: &&Term| matches!(term, Term::Add(..) | Term::Subtract(..));

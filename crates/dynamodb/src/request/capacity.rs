@@ -11,7 +11,7 @@ use crate::tables::outcome::WriteUnits;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Consumed {
     table: u64,
-    /// By name: whether the index is local, and its units.
+    /// By index name: whether the index is local, and its units.
     indexes: BTreeMap<String, (bool, u64)>,
     /// The name of the additional member in which the response to a transaction repeats `CapacityUnits`.
     transactional: Option<&'static str>,

@@ -37,7 +37,8 @@ impl Copies {
         table.ok_or_else(Error::no_table)
     }
 
-    /// Copies an item. Attributes that the index does not project are left out: pages do not count their size.
+    /// Copies an item. Attributes that the index does not project are left out, because they do not count towards the
+    /// size limit of a page.
     pub(crate) fn push(&mut self, row: &Row) {
         put_bytes(&mut self.bytes, row.key());
         match &self.visible {

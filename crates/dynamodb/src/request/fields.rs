@@ -16,7 +16,7 @@ pub(crate) struct Fields<'a> {
     object: Members<'a>,
     /// The path of the structure in the request, such as `keySchema.1.member.`.
     place: String,
-    /// The first violations.
+    /// The violated constraints, up to `FAULTS_MAX`.
     faults: Vec<String>,
 }
 

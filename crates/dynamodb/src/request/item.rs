@@ -94,9 +94,9 @@ impl ItemOperation {
         Ok((write, reply))
     }
 
-    /// Whether it could do harm to execute a retry again: it could apply an increment twice, or remove what another
-    /// client has written since. For example, repeating the unconditional delete that released a lock could delete the
-    /// lock after another client has acquired it.
+    /// Whether executing the request twice could do harm: a retry could apply an increment twice, or remove what
+    /// another client has written since. For example, repeating the unconditional delete that released a lock could
+    /// delete the lock after another client has acquired it.
     pub(crate) fn must_run_once(&self) -> bool {
         let ItemRequest { verb, update, condition, .. } = &self.item;
         let removes = *verb == Verb::Delete || update.removes_any();

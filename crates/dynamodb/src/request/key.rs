@@ -125,7 +125,7 @@ pub(crate) fn others(keys: &KeySchema, attributes: ValueRef<'_>) -> Vec<u8> {
     select(attributes, |name| !keys.has(name))
 }
 
-/// Some attributes of a request, as the payload of a map.
+/// The attributes whose names pass `is_wanted`, as the payload of a map.
 pub(crate) fn select(attributes: ValueRef<'_>, is_wanted: impl Fn(&str) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in attributes.entries().filter(|(name, _)| is_wanted(name)) {

@@ -16,7 +16,7 @@ use crate::tape::Json;
 use crate::value::{Value, read};
 
 /// The maximum number of paths in all projections of a request. Each takes more than 100 bytes of memory. A single
-/// `AttributesToGet` has fewer.
+/// `AttributesToGet` cannot reach this limit.
 const PATHS_MAX: usize = 200_000;
 
 /// Refuses projections whose combined length is too large.

@@ -282,7 +282,7 @@ fn item(call: &Call<'_>, fields: Fields<'_>, verb: Verb) -> Result<Writing, Erro
     let operation = ItemOperation::parse(fields, verb)?;
     let number = call.attempt.and_then(attempt_number).filter(|_| operation.must_run_once());
     let attempt = call.invocation.zip(number).map(|(invocation, number)| {
-        // The body is included because some clients use one id for several calls.
+        // Hash the body too, because some clients use one id for several calls.
         let call = digest(&[call.caller.as_bytes(), invocation.as_bytes(), call.body]);
         Attempt { call, number }
     });
@@ -431,7 +431,8 @@ impl Write {
         Ok((Command::new(body), Responder(reply)))
     }
 
-    /// Whether the request writes items. At the memory limit, [`Tables::apply`] decides whether they grow.
+    /// Whether the request writes items. At the memory limit, [`Tables::apply`] refuses such writes only if they make
+    /// items larger.
     pub fn writes_items(&self) -> bool {
         matches!(self.0, Writing::Item(..) | Writing::Batch(_) | Writing::Transact(_))
     }

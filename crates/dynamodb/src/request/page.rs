@@ -42,7 +42,7 @@ pub(crate) struct Page {
     range: KeyRange,
     scanned: usize,
     table_bytes: usize,
-    /// The items that a local index fetches from the table, each rounded up to whole units.
+    /// The size of the items that a local index fetches from the table, each rounded up to whole read units.
     fetched_bytes: usize,
     index_bytes: usize,
     searched_bytes: usize,
@@ -119,7 +119,7 @@ impl Search {
         if let Some(key) = last {
             page.range.resume(key, self.is_forward);
         }
-        // Assume that more items follow, except in a Query on the table itself: only there is the range's end known.
+        // Assume that more items follow, except in a Query on the table itself, where the end of the range is known.
         let is_open = self.keys.is_none() || source.index.is_some();
         page.goes_on = is_open || !source.has_single_items() && page.range.bounds().is_some();
     }

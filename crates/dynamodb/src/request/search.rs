@@ -31,7 +31,8 @@ pub(crate) struct Search {
     /// The conditions of a Query.
     pub(super) keys: Option<KeyConditions>,
     pub(super) filter: Option<Condition>,
-    /// The number of paths in the filter, and of all its operands. The paths of the projection count as operands.
+    /// The number of paths in the filter, and the number of its operands. The paths of the projection count as
+    /// operands.
     pub(super) filter_size: (usize, usize),
     has_old_filter: bool,
     pub(super) selection: Selection,
@@ -147,7 +148,7 @@ fn check_mixture(fields: &Fields<'_>, is_query: bool, old_filter: &str) -> Resul
     }
     let expressions = ["ProjectionExpression", "FilterExpression", "KeyConditionExpression"];
     let with_keys = ["AttributesToGet", old_filter, "ConditionalOperator", "KeyConditions"];
-    // `KeyConditions` can be combined with the other expressions.
+    // The legacy `KeyConditions` can be combined with any expression except `KeyConditionExpression`.
     let is_new = fields.get("KeyConditionExpression").is_some();
     fields.check_mixture(&expressions, if is_new { &with_keys } else { &old })
 }

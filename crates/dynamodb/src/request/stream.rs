@@ -180,7 +180,8 @@ fn position(
         Start::At(number) => (number, 0),
         Start::After(number) => (number, 1),
     };
-    // Also accept the number of a change that the cluster has lost. All later changes still have higher numbers.
+    // Also accept the sequence number of a change that the cluster has lost. All later changes still have higher
+    // numbers.
     let slots = stream.first..used_slots_end(next_slot, unix_ms);
     let slot = slot_of(number).filter(|slot| slots.contains(slot));
     let slot = slot.ok_or_else(|| {

@@ -31,7 +31,7 @@ const EXPIRED_AT_ONCE: usize = 500;
 const EXPIRED_BYTES_MAX: usize = 4 << 20;
 /// As in AWS, items that expired more than five years ago are not removed.
 const EXPIRY_SECONDS_MAX: u64 = 5 * 365 * 24 * 60 * 60;
-/// The maximum number of old requests that one step discards.
+/// The maximum number of expired deduplication records of each kind that one background step discards.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 fn limit_exceeded(message: &str) -> Error {
@@ -324,8 +324,8 @@ impl Tables {
         Ok(Done::Nothing)
     }
 
-    /// The Unix time at which the next item expires. `unix_seconds` is the current time. When the next item is due, the
-    /// leader proposes [`super::Command::expire`] until the next time is in the future.
+    /// The Unix time at which the next item expires. `unix_seconds` is the current time. The leader keeps proposing
+    /// [`super::Command::expire`] until the returned time is in the future.
     pub fn next_expiry(&self, unix_seconds: u64) -> Option<u64> {
         let next = |table| Some(u64::from(expiring(table, unix_seconds)?.next()?.hash));
         self.tables.values().filter_map(next).min()
@@ -359,8 +359,8 @@ impl Tables {
     /// Whether there is background work at `time_ms` on the cluster's clock. If so, the leader proposes
     /// [`super::Command::work`] until there is none.
     pub fn has_work(&self, time_ms: u64) -> bool {
-        /// Each new request discards some old ones, so steps are needed only if no request has arrived for this long.
-        /// For changes in streams, the delay makes steps rarer and larger.
+        /// Background cleanup starts only when a record is overdue by this long. Until then, new requests discard
+        /// expired deduplication records, and expired stream records accumulate into larger batches.
         const IDLE_MS: u64 = 60_000;
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
         // Garbage counts as work, because each step also frees some memory of removed indexes.

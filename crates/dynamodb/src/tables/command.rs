@@ -80,7 +80,7 @@ pub(crate) struct TableUpdate {
     pub(crate) index_throughputs: Vec<(String, Throughput)>,
     /// Enables a stream with this view; the inner `None` disables the stream.
     pub(crate) stream: Option<Option<View>>,
-    /// Encoded in the envelope, and dropped without one.
+    /// Encoded in the envelope, so a command without an envelope loses these values.
     pub(crate) warm: WarmThroughputs,
 }
 
@@ -262,7 +262,7 @@ pub(super) struct EncodedWrite {
     pub(super) write: ItemWrite,
     /// The length of its encoding.
     pub(super) len: usize,
-    /// Whether its response is stored for other attempts.
+    /// Whether its response is stored for retries.
     pub(super) keeps_response: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::codec::{Reader, put_number};
 
 /// The first byte of a command with an envelope. No command has this code.
 const ENVELOPE: u8 = 13;
-/// The number of bits in a slot below the Unix time in milliseconds. They allow 65,536 records per millisecond.
+/// A slot is the Unix time in milliseconds, shifted left by this many bits. That allows 65,536 records per millisecond.
 const SLOT_TIME_SHIFT: u32 = 16;
 /// A wall clock beyond the year 3084 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: u64 = 1 << 45;

@@ -18,9 +18,9 @@ use crate::value::item::Item;
 /// The rule that decides whether an item is in an index, and at which position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// The values of the index's key.
+    /// Items are indexed by their values for the index's key.
     Secondary(SecondaryIndex),
-    /// The time in this attribute.
+    /// Items are indexed by the expiry time in this attribute.
     Expiry(String),
 }
 

@@ -12,8 +12,8 @@ use crate::digest::Digest;
 /// The maximum number of old requests that are discarded when a new one is added.
 const DISCARDED_PER_INSERT_MAX: usize = 4;
 
-/// The maximum number of requests that a new one evicts if the limit is reached. One response can be larger than
-/// thousands of others combined.
+/// The maximum number of requests that a new one evicts if the limit is reached. The cap is needed because one stored
+/// response can be larger than thousands of others combined.
 const EVICTED_BESIDE: usize = 1000;
 
 /// A request that was executed.

@@ -78,7 +78,7 @@ pub(crate) struct ChangeRecord<'a> {
     pub(crate) new: Option<&'a [u8]>,
 }
 
-// Flags in the byte whose lowest bits are the event.
+// These flags share a byte with the event, which takes the lowest bits.
 const IS_EXPIRY: u8 = 4;
 const HAS_OLD: u8 = 8;
 const HAS_NEW: u8 = 16;

@@ -12,7 +12,7 @@ const RECORD_BYTES: usize = 96;
 /// The maximum growth of an item per update action, not counting the action's own encoding and the values that it
 /// copies. It covers the digits of a sum, and longer length prefixes of the enclosing maps and lists.
 const ACTION_BYTES: usize = 128;
-/// An upper bound of the names of both key attributes, or of the name of an index with its consumed capacity.
+/// An upper bound of the size of both key attributes' names, and also of an index's name with its consumed capacity.
 const NAMES_BYTES: usize = 2100;
 /// An upper bound of the size of an item's key.
 const KEY_BYTES: usize = 3100;

@@ -31,7 +31,7 @@ pub(crate) struct Table {
     pub(super) streams: Vec<Stream>,
     pub(super) stored: Stored,
     pub(super) rows: BTreeSet<Row>,
-    /// The size of all items that DynamoDB counts, in bytes.
+    /// The size of all items in bytes, as DynamoDB counts it.
     pub(super) size: u64,
     /// About how much memory the items take.
     pub(super) items_memory: usize,
@@ -133,7 +133,7 @@ impl Table {
         self.index(name).is_some_and(|(_, index)| !index.is_local)
     }
 
-    /// The attribute with the times at which items expire.
+    /// The TTL index, and the name of the attribute with the expiry times.
     pub(crate) fn expiry(&self) -> Option<(&Index, &str)> {
         self.indexes.iter().find_map(|index| match &index.rule {
             Rule::Expiry(attribute) => Some((index, attribute.as_str())),

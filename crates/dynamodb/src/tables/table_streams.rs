@@ -18,8 +18,8 @@ use crate::error::{Error, ErrorKind};
 
 /// The maximum number of streams that a table can have within a day. Only the last one is enabled.
 const STREAMS_MAX: usize = 50;
-/// Streams that exceed their limit are trimmed to this much below it, or to a sixteenth below a small limit. Otherwise
-/// each write would search for the largest stream and rewrite the record of its table.
+/// Streams that exceed their limit are trimmed to this much below it, but by a margin of at most 1/16 of the limit.
+/// Otherwise each write would search for the largest stream and rewrite the record of its table.
 const TRIM_MARGIN_BYTES: u64 = 256 << 10;
 /// The maximum number of bytes that a command trims beyond what it has added. That takes a few milliseconds if the
 /// changes are small.
@@ -33,7 +33,7 @@ impl Table {
         self.streams.last().map(|stream| &stream.definition).filter(|stream| !stream.is_dropped())
     }
 
-    /// What the streams count towards their limit.
+    /// The bytes that this table's streams count towards the size limit of all streams.
     pub(super) fn stream_bytes(&self) -> u64 {
         self.streams.iter().map(|stream| stream.bytes).sum()
     }

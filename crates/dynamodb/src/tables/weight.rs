@@ -37,7 +37,7 @@ impl Tables {
         read_writes(encoded).map_or(0, |writes| self.searched_by(writes.iter().map(|it| &it.write)))
     }
 
-    /// Counts the whole item for each path, since the value at a path may be most of it.
+    /// The bytes that `writes` search. Each path counts as the whole item, since the value at a path may be most of it.
     fn searched_by<'a>(&self, writes: impl IntoIterator<Item = &'a ItemWrite>) -> u64 {
         let searched = |write: &ItemWrite| {
             let paths = write.path_count();

@@ -23,8 +23,8 @@ use crate::value::item::{ITEM_BYTES_MAX, Item};
 /// The maximum size of the items that a transaction writes, as DynamoDB counts it.
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// At the memory limit, an item of up to this size may still grow by [`LOCK_GROWTH_BYTES`] with each write. The
-/// heartbeat of a lock replaces a counter or a time, whose length varies.
+/// At the memory limit, an item of up to this size may still grow by [`LOCK_GROWTH_BYTES`] with each write. This lets
+/// clients renew locks: a heartbeat replaces a counter or a time, whose length varies.
 const LOCK_BYTES_MAX: usize = 1024;
 const LOCK_GROWTH_BYTES: usize = 8;
 

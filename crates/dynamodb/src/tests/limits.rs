@@ -174,11 +174,11 @@ fn at_the_memory_limit_only_writes_that_add_data_are_refused() {
     }
     assert_eq!(cluster.entries, entries, "refusals need no log entry");
 
-    // The second attempt of a call that has added data.
+    // A retry succeeds if its first attempt has already added the data.
     cluster
         .attempt("UpdateItem", update("large", "ADD n :v", json!(1)), Some(("call", "2")))
         .unwrap();
-    // This number has a longer encoding.
+    // The lock can be renewed, although the new time has a longer encoding.
     put(&mut cluster, json!({"pk": "lock", "holder": "ann", "until": 1_700_000_012_345_u64}));
     cluster.call("UpdateItem", update("lock", "REMOVE holder", Json::Null)).unwrap();
     let delete = json!({"TableName": "table", "Key": {"pk": {"S": "large"}}});

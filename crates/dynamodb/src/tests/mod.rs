@@ -212,7 +212,7 @@ impl Cluster {
         (error.kind, error.message)
     }
 
-    /// Refuses with a ValidationException whose message contains `core`.
+    /// Asserts that the request fails with a ValidationException whose message contains `core`.
     pub(crate) fn refuse_invalid(&mut self, operation: &str, body: Json, core: &str) {
         let (kind, message) = self.refuse(operation, body);
         assert_eq!(kind, ErrorKind::Validation, "{message}");

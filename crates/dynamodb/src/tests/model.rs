@@ -62,7 +62,7 @@ const CONDITIONS: [Test; 6] = [
     ("a IN (:c, :c) AND attribute_exists(a)", |a, c| a == Some(c)),
 ];
 
-/// A write with its condition, as the parameters of a request, and what the model does.
+/// Applies a random write to `model`. Returns its verb, its request parameters, and whether its condition is met.
 fn any_write(random: &mut Rng, model: &mut Model) -> (&'static str, Json, bool) {
     let key = (random.i64(0..3), random.i64(-4..4));
     let constant = random.i64(-2..3);

@@ -139,7 +139,7 @@ fn responses_name_a_table_by_its_arn_if_the_request_does() {
     let response = cluster.call("BatchWriteItem", batch).unwrap();
     assert_eq!(response["ItemCollectionMetrics"], json!({ARN: [collection("a")]}));
 
-    // Permissions are those of the table.
+    // Permissions are checked for the table's name, not for its ARN.
     let request = cluster.parse("PutItem", &put.to_string(), None).unwrap();
     assert_eq!(request.accesses()[0].table.as_deref(), Some("table"));
 }

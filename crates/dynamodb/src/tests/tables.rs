@@ -433,7 +433,7 @@ fn an_item_may_have_400_kb_exactly() {
     };
     let core = "Item size to update has exceeded the maximum allowed size";
     cluster.refuse_invalid("UpdateItem", update("SET y = :v", 0), core);
-    // The operands of SET count even if they are not used.
+    // The operands of SET count towards the item size limit even if they are not used.
     cluster.call("UpdateItem", update("SET x = if_not_exists(x, :v)", 409_599)).unwrap();
     cluster.refuse_invalid("UpdateItem", update("SET x = if_not_exists(x, :v)", 409_600), core);
 }
@@ -518,7 +518,7 @@ fn commands_and_records_keep_their_bytes() {
     );
 }
 
-/// A tampered backup: all members would have panicked at the first write.
+/// With such counts from a tampered backup, all members would panic at the first write.
 #[test]
 fn impossible_counts_are_refused() {
     use quorate_data_model::Loader as _;

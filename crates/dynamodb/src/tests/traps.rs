@@ -51,7 +51,7 @@ fn waiters_see_a_new_table_at_once_and_a_deleted_one_no_more() {
     let (kind, message) = cluster.refuse("DescribeTable", json!({"TableName": "table"}));
     assert_eq!(kind, ErrorKind::ResourceNotFound);
     assert_eq!(message, "Requested resource not found: Table: table not found");
-    // The name is free.
+    // The table's name can be reused at once.
     cluster.call("CreateTable", table("table", "pk S")).unwrap();
     assert_eq!(cluster.item(json!({"pk": "a"})), Json::Null);
     cluster.check();
@@ -149,7 +149,7 @@ fn an_update_creates_an_item_unless_it_only_removes() {
         update("SET n = :n", json!({":n": 1})),
         json!({"ConditionExpression": "attribute_exists(pk)"}),
     );
-    // The condition is evaluated before the key is filled in.
+    // The condition is evaluated before the new item gets its key attributes.
     assert_eq!(cluster.refuse("UpdateItem", guarded).0, ErrorKind::ConditionalCheckFailed);
     cluster.call("UpdateItem", update("REMOVE n", Json::Null)).unwrap();
     assert_eq!(cluster.item(json!({"pk": "a"})), Json::Null);

@@ -270,7 +270,7 @@ mod tests {
     use crate::tape::Tape;
     use crate::value::put_attribute;
 
-    /// Returns a random value as JSON, and its payload as written level by level.
+    /// Returns a random value as JSON, and the same value encoded one nesting level at a time.
     fn random_value(random: &mut Rng, levels: usize) -> (String, Value) {
         let count = if levels == 0 { 0 } else { random.usize(..5) };
         let mut payload = Vec::new();

@@ -352,7 +352,7 @@ impl<'a> GeoSearchArgs<'a> {
         let sorted = view.get::<Sorted>(key)?;
         let places = |sorted| self.places(sorted, view.space.rules);
         let found = sorted.map_or(Ok(Vec::new()), places)?;
-        // At level 1, the distance may be NaN, which is not a valid score. Store 0 instead, as WITHDIST returns.
+        // At level 1, the distance may be NaN, which is not a valid score. Store 0, which WITHDIST also returns.
         let score =
             |it: &Match<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
         let members = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();

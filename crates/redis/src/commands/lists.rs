@@ -272,8 +272,8 @@ pub(super) fn affected(view: &View<'_>, args: Args<'_>) -> usize {
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (mut start, mut end) = (integer(&args[2]).ok()?, integer(&args[3]).ok()?);
     let len = view.get::<List>(&args[1]).ok().flatten()?.len();
-    // Normalize a range that is empty for every list length. `start` 20000 with `end` -1 is not such a range: other
-    // clients may add elements.
+    // Normalize a range that is empty for every list length. The range from 20000 to -1 is not one of them: it is no
+    // longer empty once other clients have added enough elements.
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }

@@ -51,12 +51,12 @@ impl ScoreEnd {
         Ok(ScoreEnd { score, is_open })
     }
 
-    /// Whether a score lies before a range with this start.
+    /// Whether `score` lies before the range, if `self` is its lower bound.
     fn is_after(&self, score: f64) -> bool {
         score < self.score || self.is_open && score == self.score
     }
 
-    /// Whether a score lies in a range with this end.
+    /// Whether `score` does not lie beyond the range, if `self` is its upper bound.
     fn reaches(&self, score: f64) -> bool {
         score < self.score || !self.is_open && score == self.score
     }

@@ -142,7 +142,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let weigh = |element: Data| {
         let weight = weight(&element).unwrap_or_default();
-        // As in Redis, a zero byte terminates the number, and an empty one counts as 0.
+        // As in Redis, a zero byte terminates the number, and an empty string counts as 0.
         let weight = weight.split(|byte| *byte == 0).next().unwrap_or_default();
         if weight.is_empty() {
             return Ok((0.0, element));

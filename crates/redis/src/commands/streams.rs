@@ -114,7 +114,7 @@ impl Trim {
     }
 }
 
-/// How many of the first `count` entries belong to blocks that contain no later entries.
+/// Rounds `count`, a number of entries at the start of the stream, down to whole blocks.
 fn whole_blocks(stream: &Stream, count: usize) -> usize {
     let mut whole = 0;
     let mut entries = 0;

@@ -28,7 +28,8 @@ impl Keyspace {
             let Ok(spec) = checked(args) else { return false };
             let more = self.view_at_entry(number).entry_steps(spec, args);
             steps = steps.saturating_add(more);
-            // Do not defer short commands after a long script, or their clients might have to wait for another one.
+            // Do not defer short commands after a long script, or their clients might have to wait for another long
+            // script.
             spec.name == "script"
                 || spec.name.starts_with("eval")
                 || more > 0 && steps > ENTRY_STEPS

@@ -64,7 +64,7 @@ pub(super) enum Unit {
     StoredKibiByte { read: u64, stored: u64 },
     /// The bytes of a string that it returns.
     ReturnedKibiByte(u64),
-    /// The words that LCS computes for two strings.
+    /// The 64-bit words that LCS computes for two strings.
     Comparison(u64),
     /// The HyperLogLogs that it reads or writes, each with all registers.
     Sketch(u64),

@@ -209,7 +209,7 @@ mod tests {
         assert!(space.bytes() <= 100 * 1024 + 300, "{} bytes", space.bytes());
         assert!(left.len() > 400, "{} keys are left", left.len());
         assert_eq!(space.evicted() as usize, 2000 - left.len());
-        // The oldest of five keys is evicted, so few of the first half remain.
+        // The oldest key in a sample of five is evicted, so few of the first 1000 keys remain.
         let old = left.iter().filter(|number| **number < 1000).count();
         // Random eviction would leave a fifth.
         assert!(old * 10 < left.len(), "{old} old keys of {}", left.len());

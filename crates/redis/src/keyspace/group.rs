@@ -129,7 +129,7 @@ impl Undoable for Group {
             removed.extend(self.consumers.remove_entry(name));
         }
         for (name, info) in known.restored {
-            // A consumer that existed throughout keeps the entries that have not changed.
+            // A consumer that existed throughout keeps those of its pending entries that have not changed.
             let pending = removed.remove(&name).map_or(BTreeSet::new(), |it| it.pending);
             self.names.insert(info.number, Data::clone(&name));
             self.consumers.insert(name, Consumer { info, pending });

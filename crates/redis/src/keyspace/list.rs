@@ -387,8 +387,8 @@ impl List {
     }
 
     /// Splits a row in half. Returns false if no number is free for another row. `at` is the index of the last
-    /// insertion. More insertions at that position are likely, so the new row takes the half without `at` and the free
-    /// number farthest from the old row's.
+    /// insertion. More insertions at that position are likely, so the half without `at` moves to the new row, which
+    /// gets the free row number farthest from the old row's.
     fn split_row(&mut self, row: usize, at: usize) -> bool {
         let Row { number, ref elements, .. } = self.rows[row];
         let half = elements.len() / 2;
@@ -619,7 +619,7 @@ mod tests {
     /// Regression: every 128th insertion at the same position wrote the whole list again.
     #[test]
     fn insertion_writes_a_few_rows_wherever_it_is() {
-        // The position is before or after the same element.
+        // Each case always inserts next to the same element, either before or after it.
         for (position, is_behind) in [(0, true), (1000, false), (1000, true), (1999, false)] {
             let mut list = List::default();
             (0..2000).for_each(|number| list.push(End::Right, data(number)));

@@ -363,8 +363,8 @@ impl Keyspace {
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)
     }
 
-    /// Sets the size of the keys for which the members have room. From level 3 on, scripts and SORT may not make the keys
-    /// grow beyond it. It applies until the next call.
+    /// Sets the total size of keys that the members have room for. From level 3 on, scripts and SORT may not make the
+    /// keys grow beyond it. It applies until the next call.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
         self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }

@@ -84,7 +84,7 @@ mod tests {
             counts,
             [("get", 0, 1, 0), ("incr", 1, 0, 1), ("lpush", 1, 0, 1), ("set", 1, 0, 0)]
         );
-        // The error of LPUSH became the reply.
+        // LPUSH's WRONGTYPE error is not counted here, because it became the reply of the first script.
         assert_eq!((errors["ERR"], errors["WRONGTYPE"]), (2, 0));
     }
 }

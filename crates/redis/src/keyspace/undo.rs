@@ -108,7 +108,7 @@ impl Keyspace {
         self.random = saved.random;
     }
 
-    /// Undoes one change, and returns the entry that this leaves without a key, if any. `taken` is what the previous
+    /// Undoes one change, and returns the entry that it has detached from its key, if any. `taken` is what the previous
     /// call returned.
     fn undo_change(
         &mut self,

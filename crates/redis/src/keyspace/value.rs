@@ -28,7 +28,7 @@ pub(crate) struct Collection<T> {
     pub(crate) stored_len: u32,
     /// The memory that the database has counted for the value.
     pub(crate) counted_bytes: usize,
-    /// The epoch of its top frame; 0 if it has none, or if a later one was undone.
+    /// The epoch of its top frame; 0 if it has no frame, or after a frame was undone.
     epoch: u64,
     pub(crate) it: T,
 }
@@ -206,7 +206,8 @@ impl Value {
     }
 
     /// Marks all parts as saved, as they normally are between two log entries. At feature level 1, however, SMOVE could
-    /// leave unsaved parts. Members that have not restarted since would then write different records than the others.
+    /// leave unsaved parts. Without this call, members that have not restarted since would write different records than
+    /// the others.
     pub(crate) fn forget_marks(&mut self) {
         match self {
             Value::Hash(kept) => kept.it.forget_marks(),

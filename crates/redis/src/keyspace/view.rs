@@ -22,7 +22,7 @@ pub struct View<'a> {
     /// The reader's clock; at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
-    /// Whether the reader found a key that has expired on its own clock, but not yet on all members.
+    /// Whether the reader found a key that has expired on the reader's clock, but not yet on all members.
     pub(crate) is_late: Cell<bool>,
     /// Whether every member executes the command, as part of a log entry, and must return the same reply.
     pub(crate) is_replicated: bool,
@@ -258,7 +258,7 @@ mod tests {
             seen = space.view(0, 1400, 1400, 0).newest();
             assert_eq!(existed(&space, seen), [false, false], "{lines:?}");
         }
-        // A key of another database that is older than WATCH.
+        // A key that was written before WATCH is swapped in from another database, and then deleted.
         space.begin(1400, 7, false);
         space.work(1).call(&words("set k 1"));
         let _ = space.finish();

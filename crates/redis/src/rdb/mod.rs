@@ -59,7 +59,7 @@ fn sealed(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value
 }
 
-/// The remainders of all bytes for the polynomial that Redis uses, with reflected bits.
+/// The CRC-64 lookup table for the polynomial that Redis uses, with reflected bits.
 const CRC64_TABLE: [u64; 256] = {
     const POLYNOMIAL: u64 = 0x95AC_9329_AC4B_C9B5;
     let mut table = [0; 256];

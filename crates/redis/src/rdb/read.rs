@@ -87,7 +87,8 @@ pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
     match from.first() {
         Some(&kind::STRING) => from.len().max(strings),
         Some(&(kind::STREAM | kind::STREAM_2 | kind::STREAM_3)) => {
-            // At worst, half of the bytes are shared names, and the rest entries of eight bytes.
+            // At worst, half of the bytes are field names that all entries share, and the rest are entries of eight
+            // bytes each.
             let shared = (unpacked / 2).saturating_mul(unpacked / 16).min(STREAM_BYTES_MAX);
             strings + unpacked * EXPANSION_MAX + shared
         }

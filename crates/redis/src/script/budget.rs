@@ -158,7 +158,7 @@ impl Budget {
     }
 
     /// From level 2 on: whether memory outside of Lua may grow to `bytes` in total, for example for a reply or for
-    /// text. A table that contains itself several times can make these very large.
+    /// text. A table that contains itself several times can make such output very large.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         if self.is_exact && bytes > self.limits().memory {
             self.end(Reached::Memory);
@@ -236,7 +236,8 @@ impl Budget {
         self.reached.get().or(self.is_spent().then_some(Reached::Steps))
     }
 
-    /// The used steps plus `more`, capped at one above the limit, because work is charged before it is done.
+    /// The used steps plus `more`, capped at the limit plus one: work is charged in advance, so the excess was never
+    /// done.
     pub(super) fn used_with(&self, more: u64) -> u64 {
         self.used.get().saturating_add(more).min(self.limits().steps + 1)
     }

@@ -134,7 +134,7 @@ impl<'a, 'w> Host<'a, 'w> {
             arguments.iter().for_each(|it| self.context.budget.record_string_len(it.len()));
             let strings = arguments.iter().map(|it| lua.create_string(it));
             if !self.context.budget.is_exact {
-                // This fails for more than 8000 arguments.
+                // At level 1, creating the table fails for more than 8000 arguments.
                 return lua.create_sequence_from(strings.collect::<mlua::Result<Vec<_>>>()?);
             }
             let table = lua.create_table_with_capacity(arguments.len(), 0)?;
@@ -165,7 +165,7 @@ impl<'a, 'w> Host<'a, 'w> {
         Ok(self.failure(&value, &script.checksum))
     }
 
-    /// Executes a command. An error is returned as text, after nil.
+    /// Executes a command. On failure, returns nil and the error text.
     fn call(&self, lua: &Lua, args: MultiValue) -> mlua::Result<(Value, Option<LuaString>)> {
         // Take the line from stack level 2: the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
@@ -208,7 +208,7 @@ impl<'a, 'w> Host<'a, 'w> {
         }
     }
 
-    /// Whether the user of the script may execute a command. An error is returned as text, after false.
+    /// Whether the user of the script may execute a command. On failure, returns false and the error text.
     fn permits(&self, args: &MultiValue) -> mlua::Result<(bool, Option<String>)> {
         let budget = &self.context.budget;
         let text_bytes = text_bytes(args);

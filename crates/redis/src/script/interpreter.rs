@@ -242,7 +242,7 @@ mod tests {
                 let words = ["eval", script, "1", "k", "v"].map(str::to_owned).map(Bytes::from);
                 reply = Some(space.work(0).call(&words));
             }
-            // All garbage is in the same interpreter.
+            // The ten executions share one interpreter, so their garbage adds up.
             let garbage = |it: &super::Interpreter| it.bytes - it.initial_bytes;
             (UNUSED.with_borrow(|all| all.iter().map(garbage).sum::<usize>()), reply)
         };

@@ -153,7 +153,7 @@ fn read(lua: &Lua, budget: &Budget, from: &mut &[u8], depth: usize) -> Result<Va
         0xca => Value::Number(f64::from(from.try_get_f32().map_err(missing)?)),
         0xcb => Value::Number(from.try_get_f64().map_err(missing)?),
         0xcc..=0xcf => {
-            // As in Redis, the highest values become negative.
+            // As in Redis, values above `i64::MAX` become negative.
             Value::Number(read_len(from, 1 << (kind - 0xcc))?.cast_signed() as f64)
         }
         0xd0..=0xd3 => {

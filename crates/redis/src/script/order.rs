@@ -6,7 +6,7 @@ use mlua::{Error, Function, Lua, Result, Table, Value};
 
 use super::budget::{BUDGET_EXHAUSTED, Budget};
 
-/// The number of steps per key at level 1.
+/// The steps charged to a script's budget per key, at feature level 1.
 const KEY_STEPS_1: u64 = 10;
 /// The number of steps per key from level 2 on. The bytes of a string are charged separately.
 const KEY_STEPS: u64 = 30;

@@ -12,7 +12,7 @@ const ALIGN_MAX: usize = 16;
 /// An item of a format.
 struct Item {
     letter: u8,
-    /// The length; 0 if it is determined otherwise.
+    /// The length in bytes; 0 for `s` and `c0`, whose length depends on the data.
     len: usize,
     /// The padding before the item, in bytes.
     gap: usize,

@@ -226,8 +226,8 @@ fn put_text(
             _ => out.push(byte),
         }
     }
-    // Charge for the rest of the replacement text. The caller charges for the output, which is shorter if captures are
-    // empty.
+    // The caller charges for the output, which can be shorter than the replacement text if captures are empty. Charge
+    // for the difference here.
     budget.scans(text.len().saturating_sub(out.len() - before))
 }
 

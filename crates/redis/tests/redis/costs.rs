@@ -1,6 +1,6 @@
 //! The estimated cost of each command covers its work: a command that returns, writes or removes many elements is never
 //! free. Free commands are applied on the raft thread, share log entries, and are not refused in transactions.
-//! Likewise, the bound of what a command stores covers its records.
+//! Likewise, the records that a command writes stay within its bound on stored bytes.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
@@ -255,7 +255,7 @@ impl Database {
         WIDEST.trim().lines().map(|line| words(line).into_iter().map(replaced).collect()).collect()
     }
 
-    /// Restores the keys of a command, which an earlier one may have changed.
+    /// Restores the keys that a command uses, because an earlier command may have changed them.
     fn restore_keys(&mut self, words: &[Bytes]) {
         let (spec, _) = command::find(&words[0]).expect("the command exists");
         for key in spec.keys_of(words) {

@@ -4,8 +4,8 @@
 //! tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number of
 //! commands.
 //!
-//! The records of each command are stored as on a member. Now and then, the keyspace is loaded from them again. Without
-//! a server, a keyspace that is often reloaded is compared with one that is not.
+//! The records of each command are stored as on a member. Now and then, the keyspace is reloaded from them. Without a
+//! server, a keyspace that is often reloaded is compared with one that is not.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
 use std::collections::BTreeMap;
@@ -483,7 +483,8 @@ fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree
     }
 }
 
-/// The seeds are fixed unless a variable asks for another run, because rare replies depend on the server's version.
+/// The seeds are fixed, because rare replies depend on the server's version. `QUORATE_SEED` or `QUORATE_COMMANDS`
+/// selects another run.
 #[test]
 fn random_commands_respond_like_redis() {
     let is_asked =

@@ -1,6 +1,6 @@
 //! Random scripts call every library with extreme arguments. None may crash the process, and each must give the same
-//! result after the same steps in a new interpreter and in a used one. `tests/sanitizers.sh` runs this with ASan and
-//! UBSan.
+//! result and use the same number of steps in a new interpreter as in a used one. `tests/sanitizers.sh` runs this with
+//! ASan and UBSan.
 //!
 //! `QUORATE_FUZZ_SECONDS` sets the duration (default: two seconds), `QUORATE_SEED` the seed of the first script.
 
@@ -94,8 +94,8 @@ impl Generator {
         self.several("\n", |it| it.statement(depth))
     }
 
-    /// Generates a script. Some repeat until they reach their limit, and their number of commands shows the step at
-    /// which they were aborted.
+    /// Generates a script. Some scripts loop until they reach their limit. Each iteration runs INCR, so the counter
+    /// shows where they were aborted.
     fn script(&mut self) -> String {
         format!(
             "local a, b, c, t = 'abc', 2, {{3, 1, 2}}, {{}}

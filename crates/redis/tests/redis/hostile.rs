@@ -38,7 +38,7 @@ const SCRIPTS: [&str; 29] = [
     "return string.match(string.rep('(', 100000), string.rep('(', 100000))",
 ];
 
-/// Scripts that do much work in a single instruction or call. Level 1 charges far too little for some of them.
+/// Scripts that do much work in a single instruction or call. Level 1 charges far too few steps for some of them.
 const SLOW: [&str; 6] = [
     "local s = string.rep(string.char(0x90), 6e6) return cmsgpack.unpack(string.char(0xdd, 0, 0x5b, 0x8d, 0x80) .. s)",
     "local s = string.rep('9', 8e6) while true do local n = s + 1 end",

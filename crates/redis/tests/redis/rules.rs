@@ -74,7 +74,7 @@ fn full(rules: Rules) -> Keyspace {
     space
 }
 
-/// Regression: the flag had no effect, and a script without the flag ran until its first command that needed memory.
+/// Regression: `allow-oom` had no effect, and a script without the flag ran until its first command that needed memory.
 #[test]
 fn flags_of_a_script_decide_whether_it_runs_while_memory_is_full() {
     let moves = "redis.call('lpop', 'queue') return redis.call('set', 'active', 'job')";

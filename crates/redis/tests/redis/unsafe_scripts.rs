@@ -24,7 +24,7 @@ fn eval(rules: Rules, steps: u64, script: &[u8]) -> String {
     })
 }
 
-/// Checks that the reply to each script contains its text, at all levels.
+/// Checks that the reply to each script contains the expected text, at all feature levels.
 fn check(steps: u64, cases: &[(&str, &str)]) {
     for (script, expected) in cases {
         for rules in [Rules::Level1, Rules::Level2, Rules::default()] {
@@ -62,7 +62,7 @@ fn integers_do_not_overflow() {
 
 #[test]
 fn recursion_does_not_overflow_the_stack() {
-    // The deepest recursion of the functions in Rust, on top of the deepest nesting of calls from C.
+    // Run the library functions written in Rust at their maximum recursion depth, inside maximally nested C calls.
     let nested = "
         local t = {} for i = 1, 127 do t = {a = t} end
         local function deepest()

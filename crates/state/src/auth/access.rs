@@ -38,7 +38,7 @@ pub enum Caller {
 pub enum Credential {
     /// By a certificate, which is always valid.
     Certificate,
-    /// By a token that is valid until users or roles change after this revision.
+    /// By a token that was issued at this auth revision. It is valid until users or roles change.
     Revision(u64),
     /// By a token that is valid while the password has this [fingerprint](super::Auth::password_fingerprint).
     Password(u64),

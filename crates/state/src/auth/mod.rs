@@ -57,7 +57,7 @@ const REVISION_FRESH: u64 = 1;
 #[derive(Debug)]
 pub struct Auth {
     is_enabled: bool,
-    /// The number of changes.
+    /// The number of changes of users and roles.
     revision: u64,
     /// The revision at which auth was last enabled, from feature level 2 on; 0 before. Invalidates earlier logins.
     enabled_at: u64,
@@ -201,7 +201,7 @@ impl Auth {
         (self.enabled_at > 0).then(|| (schema::auth_key(SETTINGS.as_bytes(), ENABLED_AT), value))
     }
 
-    /// Everything as it is stored; nothing if no user or role was ever added.
+    /// All auth data as storage pairs; nothing if no user or role was ever added.
     pub(super) fn stored(&self) -> Vec<StoredPair> {
         if self.revision == REVISION_FRESH && self.users.is_empty() && self.roles.is_empty() {
             return Vec::new();

@@ -33,7 +33,7 @@ impl Auth {
         self.permits_redis_user(user, || RequiredAccess::of(Rules::default(), database, arguments))
     }
 
-    /// Like [`Auth::permits_redis`], for the user of `command`, which is applied by `rules`.
+    /// Like [`Auth::permits_redis`], for the user of `command` and under the given `rules`.
     pub(crate) fn permits_redis_of(
         &self,
         rules: Rules,
@@ -211,8 +211,8 @@ impl RequiredAccess {
                 is_prefix: true,
                 ..RequiredAccess::default()
             },
-            // DBSIZE needs no permission for all keys, because INFO shows the same number to all users. At level 1,
-            // DBSIZE does need that permission.
+            // A permission for any key is enough for DBSIZE, because INFO shows the same number to all users. At level
+            // 1, DBSIZE requires the permission for all keys.
             "dbsize" if rules >= Rules::Level2 => RequiredAccess::to_any_key(),
             "keys" | "scan" | "randomkey" | "dbsize" => {
                 let pattern = pattern_of_keys(spec.name, arguments);

@@ -58,7 +58,7 @@ impl RecordReader {
 
     /// Reads the next records without the state's lock, where this is safe.
     pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
-        // Do not prefetch up to the compact revision: a compaction may have deleted only some chunks of a long record.
+        // Prefetch only above the compact revision: up to it, a compaction may have partly deleted a long record.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
         let is_settled = self.next.as_ref().is_some_and(|next| next[..] >= settled[..]);
         if is_settled { self.fill(backend, READ_BYTES) } else { Ok(()) }

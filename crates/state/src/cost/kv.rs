@@ -26,13 +26,13 @@ pub(crate) const KEYS_MAX: u64 = 10_000;
 /// Reading a pair from the storage takes as long as deleting this number of keys.
 pub(super) const KEYS_PER_PAIR: u64 = 8;
 
-/// The number of bytes of pairs that are copied in the time that one key takes.
+/// The number of bytes of pairs that are copied in the time it takes to delete one key.
 pub(super) const PAIR_BYTES_PER_KEY: u64 = 1024;
 
 /// The number of keys that an index scan visits in the time it takes to delete one key.
 const SCANNED_PER_KEY: u64 = 8;
 
-/// The number of earlier Puts that an estimate compares with a range in the time that one key takes.
+/// The number of earlier Puts that an estimate compares with a range in the time it takes to delete one key.
 const SEARCHED_PUTS_PER_KEY: u64 = 100;
 
 /// If no value that an entry writes is larger than this, estimates for single-key reads do not search the entry's Puts.

@@ -1,7 +1,7 @@
-//! The cost of a command: its time in `apply` here, in `kv` and in `scans`; its disk space and memory in `space`.
+//! The cost of a command. This file, `kv` and `scans` cover its time in `apply`; `space` covers disk space and memory.
 //!
-//! `command::cost` selects the estimate of the time for each command. The estimate selects the commands that share an
-//! entry, and the thread that applies it. It never influences the result.
+//! `command::cost` selects the estimate of the time for each command. The estimate determines which commands share a
+//! log entry, and which thread applies that entry. It never influences the result.
 
 pub(crate) mod kv;
 pub(crate) mod scans;
@@ -18,19 +18,20 @@ const SHORT: [&[u8]; 12] = [
     b"llen", b"expire",
 ];
 
-/// The number of arguments of a Redis command that are processed in the time that one key takes.
+/// The number of arguments of a Redis command that are processed in the time it takes to delete one key.
 const ARGUMENTS_PER_KEY: u64 = 2;
 
-/// The number of bytes of Redis values or DynamoDB items that are written or searched in the time that one key takes.
+/// The number of bytes of Redis values or DynamoDB items that are written or searched in the time it takes to delete
+/// one key.
 const ITEM_BYTES_PER_KEY: u64 = 1024;
 
-/// The size of a short ZooKeeper request, which takes as long as one key.
+/// The size of a short ZooKeeper request, which takes as long as deleting one key.
 const ZOOKEEPER_BYTES_PER_KEY: u64 = 64;
 
-/// The number of entries of a ZooKeeper ACL that are searched in the time that one key takes.
+/// The number of entries of a ZooKeeper ACL that are searched in the time it takes to delete one key.
 const ACL_ENTRIES_PER_KEY: u64 = 8;
 
-/// The time that one key takes, to convert the estimates for Redis commands.
+/// The time it takes to delete one key. Converts the estimates for Redis commands from nanoseconds to keys.
 const NANOS_PER_KEY: u64 = 1000;
 
 impl<B: Backend> State<B> {

@@ -48,7 +48,7 @@ fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     }
 }
 
-/// Whether `command` has enough scans for [`State::scans_too_often`] to be true.
+/// Whether `command` has so many scans that [`State::scans_too_often`] could be true.
 pub fn has_many_scans(command: &Body) -> bool {
     let mut count = 0;
     if let Body::Txn(txn) = command {

@@ -8,8 +8,8 @@ use quorate_storage::Backend;
 
 use crate::{KEPT_RESPONSE_BYTES_MAX, State, properties};
 
-/// A command is in memory this many times at most: as a request, in its entry, in the log's buffer, and in a message to
-/// another member.
+/// The maximum number of copies of a command in memory: as a request, in its entry, in the log's buffer, and in a
+/// message to another member.
 const COMMAND_COPIES: u64 = 4;
 
 /// The space for a request id and a response without pairs.
@@ -33,7 +33,7 @@ pub struct Space {
 }
 
 impl Space {
-    /// What a command stores is in memory this many times at most: in its data model, and in the storage's batch.
+    /// The maximum number of in-memory copies of a command's data: one in its data model, one in the storage's batch.
     pub const DATA_COPIES: u64 = 2;
 
     /// The space for `command`, given the current data. `None` if it depends on the data and there is no `state`.
@@ -95,7 +95,7 @@ impl Space {
         Space::for_storing(command, u64::from(properties(command).adds_data))
     }
 
-    /// This space, and that for keeping the response to `command`, which has a request id.
+    /// Adds the space for keeping the response to `command`, which has a request id.
     pub fn with_request_id(self, command: &Body) -> Space {
         let may_return_pairs = match command {
             Body::Put(put) => put.prev_kv,
@@ -120,7 +120,7 @@ impl Space {
     }
 }
 
-/// The size of the value that a Put stores again without containing it.
+/// The size of the existing value that a Put with `ignore_value` stores again.
 fn kept_bytes<B: Backend>(put: &PutRequest, state: Option<&State<B>>) -> Option<u64> {
     if !put.ignore_value {
         return Some(0);

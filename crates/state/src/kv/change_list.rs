@@ -48,7 +48,7 @@ struct Newest {
     before: Revision,
     compact_revision: i64,
     limit: usize,
-    /// Has one change more than the limit, if there are more.
+    /// Holds up to `limit + 1` changes; the extra one shows that there are more.
     heap: BinaryHeap<Reverse<Found>>,
 }
 
@@ -58,7 +58,7 @@ struct Found {
     revision: Revision,
     is_put: bool,
     previous: Option<Revision>,
-    /// The size of both pairs.
+    /// The size of the new pair plus that of the previous one.
     bytes: usize,
 }
 

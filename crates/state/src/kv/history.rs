@@ -45,8 +45,8 @@ impl History {
         Ok(History { next: start, last: state.revision(), pin })
     }
 
-    /// Like [`History::new`], for a reader that has received all events below `start`. It is refused only once the
-    /// deletion of this history has begun, not as soon as it is compacted.
+    /// Like [`History::new`], for a reader that has received all events below `start`. Unlike `new`, this accepts
+    /// compacted revisions until their physical deletion has begun.
     pub fn resume<B: Backend>(state: &State<B>, start: i64) -> Result<Self, RequestError> {
         let oldest = state.oldest_revision();
         if start < oldest {

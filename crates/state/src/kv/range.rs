@@ -348,7 +348,7 @@ impl RangePlan {
             SortTarget::Mod => |item| item.version.main,
             SortTarget::Key | SortTarget::Value => |_| 0,
         };
-        // Both sorts are stable: equal keys stay in key order.
+        // Both sorts are stable: items of equal rank stay in key order.
         if descending {
             self.items.sort_by_key(|item| std::cmp::Reverse(rank(item)));
         } else {

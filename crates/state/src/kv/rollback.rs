@@ -42,7 +42,7 @@ struct Selection {
     seen_revision: i64,
     bytes_max: u64,
     bytes: u64,
-    /// For each key that was written after `revision`, the records of its pair then and at `seen_revision`.
+    /// For each key that was written after `revision`, its records at `revision` and at `seen_revision`.
     pairs: Vec<[Option<Revision>; 2]>,
     /// Whether a key of the range was written after `seen_revision`.
     is_outdated: bool,

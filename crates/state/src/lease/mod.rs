@@ -112,8 +112,8 @@ impl Leases {
         }
     }
 
-    /// Attaches the keys that named a lease before it was granted. Below level 2, this happens only when a member is
-    /// restarted.
+    /// Attaches orphaned keys whose lease has been granted in the meantime. Below level 2, this happens only when a
+    /// member is restarted.
     pub(super) fn adopt_keys(&mut self) {
         let leases = &mut self.leases;
         let orphaned = &mut self.orphaned;

@@ -12,8 +12,8 @@ use crate::schema::{self, StoredPair};
 pub struct Lease {
     pub(super) ttl_seconds: i64,
     pub(super) expires_at_ms: u64,
-    /// The number of the lease's last grant or renewal, counted over all leases. Orders leases that expire in the same
-    /// millisecond.
+    /// The sequence number of the lease's last grant or renewal, counted over all leases. Orders leases that expire in
+    /// the same millisecond.
     pub(super) update: u64,
     pub(super) keys: BTreeSet<Arc<[u8]>>,
 }

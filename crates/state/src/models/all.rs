@@ -1,5 +1,5 @@
 //! What the state does with every data model. Each function here destructures [`Models`] or matches on [`ModelKind`],
-//! so that the compiler asks for a new model.
+//! so that it does not compile until it handles a new model.
 
 use quorate_data_model::DataModel as _;
 use quorate_storage::{Backend, Batch, StorageError};

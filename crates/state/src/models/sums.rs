@@ -21,7 +21,7 @@ pub(crate) struct ModelSums {
 }
 
 impl ModelSums {
-    /// Saves `sum` for the last multiple of the interval, at the first log entry after it.
+    /// Saves `sum` if this is the first log entry after a multiple of the interval, under the time of that multiple.
     pub(crate) fn note(&mut self, time_ms: u64, sum: u32) {
         let moment_ms = time_ms / INTERVAL_MS * INTERVAL_MS;
         let before_ms = self.passed_ms.replace(moment_ms);

@@ -135,7 +135,7 @@ impl Index {
         self.cached_bytes
     }
 
-    /// Calls `change` with the latest version of the key, and adds the version and the pair that it returns.
+    /// Calls `change` with the latest version of the key, and adds the version and the pair that `change` returns.
     ///
     /// The pair stays cached at least until the next [`Index::evict`]. Also returns the previous pair if it was cached.
     pub(crate) fn write<R>(

@@ -1,4 +1,4 @@
-//! The encoding of a change, which is also what clients get.
+//! The encoding of a change in the storage. Clients receive the same encoded pair.
 //!
 //! A record's value is one byte for the kind, followed by the encoded `mvccpb.KeyValue`. The encoder is written by
 //! hand, because it is the hottest loop of the state. A test compares it with prost.

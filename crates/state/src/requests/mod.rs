@@ -34,7 +34,7 @@ pub(crate) struct RequestKey {
     id: RequestId,
     /// The hash of the method and the message.
     content: [u8; 16],
-    /// A short hash of the user. Users with the same one only share their part of the limits.
+    /// A short hash of the user. A collision only makes the users share their part of the limits.
     user: [u8; 4],
 }
 

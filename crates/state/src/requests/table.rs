@@ -25,16 +25,16 @@ pub(super) const REQUESTS_MAX: usize = if cfg!(test) { 1000 } else { 1_000_000 }
 /// The maximum size of all responses that are not small.
 pub(super) const RESPONSES_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
-/// Responses up to this size are always kept. They include all without pairs, except those of long Txns.
+/// Responses up to this size are always kept. This covers all responses without pairs, except those of long Txns.
 const SMALL_RESPONSE_BYTES: usize = 64;
 
-/// An entry forgets no further page after this many requests, which is more than an entry usually adds.
+/// A log entry stops dropping old pages once it has dropped this many requests, more than an entry usually adds.
 const FORGOTTEN_PER_ENTRY: usize = 4096;
 
-/// Nor does it after this many bytes. The storage needs space to remove them, even on a full disk.
+/// The same limit in bytes. The storage needs space to remove the pages, even on a full disk.
 const FORGOTTEN_BYTES_PER_ENTRY: usize = 256 * 1024;
 
-/// For the same reason, a page gets only small responses beyond this size.
+/// For the same reason, only small responses may make a page larger than this.
 pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200_000 } else { 1 << 20 };
 
 /// Pages are stored in chunks of this size, for the same reason as [records](crate::records).
@@ -163,7 +163,7 @@ impl Requests {
         let place = Place { index, start: page.len() };
         page.extend(key.id.iter().chain(&key.content).chain(&key.user));
         put_bytes(page, response);
-        // An earlier request with this id is too old, but may not be forgotten yet.
+        // Remove any earlier request with this id: it has expired, but may still be in the table.
         self.places.remove(&key.id);
         self.places.insert(key.id, self.next_sequence, time_ms, place);
         self.next_sequence += 1;

@@ -31,7 +31,7 @@ pub struct SnapshotReader {
     membership: Bytes,
     metadata: vec::IntoIter<StoredPair>,
     leases: vec::IntoIter<LeaseInfo>,
-    /// The ranges of storage keys that are left, the last one first. The records of etcd's keys are read last.
+    /// The ranges of storage keys that are left to read, in reverse order. The records of etcd's keys are read last.
     key_ranges: Vec<(Vec<u8>, Vec<u8>)>,
     _pins: Vec<Pin>,
 }
@@ -46,9 +46,9 @@ impl SnapshotReader {
             schema::record_key(Revision::first(state.revision() + 1)).to_vec(),
         )];
         key_ranges.extend(models.iter().map(|part| part.records.clone()));
-        // Pin the revision up to which records have been deleted, not the compact revision: the reader finds a put
-        // before the tombstone that follows it. If both were deleted in between, the snapshot would have the put alone,
-        // and the key would exist again.
+        // Pin the revision up to which records have been deleted, not the compact revision: the reader copies a put
+        // before it reaches the key's tombstone. If a compaction deleted both in the meantime, the snapshot would have
+        // the put alone, and the key would exist again.
         let mut pins = vec![state.pins.pin(state.compaction.finished)];
         let mut metadata = metadata(state, progress);
         for part in models {

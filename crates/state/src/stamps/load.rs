@@ -1,6 +1,7 @@
 //! Reads the stamps at a start, and matches them to the records.
 //!
-//! They differ after an import: a backup has all stamps, but lacks the records that a compaction was about to delete.
+//! Stamps and records can disagree after an import: a backup has all stamps, but lacks the records that a compaction
+//! was about to delete.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -111,8 +111,8 @@ impl Stamps {
         }
     }
 
-    /// Notes that `batch` removes one record of each of the `revisions`, and drops the stamps of those that have no
-    /// other.
+    /// Notes that `batch` removes one record of each of the `revisions`, and drops the stamps of revisions with no
+    /// records left.
     pub(crate) fn remove_records(&mut self, revisions: &[i64], batch: &mut Batch) {
         for revisions in revisions.chunk_by(|a, b| place(*a).0 == place(*b).0) {
             let mut removed = [0; BLOCK_REVISIONS as usize];

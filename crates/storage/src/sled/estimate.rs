@@ -109,7 +109,7 @@ impl Estimate {
         estimate
     }
 
-    /// Counts a write. Returns its value if that is added to a leaf, which the caller has to count.
+    /// Counts a write. If its value goes into a leaf, returns the value, and the caller has to count its size.
     fn add<'v>(&mut self, key: &[u8], value: Option<&'v Bytes>) -> Option<&'v Bytes> {
         if segments::is_append_only(key) {
             let bytes = value.map(|value| (value.len() + PAIR_OVERHEAD_BYTES + 1) as u64);

@@ -16,7 +16,7 @@
 //! - *Dense leaves.* sled never merges sparse leaves; `pack` does.
 //! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in files of their own (`segments`).
 //! - *A size without free space.* `usage` counts the slots in use, since sled's files are larger than the data.
-//! - *Free space on a full disk.* sled only truncates files; `slots` returns the space within them.
+//! - *Free space on a full disk.* sled only truncates files; `slots` punches holes to free the space within them.
 //! - *No failure on a full disk.* The writer claims the space that `estimate` computes, and waits if there is none.
 //! - *A copy of the files while commits continue.* `export` reads them as they were after one commit, and `import` makes
 //!   another store of them.
@@ -125,7 +125,7 @@ impl SledBackend {
         let database = open_database(&database_dir, &options)?;
         fail::fail_point!("open_after_database");
         let recover = || {
-            // Check the sequence number before `SegmentWriter::open` truncates files to what sled knows of them.
+            // Check the sequence number before `SegmentWriter::open` truncates segments to their cataloged lengths.
             let seq = check_seq(stored_seq(&database)?, manifest.as_ref())?;
             let segment_writer =
                 SegmentWriter::open(dir.join(SEGMENTS), options.segment_bytes, &database)?;

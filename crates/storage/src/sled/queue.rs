@@ -82,7 +82,7 @@ impl BatchSize {
         size
     }
 
-    /// A measure of the time that the writer needs.
+    /// A measure of the time that the writer needs for these writes.
     fn work_bytes(&self) -> usize {
         self.bytes + self.background_bytes
     }

@@ -78,7 +78,7 @@ impl SmallDisk {
     }
 }
 
-/// A key of sled for the prefix `r`, and an append-only one for `k`.
+/// A key that is stored in sled if `prefix` is `r`, and an append-only key if it is `k`.
 fn key(prefix: u8, number: u64) -> Vec<u8> {
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
 }

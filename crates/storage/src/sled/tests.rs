@@ -245,7 +245,7 @@ fn damaged_file_is_detected_or_harmless() {
     assert!(found > 10, "only {found} damaged files were detected");
 }
 
-/// Closing sled merges leaves, and aborts the process if a read has failed before, for example that of the last
+/// Closing sled merges leaves, and aborts the process if an earlier read has failed, such as the read of the last
 /// sequence number during open.
 #[test]
 fn damage_found_during_open_does_not_abort() {

@@ -9,8 +9,8 @@ use std::{fs, io};
 
 use super::slots;
 
-/// The slots are counted once one in this many leaves has changed. Then counting takes much less time than writing
-/// these leaves did.
+/// The slots are recounted when 1/`LEAVES_PER_CHANGE` of the leaves have changed. Then counting takes much less time
+/// than writing these leaves did.
 const LEAVES_PER_CHANGE: u64 = 8;
 
 /// What a flush has written.

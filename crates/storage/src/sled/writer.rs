@@ -53,7 +53,7 @@ const REOPEN_PAUSE_FACTOR: u32 = 50;
 /// A reopen aborts all exports. So during an export, it is postponed until this multiple of `reopen_bytes`.
 const REOPEN_FACTOR_EXPORTING: usize = 6;
 
-/// The number of flushes until removed data shows in the file sizes, and the maximum number of flushes.
+/// The number of flushes until a removal shrinks the files, and the maximum number of flushes in `reclaim`.
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 

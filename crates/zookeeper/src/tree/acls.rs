@@ -61,7 +61,7 @@ impl Default for Acls {
 }
 
 impl Acls {
-    /// Puts a list at a free number.
+    /// Stores a list under `number`, which must be free.
     pub(super) fn insert(&mut self, number: u32, list: AclList, record: Option<Stored>) {
         self.len_max = self.len_max.max(list.len());
         self.numbers.insert(Arc::clone(&list), number);

@@ -213,7 +213,7 @@ impl Tree {
         }
     }
 
-    /// Adds it again after the change, if it is idle.
+    /// Adds a node to the index of idle nodes after a change, if it is idle.
     pub(super) fn set_idle(&mut self, index: u32) {
         if let Some(from_ms) = self.node(index).idle_from_ms() {
             self.idle.insert((from_ms, index));

@@ -29,7 +29,7 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// The nodes that always exist, without anything that is derived.
+    /// A tree with only the nodes that always exist, and no derived data yet.
     fn underived(facts: Facts) -> Tree {
         let mut tree = Tree {
             facts,

@@ -1,7 +1,7 @@
 //! Quotas: limits of subtrees, which clients keep in nodes below `/zookeeper/quota`.
 //!
 //! The limits of `/a` are in `/zookeeper/quota/a/zookeeper_limits`, its usage in `…/zookeeper_stats`. The tree knows
-//! the usage of every subtree, so the data of the second node is generated when it is read.
+//! the usage of every subtree, so the data of `zookeeper_stats` is generated when it is read.
 
 use super::data::Tree;
 use super::node::{QUOTA, ROOT, Usage};
@@ -39,7 +39,7 @@ impl Tree {
             at = at.and_then(|at| self.child(at, name));
             closest = self.child(quota, LIMITS).map(|limits| (quota, limits, at)).or(closest);
         }
-        // Clients create the node with the limits first. As in ZooKeeper, the limits apply once the node for the usage
+        // Clients create `zookeeper_limits` first. As in ZooKeeper, the limits apply only once `zookeeper_stats`
         // exists, too.
         let Some((_, limits, at)) =
             closest.filter(|(quota, ..)| self.child(*quota, STATS).is_some())

@@ -42,7 +42,7 @@ impl Facts {
         out
     }
 
-    /// The inverse of [`Facts::encode`]; `None` if they are damaged. Later releases may append to them.
+    /// The inverse of [`Facts::encode`]; `None` if the bytes are damaged. Later releases may append fields.
     pub(super) fn decode(mut from: &[u8]) -> Option<Facts> {
         let from = &mut from;
         Some(Facts {

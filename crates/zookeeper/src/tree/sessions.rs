@@ -80,7 +80,7 @@ impl Sessions {
         Some(session)
     }
 
-    /// Changes a session. `change` must not modify `Session::renewal`, whose record counts its sessions.
+    /// Changes a session. `change` must not modify `Session::renewal`: shared records are reference-counted.
     pub(super) fn change<R>(
         &mut self,
         id: i64,

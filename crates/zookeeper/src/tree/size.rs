@@ -139,7 +139,8 @@ fn stores(write: &Write<'_>) -> bool {
     write.may_grow() || matches!(write, Write::RaiseCounters { .. })
 }
 
-/// An upper bound of the records for what `write` contains, if the client has the identities `ids`.
+/// An upper bound of the bytes of records that `write` adds for its own contents, if the client has the identities
+/// `ids`.
 fn added_bytes_max(write: &Write<'_>, ids: &[Id]) -> u64 {
     let node = |path: &str, data: Option<&[u8]>| {
         RECORD_BYTES + (path.len() + data.map_or(0, <[u8]>::len)) as u64

@@ -1,7 +1,7 @@
 //! A slab: stores values under small numbers.
 //!
-//! A new value gets the lowest free number. It depends only on which numbers are taken, so all members choose the same
-//! one, restarted or not. The slab grows by pages, and an empty page takes no memory.
+//! A new value gets the lowest free number. That depends only on which numbers are taken, so all members choose the
+//! same one, even after a restart. The slab grows by pages, and an empty page takes no memory.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ impl<T: Default> Slab<T> {
         page * PAGE_LEN + taken.trailing_ones()
     }
 
-    /// Puts a value at a free number.
+    /// Stores a value under `number`, which must be free.
     pub(super) fn insert(&mut self, number: u32, value: T) {
         let at = number / PAGE_LEN;
         let place = number % PAGE_LEN;

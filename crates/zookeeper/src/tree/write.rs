@@ -207,8 +207,8 @@ impl Tree {
         Ok(Response::Stat(self.stat(at.index)))
     }
 
-    /// Has the same effect as setting the current data, and creating and deleting children, until the numbers are
-    /// reached.
+    /// Raises a node's counters to `version` and `creates`. The effect is that of repeatedly setting the same data, and
+    /// of creating and deleting children.
     fn raise_counters(
         &mut self,
         caller: &Caller,

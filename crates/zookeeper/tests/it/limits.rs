@@ -33,7 +33,7 @@ fn set_acl(path: &str, acl: Vec<Acl>) -> Write<'_> {
     Write::SetAcl { path, acl, version: -1 }
 }
 
-/// Regression: ACLs, names and sessions counted towards no figure.
+/// Regression: no size statistic included ACLs, names and sessions.
 #[test]
 fn size_follows_the_records() {
     let mut member = Member::default();
@@ -117,7 +117,7 @@ fn far_above_the_limit_a_bounded_number_of_locks_is_left() {
     assert_eq!(taken, 1024);
 }
 
-/// Regression: each `setACL` of a few dozen bytes copied the data of its node, however many a command had.
+/// Regression: each small `setACL` copied the data of its node, and a command could contain any number of them.
 #[test]
 fn command_ends_after_it_has_rewritten_some_megabytes() {
     let mut member = Member::default();

@@ -7,7 +7,7 @@ use crate::member::{Member, anonymous, create_with, delete, open_acl, set};
 use quorate_data_model::DataModel as _;
 use quorate_zookeeper::{Caller, Code, Command, Outcome, Read, Response, Stat, Write, flag, op};
 
-/// A node of the model: its Stat and data. `creates` counts children.
+/// A node of the model: its Stat and data. `creates` counts the children that were ever created.
 #[derive(Debug, Clone, PartialEq)]
 struct Node {
     stat: Stat,

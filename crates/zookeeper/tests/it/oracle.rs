@@ -144,7 +144,7 @@ impl Local {
     }
 }
 
-/// Translates numbers of the real server to those of the tree.
+/// Translates zxids and session ids of the real server to those of the tree.
 struct Translation {
     zxid_offset: i64,
     /// Sessions of the real server and of the tree.
@@ -152,7 +152,7 @@ struct Translation {
 }
 
 impl Translation {
-    /// Zxids of system nodes are 0 on both sides, those of old events -1.
+    /// Translates a zxid. On both sides, system nodes have the zxid 0, and events from before a reconnect have -1.
     fn zxid(&self, zxid: i64) -> i64 {
         if zxid <= 0 { zxid } else { zxid - self.zxid_offset }
     }
@@ -181,7 +181,7 @@ impl Translation {
     }
 }
 
-/// Times differ, and names may come in any order.
+/// Removes what may differ between the two sides: times, and the order of names.
 fn normalize(response: &mut Response<'_>) {
     let clear = |stat: &mut Stat| (stat.ctime_ms, stat.mtime_ms) = (0, 0);
     match response {

@@ -301,12 +301,12 @@ fn t4_a_read_between_writes_sees_only_those_before_it() {
         let Ok(Response::Data { data, .. }) = &reply.result else { panic!("{reply:?}") };
         assert_eq!(data.as_deref(), Some(&expected[..]));
     }
-    // Beyond a megabyte, the rest is not executed.
+    // Once the replies exceed a megabyte, the rest of the command is not executed.
     let large = vec![b'x'; 600_000];
     let writes = [set("/a", &large), read(), read(), read(), set("/a", b"")];
     assert_eq!(member.write_all(&caller, &writes).len(), 3);
     assert_eq!(member.stat("/a").unwrap().data_length, 600_000);
-    // Regression: ACLs did not count, and a thousand short requests took a gigabyte on every member.
+    // Regression: ACLs in replies did not count, so a thousand short requests took a gigabyte on every member.
     let id = format!("user:{}", "x".repeat(600_000));
     let mut acl = open_acl();
     acl.push(Acl { permissions: permission::READ, id: Id::new("digest", &id) });
@@ -731,7 +731,7 @@ fn a_tree_is_unused_until_its_first_command() {
     assert!(!tree.is_unused() && journal.added.is_empty() && notices.is_empty());
 }
 
-/// Regression: the number of the remaining node was mistaken for damage, and the member could not restart.
+/// Regression: the high index of the remaining node was mistaken for damage, and the member could not restart.
 #[test]
 fn nodes_may_be_created_and_deleted_by_one_entry() {
     let mut member = Member::default();

@@ -120,7 +120,7 @@ fn requests_and_responses_read_back() {
     }
 }
 
-/// Regression: after a wrong password, Java clients reconnected forever instead of reporting that.
+/// Regression: after a wrong password, Java clients reconnected forever instead of reporting the failure.
 #[test]
 fn failed_sasl_requests_are_answered_with_a_null_token() {
     let mut out = Vec::new();
@@ -193,7 +193,7 @@ fn any_bytes_are_decoded_without_panic_and_commands_made_of_them_are_applied() {
     let mut member = Member::default();
     let mut restarting = Member::default();
     for member in [&mut member, &mut restarting] {
-        // The session gets the second zxid as its id, which the commands contain.
+        // Use up the first zxid, so that the session gets the id 2, which the commands refer to.
         member.write_all(&anonymous(), &[create("/first")]);
         assert_eq!(member.connect().session, 2);
     }

@@ -64,7 +64,7 @@ impl<'j> Reader<'j> {
         if !self.consume(b'{') {
             return Err(self.unexpected());
         }
-        // One bit per field: whether it has occurred, and whether it has a value.
+        // Bit sets of the fields that have occurred (`seen`), and of those that have a value (`set`).
         let mut seen = 0_u64;
         let mut set = 0_u64;
         loop {

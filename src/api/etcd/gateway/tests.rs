@@ -62,7 +62,7 @@ fn omits_default_values() {
     assert_eq!(json_of(method("/etcdserverpb.Lease/LeaseGrant").unwrap().answer, &grant), "{}");
 }
 
-/// Repeated numbers would be packed, which `to_json` does not support.
+/// Repeated numeric fields would be packed, which `to_json` does not support.
 #[test]
 fn no_response_has_repeated_numbers() {
     fn check(message: &'static Message, depth: usize) {

@@ -80,7 +80,7 @@ fn other_members(member: &Member) -> String {
     urls.filter_map(|url| source(url)).map(|source| format!(" {source}")).collect()
 }
 
-/// `url` as a source in a security policy. `None` if it could inject other directives: members announce their own URLs.
+/// `url` as a source in a security policy. `None` if it could inject directives: announced URLs are untrusted.
 fn source(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');

@@ -218,7 +218,7 @@ async fn limited_read_returns_a_prefix() {
     assert_eq!(store.limited_get_log_entries(4, 6).await.unwrap().len(), 2);
 }
 
-/// The vote is durable when `save_vote` returns, and so is the committed log id.
+/// The vote is durable when `save_vote` returns, and so is a committed log id that was saved before it.
 #[tokio::test]
 async fn vote_and_bounds_survive_power_loss() {
     let disk = SimDisk::new();
@@ -408,7 +408,7 @@ async fn follower_behind_purge_point_needs_snapshot() {
     assert!(purge_point.needs_snapshot(6) && !purge_point.needs_snapshot(7));
 }
 
-/// The index to purge respects the limits for entries and bytes.
+/// The purge index respects the limits for entries and bytes.
 #[tokio::test]
 async fn purge_index_keeps_entries_and_bytes() {
     let mut store = open(&SimDisk::new(), 0);

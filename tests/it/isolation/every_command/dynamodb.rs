@@ -9,7 +9,7 @@ use crate::support::dynamodb::{self, DynamoDb};
 /// The prepared table `load` has a stream, and this many items of the maximum size.
 const ITEMS: usize = 100;
 
-/// What the members have named.
+/// Identifiers that the members have generated.
 #[derive(Default)]
 struct Names {
     table_arn: Value,
@@ -101,7 +101,7 @@ fn cases(names: &Names) -> Vec<(&'static str, Value)> {
         ),
         ("UpdateItem", on_load(update)),
         ("BatchWriteItem", json!({"RequestItems": {"load": all(19, &put)}})),
-        // The conditions of a transaction may search 1 GB.
+        // Sized for the limit: the conditions of a transaction may search at most 1 GB.
         ("TransactWriteItems", json!({"TransactItems": all(12, &check)})),
         (
             "DeleteItem",
@@ -179,7 +179,7 @@ pub(super) async fn run(load: &Load<'_>) {
 
 #[test]
 fn every_operation_has_a_case() {
-    // The arms of the matches on the name of the operation.
+    // Take the names of all operations from the `match` arms in the source.
     let source = include_str!("../../../../crates/dynamodb/src/request/mod.rs");
     let arms = source.lines().filter_map(|line| line.trim().strip_prefix('"')?.split_once("\" =>"));
     assert_covers(arms.map(|arm| arm.0), cases(&Names::default()).into_iter().map(|case| case.0));

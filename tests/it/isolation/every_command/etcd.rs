@@ -106,7 +106,8 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         limit: u32::MAX,
         ..Default::default()
     };
-    // Half of the small keys, which is nearly the limit. The earlier cases have not compacted their history.
+    // Roll back half of the small keys, which is near a rollback's size limit. The earlier cases have not compacted
+    // their history.
     let (start, end) = ("/load/small/1".into(), "/load/small/19".into());
     let rollback =
         RollbackRequest { key: start, range_end: end, revision: 1, ..Default::default() };
@@ -296,7 +297,7 @@ pub(super) async fn run(load: &Load<'_>) {
         if Load::is_selected(&name) {
             let case = &cases(prepare(member).await)[number];
             let send = async |member: &Addresses, copies| send(member, case, copies).await;
-            // These read or write the whole store, or many times that.
+            // Treat these cases as large: they read or write the whole store, some of them many times.
             let is_large =
                 ["Txn", "Snapshot", "Defragment"].iter().any(|it| case.name.starts_with(it));
             let bytes = if is_large { usize::MAX } else { case.messages[0].len() };

@@ -38,7 +38,7 @@ const FLAGS: [&str; 3] = [
     "--quorate-dynamodb-urls=http://127.0.0.1:0",
 ];
 
-/// Requests above this size are sent in fewer copies: what counts is the time of the members, not that of the transfer.
+/// Requests above this size are sent in fewer copies: the test is about processing time, not transfer time.
 const LARGE_BYTES: usize = 4 << 20;
 
 /// The time in which the members must have answered or refused all copies of a request.
@@ -91,8 +91,8 @@ impl Load<'_> {
         selected.split(',').any(|start| name.starts_with(start))
     }
 
-    /// Sends a request of `bytes` in each of the three ways. `prepare` creates its data, and `send` sends a number of
-    /// copies on a new connection.
+    /// Sends a request of `bytes` alone, pipelined, and from several connections. `prepare` creates its data, and
+    /// `send` sends a number of copies on a new connection.
     async fn run(
         &self,
         name: &str,
@@ -197,7 +197,7 @@ async fn no_command_costs_another_client_its_lock() {
     let (cases, refused) = (load.cases.get(), load.refused.get());
     eprintln!("{cases} cases, of which {refused} were refused when sent alone");
     assert_eq!(load.invalid.into_inner(), [""; 0], "these cases are wrong");
-    // Allow half as much again, because the time of a script varies with the load of the machine.
+    // Allow 50% more, because the time of a script varies with the load of the machine.
     bystander.finish(script_time * 3 / 2);
     assert!(cases > 0 && refused <= 1 + cases / 5, "refusing most commands proves nothing");
 }

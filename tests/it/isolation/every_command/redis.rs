@@ -158,7 +158,7 @@ pub(super) async fn time_of_a_script(member: &Addresses) -> Duration {
     clock::now() - began
 }
 
-/// The checksum of the endless script, which this stores, and a dump of the prepared list.
+/// Loads the endless script and prepares the list. Returns the script's SHA-1 and a dump of the list.
 async fn values(member: &Addresses) -> Values {
     let mut redis = Redis::at(&member.redis).await.unwrap();
     let sha = redis.call_bytes(&[b"script", b"load", ENDLESS.as_bytes()]).await.unwrap();
@@ -169,7 +169,7 @@ async fn values(member: &Addresses) -> Values {
 pub(super) async fn run(load: &Load<'_>) {
     let member = &load.addresses[0];
     let values = values(member).await;
-    // The prepared keys that exist, unless they were changed.
+    // The keys that are currently prepared; `None` if a case may have changed them.
     let prepared = RefCell::new(None);
     for case in cases().filter(|case| Load::is_selected(&format!("redis {case}"))) {
         let is_write = |name: &str| command::find(name.as_bytes()).unwrap().0.is(flag::WRITE);

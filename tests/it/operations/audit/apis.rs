@@ -1,4 +1,4 @@
-//! The records of each API. Reads between the writes check that they leave none.
+//! The audit records of each API. The tests also read between the writes, to check that reads leave no record.
 
 use quorate::pb::etcdserverpb::request_op::Request as Operation;
 use quorate::pb::etcdserverpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
@@ -31,7 +31,7 @@ async fn etcd_writes_are_recorded() {
     let nested =
         TxnRequest { compare: vec![], success: vec![put_op("c")], failure: vec![put_op("d")] };
     let txn = TxnRequest {
-        // False: the key exists.
+        // This compare fails, because the key exists.
         compare: vec![Compare { key: "a".into(), ..Compare::default() }],
         success: vec![put_op("b")],
         failure: vec![op(Operation::RequestRange(get("a"))), op(Operation::RequestTxn(nested))],

@@ -47,7 +47,7 @@ impl Audited {
         Audited { member, path, _directory: directory }
     }
 
-    /// Waits for as many records of writes as `expected` has, and checks that they are all, and have its fields.
+    /// Waits for one write record per element of `expected`. Checks their fields, and that there are no others.
     async fn assert_writes(&self, expected: &[Value]) -> Vec<Value> {
         let records = until(async || {
             let mut records = read(&self.path);

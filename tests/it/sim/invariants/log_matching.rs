@@ -17,7 +17,7 @@ pub(crate) struct LoggedEntry {
     pub(crate) digest: u32,
 }
 
-/// Checks the invariant of this file.
+/// Checks that entries with the same index and leader are equal.
 #[derive(Default)]
 pub(crate) struct LogMatching {
     entries: BTreeMap<(u64, u64, u64), (usize, u32)>,

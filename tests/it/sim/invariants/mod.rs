@@ -128,8 +128,8 @@ impl Checks {
 /// A rule with its source, and a description of the violation.
 type Violation = (&'static str, String);
 
-/// Decodes the position and what is stored with it, see `crates/state/src/schema.rs`; `None` for writes that belong to
-/// no log entry.
+/// Decodes the log position, clock and revision that a batch stores, see `crates/state/src/schema.rs`; `None` for
+/// writes that belong to no log entry.
 fn decode(batch: &Batch) -> Option<Commit<'_>> {
     let (_, value) = batch.writes.iter().find(|(key, _)| &**key == b"mposition")?;
     let (words, _) = value.as_ref()?.as_chunks::<8>();

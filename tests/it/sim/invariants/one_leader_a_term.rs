@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{Commit, Violation};
 
-/// Checks the invariant of this file.
+/// Checks that the committed entries of a term have one leader.
 #[derive(Default)]
 pub(crate) struct OneLeaderATerm {
     leaders: BTreeMap<u64, u64>,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{Commit, Violation};
 
-/// Checks the invariant of this file.
+/// Checks that an entry makes the same writes on every member.
 #[derive(Default)]
 pub(crate) struct SameState {
     applied: BTreeMap<u64, (usize, u32)>,

@@ -629,7 +629,7 @@ impl bootstrap::MemberFiles for MemberFiles {
         members: &BTreeMap<u64, MemberNode>,
     ) -> Result<(), Refusal> {
         let etcd_data = self.etcd_data.expect("`initial_data` has returned it");
-        // About the time a real member needs to read a file.
+        // Sleep for about as long as a real member needs to read etcd's data.
         tokio::time::sleep(Duration::from_secs(3)).await;
         etcd_data.fill(&self.state_dir, members).map_err(|error| Refusal(error.to_string()))?;
         self.claim(identity, ClusterVersion { level: V0_2, incarnation: etcd_data.initial_data.id })

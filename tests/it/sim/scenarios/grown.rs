@@ -83,7 +83,7 @@ impl SimCluster {
             sleep(Duration::from_millis(20)).await;
         }
         self.wait_for("it ends", || !self.hosts[0].is_up()).await;
-        // It does not lead after another restart either.
+        // The restored member must not lead after another restart either.
         self.hosts[0].start().await;
         if !self.hosts[0].is_lost() {
             self.violated(RULE, "it starts again".to_owned());

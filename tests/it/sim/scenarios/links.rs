@@ -86,7 +86,8 @@ pub(crate) fn silent_voters_delay_one_read(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: a member was unreachable while another one led. The former leader never sent it a pub/sub message again.
+/// Regression: a leader lost contact with a member and then stepped down. It never sent that member a pub/sub message
+/// again.
 pub(crate) fn messages_reach_a_member_that_is_back(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;

@@ -460,8 +460,8 @@ fn slow_follower_holds_no_log(seed: u64) -> Vec<String> {
             let retained = cluster.hosts[leader].with(|_, log| log.retained_bytes());
             longest = longest.max(retained.unwrap_or_default());
         }
-        // The log is kept up to a limit while the follower receives a snapshot, and for half a minute afterwards. Some
-        // seconds pass until it is purged.
+        // The log is kept up to a limit while the follower receives a snapshot, and for half a minute afterwards. The
+        // limit has a margin, because the purge follows some seconds later.
         let limit = (limits::LOG_PINNED_TIMES_MAX + 8) * cluster.world.plan.log_retained_bytes_max;
         if longest > limit {
             let text = format!("{longest} bytes of {} were kept", ROUNDS * 32 * (16 << 10));

@@ -20,7 +20,7 @@ use crate::support::workload::ClusterClient;
 pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
     const WRITERS: usize = 6;
     const LARGE: usize = 600 << 10;
-    // A bound for the memory of the run. The small writes need a few entries each.
+    // Large writes per client, limited to bound the run's memory. Each small write waits for only a few entries.
     const WRITES_MAX: usize = 30;
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

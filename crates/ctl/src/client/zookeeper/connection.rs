@@ -222,7 +222,7 @@ async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<So
     connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))
 }
 
-/// Whether a server is a member of Quorate, which supports requests that make other servers close the connection.
+/// Whether a server is a member of Quorate. Other servers close the connection on Quorate's additional requests.
 pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &GlobalFlags) -> bool {
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }
@@ -243,7 +243,7 @@ pub(crate) async fn ask(
     };
     let failed = |error: &dyn Display| Error::General(format!("{server}: {word}: {error}"));
     let read = timeout(flags.command_timeout, ask).await.map_err(|_| failed(&"timed out"))?;
-    // Some servers reset the connection after the reply, so an error matters only without one.
+    // Some servers reset the connection after the reply, so ignore an error if a reply has arrived.
     if let Err(error) = read
         && answer.is_empty()
     {

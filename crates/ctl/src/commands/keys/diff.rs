@@ -47,14 +47,14 @@ pub(crate) struct DiffArgs {
 
 /// A key that differs between two revisions. At least one side has it.
 pub(crate) struct Difference {
-    /// The key before; `None` if it was created. If that pair is compacted, it has only the key, and revision 0.
+    /// The key before; `None` if it was created. If that state is compacted, only the key is set; the revision is 0.
     pub(crate) old: Option<KeyValue>,
     /// The key after; `None` if it was deleted.
     pub(crate) new: Option<KeyValue>,
 }
 
 impl Difference {
-    /// The difference that `event` makes. The event must have its previous pair, unless that is compacted.
+    /// The difference that `event` makes. The event must include `prev_kv`, unless that is compacted.
     pub(crate) fn of_event(event: &Event) -> Difference {
         let kv = event.kv.clone().unwrap_or_default();
         let is_put = event.r#type() == EventType::Put;

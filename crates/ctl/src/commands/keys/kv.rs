@@ -149,7 +149,7 @@ pub(crate) async fn get(
         request.revision = revision_at(&client, time).await?;
     }
     let response = range(&client, &request, args.stream).await?;
-    // As in etcdctl, these are checked after the request.
+    // As in etcdctl, these flags are checked after the request.
     if args.count_only && format != Format::Fields {
         let text = "--count-only is only for `--write-out=fields`";
         return Err(Error::BadArgs(text.to_owned()));

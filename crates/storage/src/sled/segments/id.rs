@@ -79,7 +79,7 @@ impl Id {
     /// The first byte of the key.
     pub(super) fn prefix(self) -> u8 {
         let at = PREFIX_CODES.iter().position(|code| *code == self.0 >> PREFIX_SHIFT);
-        // Treat the fourth code like the second, after which it sorts. It occurs only in damaged files.
+        // The unused code 0b01 occurs only in damaged files. Treat it like 0b00, which sorts just before it.
         APPEND_ONLY_PREFIXES[at.unwrap_or(1)]
     }
 

@@ -33,7 +33,7 @@ pub(super) fn file_name(number: u64) -> String {
 /// The removed pairs of a segment.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Tombstones {
-    /// The first eight bytes of ids whose other bytes are zero, as in nearly all ids.
+    /// Ids whose last eight bytes are zero, which is nearly all of them. Only their first eight bytes are stored.
     pub(super) plain: RoaringTreemap,
     pub(super) others: BTreeSet<Id>,
 }

@@ -201,7 +201,7 @@ impl SegmentWriter {
         self.count_written(bytes, &file)
     }
 
-    /// Counts `bytes` that were written to `file`, and syncs it if there are many since the last time.
+    /// Counts `bytes` that were written to `file`, and syncs it once enough unsynced bytes have accumulated.
     fn count_written(&mut self, bytes: usize, file: &File) -> io::Result<usize> {
         self.unflushed += bytes;
         if self.unflushed >= SYNC_EVERY_BYTES {

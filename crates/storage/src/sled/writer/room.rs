@@ -18,7 +18,8 @@ const FLUSH_PART: u64 = 4;
 /// The store's size divided by this is added to the reserve: enough to rewrite one segment, or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
-/// With less than this above the reserve, segments are rewritten earlier. The largest command needs about as much.
+/// Segments are rewritten earlier if less than this is free beyond the reserve. The largest command needs about as
+/// much.
 const SHORT_BYTES: u64 = 256 << 20;
 
 impl Writer {
@@ -32,7 +33,7 @@ impl Writer {
         estimate.commit_bytes() <= self.shared.volume.free_bytes() / FLUSH_PART
     }
 
-    /// Claims the space for `estimate` and `extra_bytes`. If it is free, `estimate` becomes the current one.
+    /// Claims the space for `estimate` and `extra_bytes`. On success, `estimate` becomes the current estimate.
     pub(super) fn try_claim(&mut self, estimate: Estimate, extra_bytes: u64) -> bool {
         let fits = self.claim.try_resize(self.needed_bytes(&estimate) + extra_bytes);
         if fits {
@@ -47,7 +48,7 @@ impl Writer {
         self.shared.volume.set_upkeep_bytes(bytes / UPKEEP_PART);
     }
 
-    /// Claims the space for the first of `commits`, or for more of them. Returns their number.
+    /// Claims the space for a prefix of `commits` and returns its length; `None` if not even the first commit fits.
     fn claim_prefix(&mut self, commits: &[Commit]) -> Option<usize> {
         let mut count = commits.len();
         while count > 0 {
@@ -130,7 +131,7 @@ impl Writer {
         if let Some(written) = merged {
             self.unflushed.add(0, written);
         }
-        // Only a flush returns the space of merged segments.
+        // Flush, because only that returns the space of merged segments.
         if (merged.is_none() || urgency == Urgency::Full) && self.segments.has_replaced() {
             self.flush()?;
             return Ok(true);

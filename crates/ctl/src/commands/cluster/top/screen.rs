@@ -65,7 +65,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// `newest` is the index of the last log entry on any member.
+    /// `newest` is the highest log index among all members.
     pub(super) fn new(
         member: &Member,
         endpoint: &str,

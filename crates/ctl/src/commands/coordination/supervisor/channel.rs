@@ -148,7 +148,7 @@ impl Channel {
         let flags = flags | RecvFlags::CMSG_CLOEXEC;
         let mut receive = || retry_on_intr(|| recvmsg(&self.0, &mut buffers, &mut control, flags));
         let received = match receive() {
-            // The peer exited with unread messages. This is reported once, before the messages that it has sent.
+            // The peer exited with unread messages. Read again: this error comes once, before the messages it sent.
             Err(Errno::CONNRESET) => receive(),
             received => received,
         };

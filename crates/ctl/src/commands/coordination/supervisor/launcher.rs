@@ -27,7 +27,7 @@ pub(super) fn run(words: &[OsString]) -> io::Result<()> {
         return Err(io::ErrorKind::InvalidData.into());
     };
     SigSet::empty().thread_set_mask()?;
-    // Any of the processes may have been paused since the lock was acquired.
+    // Check the deadline first: any of the processes may have been paused since the lock was acquired.
     let outcome = if uptime() < deadlines.terminate_at {
         let error = Command::new(name).args(arguments).stdin(input).exec();
         Outcome::NotStarted(error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error()))

@@ -97,7 +97,7 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     let outcome = match supervise(&job, &mut guard, &signals).await {
         Ok(outcome) => outcome,
         Err(error) => {
-            // The program may still run, so its exit must not be confirmed. The watchdog stops it.
+            // Do not release the lock: the program may still be running. The watchdog stops it.
             std::mem::forget(guard);
             return Err(failed(error));
         }
@@ -130,7 +130,7 @@ async fn supervise(
     signals: &Forwarded,
 ) -> io::Result<Option<Outcome>> {
     let mut children = signal(SignalKind::child())?;
-    // A shell that has executed `quoratectl` may have left children of its own.
+    // Note the children inherited from a shell that ran `exec quoratectl`: they are not part of the program.
     let inherited = processes::descendants(|_| true)?;
     let watchdog = Watchdog::start(job, guard)?;
     let outcome = loop {
@@ -144,7 +144,7 @@ async fn supervise(
             () = sleep(overdue) => break None,
             signal = signals.next() => Message::Signal(signal? as i32),
             _ = children.recv() => {
-                // A stopped watchdog would notice neither the deadline nor the program's exit.
+                // Resume the watchdog: while stopped, it would notice neither the deadline nor the program's exit.
                 kill_process(watchdog.pid, Signal::CONT).ok();
                 continue;
             }
@@ -199,14 +199,14 @@ fn deadlines(guard: &Guard) -> Deadlines {
     Deadlines { terminate_at, kill_at, overdue_at }
 }
 
-/// The variables of the program.
+/// The environment variables to set for the program.
 fn variables(guard: &Guard) -> Vec<(&'static str, OsString)> {
     let key = OsStr::from_bytes(guard.key()).to_owned();
     let mut variables = vec![
         ("ETCD_LOCK_KEY", key.clone()),
         ("ETCD_LOCK_REV", guard.revision().to_string().into()),
     ];
-    // As in etcdctl, these keep the values of an outer lock. Ours always describe the innermost one.
+    // As in etcdctl, `ETCD_*` keep the values of an outer lock. `QUORATE_*` always describe the innermost one.
     variables.retain(|(name, _)| std::env::var_os(name).is_none());
     variables.push(("QUORATE_LOCK_KEY", key));
     variables.push(("QUORATE_FENCING_TOKEN", guard.fencing_token().to_string().into()));

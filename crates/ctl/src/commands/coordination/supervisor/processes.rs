@@ -36,11 +36,11 @@ impl Process {
     }
 }
 
-/// Makes this process a subreaper, and returns it.
+/// Makes this process a subreaper, and returns its entry in `/proc`.
 pub(super) fn adopt_orphans() -> io::Result<Process> {
     let pid = getpid();
     set_child_subreaper(Some(pid))?;
-    // The `/proc` of another PID namespace would name the wrong processes.
+    // Refuse a `/proc` of another PID namespace: its ids would refer to the wrong processes.
     let is_ours = fs::read_link("/proc/self").is_ok_and(|link| link == pid.to_string());
     let process = Process::read(pid).filter(|_| is_ours);
     process.ok_or_else(|| io::Error::other("/proc is not mounted for this PID namespace"))

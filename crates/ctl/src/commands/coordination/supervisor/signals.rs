@@ -18,7 +18,7 @@ pub(super) struct Forwarded(Readable<SignalFd>);
 impl Forwarded {
     /// Blocks the signals. Must be called before any thread is started, which would receive them instead.
     pub(super) fn block() -> io::Result<Self> {
-        // Shells start background jobs with SIGINT ignored. With a handler here, the program gets the default action.
+        // Shells start background jobs with SIGINT ignored. Install a handler, so that `exec` restores the default.
         Signals::install()?;
         let signals: SigSet = FORWARDED.into_iter().collect();
         signals.thread_block()?;

@@ -35,7 +35,7 @@ pub(super) const NAME: &str = "lock-watchdog";
 /// How long the children of a program that has exited may take to become daemons.
 const DETACH_TIME: Duration = Duration::from_millis(20);
 
-/// How often processes that were told to exit are looked for again.
+/// How often to check whether the processes that were told to exit are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, is asked
@@ -62,7 +62,7 @@ impl Daemons {
 pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     SigSet::all().thread_block()?;
     nix::sys::prctl::set_name(&CString::new(NAME)?)?;
-    // If this process is stopped, `quoratectl` continues it, even by dying.
+    // If this process is stopped, `quoratectl` sends it SIGCONT. Have the kernel do so if `quoratectl` dies.
     set_parent_process_death_signal(Some(Signal::CONT))?;
     let parent = Channel::to_parent()?;
     let (Message::Run(deadlines), Some(input)) = parent.receive()? else {
@@ -126,7 +126,7 @@ impl Watchdog {
         if self.program.spares_daemons && self.program.has_processes()? {
             std::thread::sleep(DETACH_TIME);
         }
-        // Many programs skip their orderly shutdown on a second SIGTERM.
+        // Do not repeat a forwarded SIGTERM: many programs skip their orderly shutdown on a second one.
         if outcome != Outcome::Stopped && self.program.was_terminated {
             self.program.signal_all(&[Signal::CONT])?;
         } else {
@@ -197,7 +197,7 @@ impl Program {
         let has_terminal = File::open("/dev/tty").is_ok();
         let tripwire = match has_terminal {
             false => start_tripwire(None),
-            // A group that `quoratectl` does not lead belongs to the script that started it.
+            // Start no tripwire unless `quoratectl` leads the group: otherwise the group is the calling script's.
             true => getppid()
                 .filter(|parent| parent.as_raw_pid() == own.group)
                 .and_then(|parent| start_tripwire(Some(parent))),
@@ -265,7 +265,7 @@ impl Program {
         Ok(!has_children || self.spares_daemons)
     }
 
-    /// Sends a request to stop to all processes, and any other signal, such as SIGHUP to reload, to the main one.
+    /// Sends SIGTERM and SIGINT to all processes, and any other signal, such as SIGHUP to reload, to the main one.
     fn forward(&mut self, number: i32) -> io::Result<()> {
         let Some(signal) = Signal::from_named_raw(number) else { return Ok(()) };
         self.was_terminated |= signal == Signal::TERM;
@@ -285,7 +285,7 @@ impl Program {
         // Signalling a group also reaches children forked since the scan. The main process may have created its own.
         for group in self.group.into_iter().chain([self.main]) {
             let members = others.extract_if(.., |process| process.group == group.as_raw_pid());
-            // The id of an empty group may be reused.
+            // Skip an empty group, because its id may have been reused.
             if members.count() == 0 {
                 continue;
             }

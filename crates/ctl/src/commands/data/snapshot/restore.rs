@@ -243,7 +243,7 @@ mod tests {
         assert!(error.contains("not empty"), "{error}");
     }
 
-    /// Regression: only the data directory itself was given to the service, which could not reach it.
+    /// Regression: the service could not reach the data directory, because it did not own the new parent directories.
     #[test]
     fn new_parents_belong_to_the_data_directory() {
         let dir = tempfile::tempdir().unwrap();

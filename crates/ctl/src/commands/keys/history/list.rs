@@ -34,7 +34,7 @@ changes before the last compaction, only the last one of each key is left.
   quoratectl history /app/color
   quoratectl history /app/ --prefix --keys-only --limit=10";
 
-/// Changes in a page after the first, which has the server's smaller default. The server scans the range for each page.
+/// Page size after the first page, which uses the server's smaller default. Each page costs a scan of the range.
 const PAGE_CHANGES: u32 = 1000;
 
 /// Flags and arguments of `history`.
@@ -179,7 +179,7 @@ impl Revision {
         }
     }
 
-    /// Only names follow the word `user`, so that no user can pass for an anonymous client or an expiry.
+    /// User names are prefixed with `user`, so that no name can be mistaken for `anonymous` or `lease expired`.
     fn heading(&self) -> String {
         let number = self.number;
         match self.time {
@@ -238,7 +238,7 @@ mod tests {
     fn shown(change: Change) -> String {
         let mut text = Vec::new();
         Revision::new(change).show(false, &mut text).unwrap();
-        // The test's own output may be a terminal.
+        // Strip the colours that appear if the test's own output is a terminal.
         let colours = ["\x1b[0m", "\x1b[1m", "\x1b[2m", "\x1b[31m", "\x1b[32m"];
         colours.iter().fold(String::from_utf8(text).unwrap(), |text, it| text.replace(it, ""))
     }

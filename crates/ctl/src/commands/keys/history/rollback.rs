@@ -130,7 +130,7 @@ struct Rollback<'a> {
 }
 
 impl Rollback<'_> {
-    /// Applies the changes that a dry run has listed at `seen_revision`. Without one, it makes the dry run.
+    /// Applies the changes that a dry run has listed at `seen_revision`. If that is `None`, makes the dry run.
     async fn send(
         &self,
         client: &Client,
@@ -160,7 +160,7 @@ impl Rollback<'_> {
         result.map_err(|error| self.explain(error, is_outcome_unknown))
     }
 
-    /// Adds the next step to an error. Its commands name the revision, because a duration would select another one.
+    /// Adds a hint to an error. Suggested commands name the revision: a duration would select a different one later.
     fn explain(&self, error: Error, is_outcome_unknown: bool) -> Error {
         let (code, message) = match &error {
             Error::Rpc(status) => (status.code(), status.message()),

@@ -1,7 +1,7 @@
 //! The times that `--at` and `--to` accept.
 //!
-//! A time without a zone is UTC, in which `history` prints times. So a part of a printed time means the same as the
-//! whole, on every machine.
+//! A time without a zone is UTC, in which `history` prints times. So a printed time means the same with or without its
+//! zone, on every machine.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -67,7 +67,7 @@ fn timestamp_ms(text: &str) -> Option<i64> {
     let midnight_ms = date.ok()?.midnight().assume_utc().unix_timestamp() * 1000;
     let (clock, zone) = rest.split_at(rest.find(['Z', 'z', 'U', '+', '-']).unwrap_or(rest.len()));
     let clock_ms = match clock.trim_end() {
-        // In `2026-12-26-14:05`, the rest is more likely a time than a zone.
+        // Refuse `2026-12-26-14:05`, where `-14:05` is more likely a time than a zone.
         "" if clock.is_empty() && zone.starts_with('-') => return None,
         "" => 0,
         clock => clock_ms(clock.strip_prefix(['T', 't', ' '])?)?,

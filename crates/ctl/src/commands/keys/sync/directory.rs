@@ -18,10 +18,10 @@ use crate::error::at;
 /// How long readers can go on using a revision after the next one has replaced it.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Further generations are deleted after their grace period.
+/// Maximum number of spares. Further generations are deleted after their grace period.
 const SPARES_MAX: usize = 4;
 
-/// Bounds on the generations in their grace period, and on the sum of their files. At either, the next revision waits.
+/// Limits on generations in their grace period and on their total files. At either limit, the next revision waits.
 const RETIRED_MAX: usize = 1000;
 const RETIRED_FILES_MAX: usize = 1_000_000;
 
@@ -63,8 +63,8 @@ impl Directory {
         &self.link.path
     }
 
-    /// Switches to `files`, which differ at `changed` from those of the last call. After an error, the directory still
-    /// has a complete revision, but `self` must not be used again.
+    /// Switches to `files`; `changed` lists the paths that differ from the last call. After an error, the directory
+    /// still has a complete revision, but `self` must not be used again.
     pub(super) fn publish(
         &mut self,
         revision: i64,
@@ -105,7 +105,7 @@ impl Directory {
     fn build(&self, files: &Files, origin: Origin<'_>) -> io::Result<Generation> {
         let mut generation = Generation::create(&self.link.store, files, self.mode)?;
         if let Err(error) = generation.update(files, origin) {
-            // The disk may be full, so return the space.
+            // Free the space, because the disk may be full.
             generation::delete(&generation.path).ok();
             return Err(error);
         }
@@ -159,7 +159,7 @@ impl Directory {
     }
 }
 
-/// Updates a spare. If that fails, it is deleted, and a new generation has to show whether the cause persists.
+/// Updates a spare. If that fails, deletes it; a persistent error recurs when a new generation is built.
 fn updated(
     mut spare: Generation,
     files: &Files,

@@ -1,6 +1,6 @@
 //! Which files the keys stand for.
 //!
-//! Only names that stay inside the directory get past this file. The files depend only on the keys that exist, not on
+//! This module accepts only paths that stay inside the directory. The files depend only on the keys that exist, not on
 //! the order in which they were written, so all machines have the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,7 @@ use super::files::{Files, parents};
 use super::link::{fsync, set_directory_mode};
 use crate::error::at;
 
-/// With more files and directories to flush, one flush of the whole file system is faster.
+/// Above this many files and directories to flush, one flush of the whole file system is faster.
 const FSYNCS_MAX: usize = 100;
 
 /// The names of generations begin with this.
@@ -31,7 +31,7 @@ pub(super) enum Origin<'a> {
 /// A tree of files.
 pub(super) struct Generation {
     pub(super) path: PathBuf,
-    /// The paths at which the tree may differ from the files.
+    /// The paths at which this tree may be out of date.
     pub(super) stale: BTreeSet<String>,
     /// The permissions of its files.
     mode: u32,

@@ -50,7 +50,7 @@ impl Link {
         let occupant = occupant(&path, &store)?;
         fs::create_dir_all(&parent).map_err(at(&parent))?;
         match fs::DirBuilder::new().mode(0o700).create(&store) {
-            // The generations have the modes that the user asked for.
+            // Let everyone enter: the generations inside have the modes that the user asked for.
             Ok(()) => set_directory_mode(&store, 0o755)?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) if matches!(occupant, Occupant::EmptyDirectory(_)) => {
@@ -60,7 +60,7 @@ impl Link {
         }
         let lock = lock(&path, &store)?;
         if let Occupant::EmptyDirectory(directory) = occupant {
-            // The user may have prepared this directory to protect secrets. Only root can give the new one away.
+            // Copy the directory's owner and mode, which may protect secrets. Only root can change the owner.
             chown(&store, Some(directory.uid()), Some(directory.gid()))
                 .or_else(|_| chown(&store, None, Some(directory.gid())))
                 .ok();
@@ -84,7 +84,7 @@ impl Link {
     pub(super) fn switch(&self, generation: &Path) -> io::Result<()> {
         let parent = self.path.parent().expect("the path has a name");
         let next = self.store.join("next");
-        // A crash may have left either.
+        // Remove the link or the directory that a crash may have left.
         fs::remove_file(&next).or_else(|_| fs::remove_dir(&next)).ok();
         // Relative, so that it also works where a container mounts the parent.
         let target = generation.strip_prefix(parent).expect("generations are in the store");
@@ -95,7 +95,7 @@ impl Link {
                 fs::remove_dir(&next).map_err(at(&next))?;
                 return fsync(parent);
             }
-            // Some file systems cannot exchange, and a bind mount is noticed only here.
+            // Remove the directory instead: some file systems lack `RENAME_EXCHANGE`. A bind mount fails only here.
             let failed = |error| refusal(&self.path, &format!("cannot be replaced ({error})"));
             fs::remove_dir(&self.path).map_err(failed)?;
         }
@@ -155,7 +155,7 @@ fn lock(path: &Path, store: &Path) -> io::Result<File> {
 /// Sets the permissions regardless of the umask. Keeps the set-group-ID bit, by which files inherit a group.
 pub(super) fn set_directory_mode(path: &Path, mode: u32) -> io::Result<()> {
     let old = fs::metadata(path).map_err(at(path))?.mode();
-    // Linux clears that bit in every change by a user outside the group.
+    // Avoid a needless `chmod`: Linux clears that bit if the caller is not in the directory's group.
     if old & 0o777 == mode {
         return Ok(());
     }

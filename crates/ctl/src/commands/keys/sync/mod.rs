@@ -133,7 +133,7 @@ impl Syncer<'_> {
             if std::mem::take(&mut is_first) {
                 self.directory.add_spare(&self.files)?;
             }
-            // During a backlog nothing else may wait, and signals and the connection need their turn.
+            // Yield, or during a backlog this loop might never suspend, and would starve signals and the connection.
             tokio::task::yield_now().await;
         }
     }

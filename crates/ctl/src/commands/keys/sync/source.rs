@@ -146,14 +146,14 @@ impl<'a> Source<'a> {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision,
-            // Advances the revision of a quiet prefix, which would otherwise be compacted.
+            // Keeps the watch's revision current while the prefix is idle, or that revision would be compacted.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
         let mut watcher = Watcher::new(self.client, request, Leader::Optional);
         let started = self.client.within_timeout(watcher.start()).await;
         if let Err(Error::General(_)) = started {
-            // The member gave its reason as text. A read fails for the same reason, but with a status code.
+            // The member gave its reason only as text. Send a read, which fails likewise but with a status code.
             self.read(0).await?;
         }
         started.map(|()| watcher)

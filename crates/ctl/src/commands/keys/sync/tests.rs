@@ -91,7 +91,7 @@ fn random_revisions_are_exact_and_replaced_ones_stay_intact() {
         let files = keys.iter().filter(|(key, _)| is_file(key));
         let expected = files.map(|(key, value)| (key.to_string(), value.to_string())).collect();
         readers.push((path.canonicalize().unwrap(), expected));
-        // A resolved path has its own revision, or is gone.
+        // A path that was resolved earlier still shows the revision of that time, or is gone.
         readers.retain(|(resolved, _)| resolved.exists());
         for (resolved, expected) in &readers {
             assert_eq!(contents(resolved), *expected);
@@ -106,7 +106,7 @@ fn change_touches_only_its_file_when_there_is_a_spare() {
     let mut subject = Subject::open(&path, 0o644);
     subject.write(&[("same/a", "1"), ("changed", "1")]);
     subject.directory.add_spare(&subject.files).unwrap();
-    // Each new link changes the time of the last status change.
+    // Compare the ctime, too, which every new hard link changes.
     let status = || {
         let file = fs::metadata(path.join("same/a")).unwrap();
         (file.ino(), file.ctime(), file.ctime_nsec(), file.nlink())
@@ -193,7 +193,7 @@ fn generation_that_was_tampered_with_is_not_reused() {
     let mut subject = Subject::open(&path, 0o644);
     subject.write(&[("a/b", "1"), ("x", "1")]);
     fs::remove_file(path.join("a/b")).unwrap();
-    // The clock of the file system may not have ticked since the update.
+    // Set the mtime explicitly: the clock of the file system may not have ticked since the update.
     fs::File::open(path.join("a")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     for value in ["2", "3"] {
         subject.write(&[("x", value)]);

@@ -15,7 +15,7 @@ use super::side::{Listing, Node, Side, sequence};
 use crate::error::Error;
 use crate::terminal::progress::StatusLine;
 
-/// Directories, and children in them, that are compared at a time.
+/// Maximum number of directories, and of their children, that are compared at a time.
 const DIRECTORIES: usize = 500;
 const CHILDREN: usize = 100_000;
 /// Znodes, and bytes of their data, that are read at a time.

@@ -8,12 +8,12 @@ use super::entries::{Entries, Problem};
 use super::tree::{Node, Value, decode_base64};
 use crate::terminal::paint::readable;
 
-/// Whether the documents are an export. Fails if they may as well be an ordinary list.
+/// Whether the documents are an export. Fails if they could also be an ordinary list.
 pub(super) fn is_export(documents: &[Node]) -> Result<bool, Problem> {
     let Some(Node { value: Value::List(items), .. }) = documents.first() else { return Ok(false) };
     let Some(first) = items.first() else { return Ok(true) };
     let has = |name| field(first, name).is_some();
-    // Many words are valid base64, so decoding the values of another list would go unnoticed.
+    // Do not guess: many words are valid base64, so wrongly decoding an ordinary list would go unnoticed.
     if has("key") && has("value") && !has("flags") {
         let reason = "this list resembles an export of Consul, but has no flags; add --format=consul if its \
                       values are base64, or else --format=json";
@@ -27,7 +27,7 @@ fn is_unsigned(node: &Node) -> bool {
     matches!(&node.value, Value::Literal(text) if text.iter().all(u8::is_ascii_digit))
 }
 
-/// Adds the keys of exports.
+/// Adds the keys of the Consul exports in `documents` to `entries`.
 pub(super) fn convert(documents: &[Node], entries: &mut Entries) -> Result<(), Problem> {
     for document in documents {
         let Value::List(items) = &document.value else {
@@ -63,7 +63,7 @@ fn add(item: &Node, entries: &mut Entries) -> Result<(), Problem> {
         let flags = readable(flags);
         entries.warn(*line, format!("the flags of {name} ({flags}) are not imported"));
     }
-    // Consul's web interface creates such a key for each folder.
+    // Skip the empty key that Consul's web interface creates for each folder.
     if key.ends_with('/') && value.is_empty() {
         return Ok(());
     }

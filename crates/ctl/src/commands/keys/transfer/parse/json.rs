@@ -127,7 +127,7 @@ impl<'t> Reader<'t> {
         let Some(end) = end.filter(|end| self.rest.as_bytes()[*end] == b'"') else {
             return Err(invalid("the string does not end on this line"));
         };
-        // People type tabs into strings.
+        // Accept literal tabs, which people type into strings although JSON forbids them.
         serde_json::from_str(&self.take(end + 1).replace('\t', "\\t")).map_err(|error| {
             let reason = error.to_string();
             invalid(reason.split(" at line ").next().unwrap_or_default())

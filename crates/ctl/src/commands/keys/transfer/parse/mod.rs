@@ -56,9 +56,9 @@ pub(super) fn parse(
     format: Option<FileFormat>,
     prefix: &[u8],
 ) -> Result<Entries, Problem> {
-    // Concatenated files have byte-order marks in the middle.
+    // Normalize line ends, and remove the byte-order marks that concatenated files have in the middle.
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
-    // The YAML parser would take a NUL for the end of the file.
+    // Refuse a NUL, which the YAML parser would take for the end of the file.
     if let Some((before, _)) = text.split_once('\0') {
         let reason =
             "found a NUL character; save the file as UTF-8, or as UTF-16 with a byte-order mark";
@@ -75,7 +75,7 @@ pub(super) fn parse(
     Ok(entries)
 }
 
-/// The content decides, because `export > keys.json` writes YAML. The file's name only settles doubts.
+/// Detects the format from the content, because `export > keys.json` writes YAML. The file's name only breaks ties.
 fn parse_detected(
     text: &str,
     named: Option<FileFormat>,
@@ -84,7 +84,7 @@ fn parse_detected(
     if json::begins(text) {
         return match json::parse(text) {
             Ok(documents) => convert(&documents, entries),
-            // YAML has braces, too, but it would also accept many mistakes in JSON and store them as text.
+            // Fall back to YAML only if it seems intended: it would accept many JSON mistakes and store them as text.
             Err(_) if named == Some(FileFormat::Yaml) || is_flow_yaml(text) => {
                 convert(&yaml::parse(text)?, entries)
             }
@@ -105,7 +105,7 @@ fn parse_detected(
             _ => dotenv::parse(text, entries),
         };
     }
-    // `export` writes the key `a=b` as `a=b: value`.
+    // What looks like an assignment may still be YAML: `export` writes the key `a=b` as `a=b: value`.
     let is_key = |word: &str| word.ends_with(':') && !word.contains(['"', '\'']);
     if named != Some(FileFormat::Env)
         && first.split(' ').next().is_some_and(is_key)

@@ -154,7 +154,7 @@ fn add(
     entries.charge(line, path.len())
 }
 
-/// Joins two parts of a key with one slash, even if they bring their own.
+/// Joins two parts of a key with one slash, even if `path` ends or `name` begins with one.
 fn join(path: &str, name: &str) -> String {
     if path.is_empty() {
         return name.to_owned();

@@ -39,7 +39,7 @@ struct Anchor {
     nodes: usize,
 }
 
-/// The line that the end of the file leaves without a line break, unless it is blank.
+/// The last line of the file, if it is not blank and has no final line break.
 #[derive(Clone, Copy)]
 struct LastLine {
     number: usize,
@@ -75,7 +75,7 @@ impl<'t> Reader<'t> {
         match self.parser.next_event() {
             Some(Ok((mut event, span))) => {
                 self.line = span.start.line();
-                // The parser adds a line break that the file does not have, which would change a password.
+                // Remove the final line break that the parser adds if the file lacks one: it would change a password.
                 if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) =
                     &mut event
                     && self.last_line.is_some_and(|line| line.is_in_block(span.end))
@@ -158,7 +158,7 @@ impl<'t> Reader<'t> {
             (Some("binary"), _) => Value::Text(
                 decode_base64(&bytes).ok_or_else(|| self.error("the value is not base64"))?,
             ),
-            // `key:` without a value is not among these: it is how people write an empty value.
+            // `key:` without a value is not null here: it is how people write an empty value.
             (None, "~" | "null" | "Null" | "NULL") if is_plain => Value::Null,
             (None, "true" | "True" | "TRUE" | "false" | "False" | "FALSE") if is_plain => {
                 Value::Literal(bytes)
