@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use prost::encoding::decode_varint;
+
 use super::{Commit, Violation};
 
 /// Checks that an entry makes the same writes on every member.
@@ -34,10 +36,34 @@ fn digest(commit: &Commit<'_>) -> u32 {
     shared.fold(0, |digest, (key, value)| {
         let digest = crc32c::crc32c_append(digest, key);
         match value {
+            Some(block) if key.starts_with(b"mstamp/") => {
+                crc32c::crc32c_append(digest, last_stamp(block).as_bytes())
+            }
             Some(value) => crc32c::crc32c_append(crc32c::crc32c_append(digest, b"="), value),
             None => crc32c::crc32c_append(digest, b"-"),
         }
     })
+}
+
+/// The newest stamp in `block`. The older ones may differ, because each member drops them as it deletes compacted
+/// records. See crates/state/src/stamps/block.rs for the format.
+fn last_stamp(mut block: &[u8]) -> String {
+    let number = |block: &mut &[u8]| decode_varint(block).expect("a varint");
+    let mut authors: Vec<&[u8]> = vec![b"(anonymous)", b"(lease expiry)"];
+    let mut unix_ms = 0_u64;
+    let mut last = String::new();
+    while !block.is_empty() {
+        let [offset, zigzag, records, author] = [(); 4].map(|()| number(&mut block));
+        unix_ms = unix_ms.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg());
+        if author as usize == authors.len() {
+            let length = number(&mut block) as usize;
+            authors.push(block.split_off(..length).expect("a name"));
+        }
+        if block.is_empty() {
+            last = format!("{offset} {unix_ms} {records} {:?}", authors[author as usize]);
+        }
+    }
+    last
 }
 
 /// Whether a write is local to the member, and may differ between members.
