@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::clock;
 use rustix::process::{Signal, kill_process};
 
-use super::contest::{Candidate, Contest, POLITE, STUBBORN, Term, until};
+use super::contest::{Candidate, Contest, POLITE, STUBBORN, TIMEOUT, Term, until};
 use super::relay::{Link, Relay};
 use crate::support::cluster::Cluster;
 use crate::support::server::{MemberAddresses, Server, program_under_test};
@@ -127,11 +127,20 @@ impl Run {
 
     /// Waits until all five candidates are queued and the first one runs its program.
     fn settle(&mut self) -> Term {
+        let began = clock::now();
+        let mut reported = String::new();
         until("five candidates are queued behind a running program", || {
             self.replace_candidates();
             let term = self.contest.terms().pop()?;
-            let queue = self.contest.queue()?;
+            let queue = self.contest.queue();
             let runs = rustix::process::test_kill_process(term.program).is_ok();
+            // Show what the test is waiting for before it times out.
+            let state = format!("last program: {term:?}, running: {runs}, queue: {queue:?}");
+            if clock::now() - began > TIMEOUT / 2 && state != reported {
+                eprintln!("{state}");
+                reported = state;
+            }
+            let queue = queue?;
             (runs && queue.len() == 5 && queue[0] == term.lease()).then_some(term)
         })
     }
