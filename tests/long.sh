@@ -38,7 +38,7 @@ step_faults() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} run crash:: || status=1
     QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} run power_loss:: || status=1
     QUORATE_CHANGES=${QUORATE_CHANGES:-50} run replacement:: || status=1
-    QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} run --nocapture faults:: || status=1
+    QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} run --nocapture cluster::faults:: || status=1
     QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} run --nocapture five_candidates || status=1
     tests/run.sh --features=failpoints failpoints:: crashing_entry:: || status=1
     return "$status"
