@@ -127,8 +127,12 @@ def increments_count_once(language: str) -> None:
     network.delay = delay = Delay(b"4722", drops_response=True)
     delay.release.set()
     example = Example(language, "grpc_client", network)
-    example.expect("may or may not have happened")
-    assert example.wait() != 0
+    if language == "rust":  # Its client repeats the write with a request id.
+        example.expect("^visits: 4722$")
+        assert example.wait() == 0
+    else:
+        example.expect("may or may not have happened")
+        assert example.wait() != 0
     assert ctl("get", "/counters/visits", "--print-value-only") == "4722"
 
     ctl("put", "/counters/visits", "many")
