@@ -153,7 +153,8 @@ async function keys(browser) {
   await row(page, "/").click();
   await row(page, "app/").click();
   await row(page, HOSTILE).click();
-  await page.getByText(`<script>document.title = "hacked"</script>${HOSTILE}`).waitFor();
+  const script = `<script>document.title = "hacked"</script>${HOSTILE}`;
+  await page.getByLabel("Value", { exact: true }).getByText(script).waitFor();
   assert.equal(await page.title(), "Quorate");
   await page.getByLabel("Begins with").fill("/app/w");
   await page.getByLabel("Begins with").press("Enter");
