@@ -22,7 +22,7 @@ use crate::revision::Revision;
 use crate::{Access, RequestError, State, records};
 
 /// The maximum size of a rollback: the old and the current pair of each key that was written since, plus
-/// [`KEY_OVERHEAD_BYTES`] for each. [`RequestError::RollbackTooLarge`] names both numbers.
+/// 256 bytes for each. [`RequestError::RollbackTooLarge`] names both numbers.
 pub const ROLLBACK_BYTES_MAX: u64 = 32 << 20;
 
 /// Limits a rollback of tiny keys to about 110,000, which take a few seconds to read and write.
