@@ -329,6 +329,8 @@ async function users(browser) {
   await review();
   await button(page, "Roll back 1 key").click();
   await page.getByRole("definition").getByText("by root").waitFor();
+  // The page does not move to another member while editing is enabled.
+  await page.getByLabel("Editing").uncheck();
   assert.deepEqual(page.problems, []);
   return page;
 }
