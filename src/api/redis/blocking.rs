@@ -86,12 +86,17 @@ impl Session {
         }
         // Registered before the first attempt, so that a write right after the attempt is not missed.
         pubsub.block_on(self.subscriber(), &keys).await;
-        self.entry.info.lock().is_blocked = true;
+        self.entry.info.lock().may_block = true;
+        // A CLIENT UNBLOCK may have arrived while the previous command was being served.
+        self.entry.unblock_reason.store(0, Relaxed);
         let reply = match self.resolve_ids(&mut call).await {
             Ok(()) => self.retry_until(&call, &keys, until, connection).await,
             Err(error) => Some(Reply::Error(to_redis_error(&error))),
         };
-        self.entry.info.lock().is_blocked = false;
+        {
+            let mut info = self.entry.info.lock();
+            (info.may_block, info.is_blocked) = (false, false);
+        }
         pubsub.unblock(self.subscriber(), &keys).await;
         self.awaited = None;
         reply
@@ -140,6 +145,7 @@ impl Session {
                 pubsub.mark_retried(subscriber);
             }
             is_first = false;
+            self.entry.info.lock().is_blocked = true;
             match self.wait_for_wakeup(until, connection).await {
                 Wakeup::Ready { is_for_all } => passes_on = !is_for_all,
                 // As in Redis: a null array for all commands.

@@ -26,7 +26,7 @@ pub(crate) async fn disconnect_when_out_of_service(
         member.node().wait_out_of_service(true).await;
         for entry in registry.entries() {
             let info = entry.info.lock();
-            if !info.allows_stale || info.is_blocked || info.subscriptions != [0; 3] {
+            if !info.allows_stale || info.may_block || info.subscriptions != [0; 3] {
                 entry.kill();
             }
         }

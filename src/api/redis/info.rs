@@ -93,10 +93,10 @@ impl Session {
     }
 
     fn client_info(&self) -> String {
-        let connected = self.api.registry.entries().len();
-        let pubsub = self.api.member.pubsub();
-        let blocked = pubsub.blocked();
-        let keys = pubsub.awaited_keys();
+        let entries = self.api.registry.entries();
+        let connected = entries.len();
+        let blocked = entries.iter().filter(|entry| entry.info.lock().is_blocked).count();
+        let keys = self.api.member.pubsub().awaited_keys();
         let clients_max = self.api.registry.clients_max.load(Relaxed);
         format!(
             "connected_clients:{connected}\ncluster_connections:0\nmaxclients:{clients_max}\n\

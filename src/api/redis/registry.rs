@@ -86,6 +86,9 @@ pub(super) struct ClientInfo {
     pub(super) queued: Option<usize>,
     /// Number of subscribed channels, patterns and sharded channels.
     pub(super) subscriptions: [usize; 3],
+    /// The connection executes a blocking command.
+    pub(super) may_block: bool,
+    /// That command has found no data. A write that is sent from now on cannot overtake its first attempt.
     pub(super) is_blocked: bool,
     pub(super) is_monitor: bool,
     /// CLIENT NO-TOUCH: reads do not count for eviction.

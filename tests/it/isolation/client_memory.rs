@@ -321,7 +321,8 @@ async fn evicted_client_is_no_longer_blocked() {
     let mut blocked = Redis::to(&member).await;
     let input = "x".repeat(40 * MIB);
     assert!(blocked.try_call(&format!("blpop queue 0\r\n{input}")).await.is_err());
-    assert!(client.call("info clients").await.contains("blocked_clients:0"));
+    let info = client.call("info clients").await;
+    assert!(info.contains("blocked_clients:0") && info.contains("total_blocking_keys:0"), "{info}");
     assert_eq!(metric(&member, EVICTED).await, 1);
 }
 

@@ -96,7 +96,8 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
     assert!(waiting.read().await.unwrap().starts_with("-NOGROUP"));
 }
 
-/// Regression: an entry woke all consumers of its group, and any of them received it.
+/// Regression: an entry woke all consumers of its group, and any of them received it. Also, the last consumer counted as
+/// blocked before its first attempt, which then took the entry.
 async fn consumers_are_served_in_order(member: &Server, client: &mut Redis) {
     client.call("xgroup create jobs workers $ mkstream").await;
     let mut all = Vec::new();

@@ -150,17 +150,11 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
         while !asked.call("info clients").await.contains("blocked_clients:1") {
             assert!(clock::now() < deadline, "the client waits");
         }
-        // `$` is resolved some time after the command arrives, so entries are added until the client receives one.
-        let mut number = 1;
-        while third.call(&format!("xadd log 2-{number} new entry")).await.starts_with("2-")
-            && asked.call("info clients").await.contains("blocked_clients:1")
-        {
-            assert!(clock::now() < deadline, "the client gets an entry");
-            number += 1;
-        }
+        // Regression: the client counted as blocked before `$` was resolved, and missed this entry.
+        third.call("xadd log 2-1 new entry").await;
     };
     let (read, ()) = tokio::join!(read, added);
-    assert!(read.starts_with("log 2-") && read.ends_with("new entry"), "{read}");
+    assert_eq!(read, "log 2-1 new entry");
 }
 
 /// Regression: EXEC ran although another client had created and removed a watched key, so two workers took one job.
