@@ -348,7 +348,8 @@ fn storage_is_a_prefix_after_power_loss() {
     eprintln!("{cycles} power cuts, {opened} opens, {checkpoint} commits in the last checkpoint");
 }
 
-/// Runs the small store below `root` until it has printed `checkpoints` checkpoints or exited; returns its output.
+/// Runs the small store below `root` until it has printed `checkpoints` checkpoints or exited. Returns its output,
+/// followed by its exit status.
 fn run_small_store(root: &Path, checkpoints: usize) -> String {
     let said_in = root.with_extension("said");
     let mut program = Command::new(std::env::current_exe().unwrap());
@@ -361,8 +362,7 @@ fn run_small_store(root: &Path, checkpoints: usize) -> String {
         let said = fs::read_to_string(&said_in).unwrap();
         if ended || said.matches("checkpoint").count() >= checkpoints {
             running.kill().ok();
-            running.wait().unwrap();
-            return said;
+            return format!("{said}\n{}", running.wait().unwrap());
         }
         assert!(clock::now() < deadline, "the store does not go on: {said}");
         std::thread::sleep(Duration::from_millis(5));
@@ -389,7 +389,9 @@ fn data_of_a_failed_state_flush_is_not_used() {
         );
         volume.limit(room_kib).unwrap();
         let said = run_small_store(volume.mount_point(), usize::MAX);
-        assert!(said.contains("StorageFull"), "with room for {room_kib} KiB: {said}");
+        // sled aborts the process if the flush with which it closes a database fails.
+        let has_failed = said.contains("StorageFull") || said.contains("SIGABRT");
+        assert!(has_failed, "with room for {room_kib} KiB: {said}");
         volume.give(64 << 10).unwrap();
         volume.repair().unwrap();
         let said = run_small_store(volume.mount_point(), 3);
@@ -400,6 +402,36 @@ fn data_of_a_failed_state_flush_is_not_used() {
         let opened = last_said(&said, "opened");
         assert!(opened >= Some(checkpoint), "with room for {room_kib} KiB at first: {said}");
     }
+}
+
+/// Regression: the store did not open if a failed flush had left unreadable blocks at the end of sled's metadata log.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn store_opens_with_an_unreadable_end_of_its_metadata() {
+    let scratch = tempfile::tempdir().unwrap();
+    let volume = match ThinVolume::mount(scratch.path(), 64 << 10) {
+        Ok(volume) => volume,
+        Err(why) => return skip(&format!("it needs root and a loop device: {why}")),
+    };
+    let dir = volume.mount_point().join("store");
+    let store = SledBackend::open(&dir, SledOptions::default()).unwrap();
+    let mut batch = Batch::default();
+    batch.put("key", b"value".to_vec());
+    store.commit(batch).unwrap();
+    store.checkpoint().unwrap();
+    drop(store);
+
+    volume.limit(0).unwrap();
+    let files = fs::read_dir(dir.join("sled/metadata")).unwrap().map(|file| file.unwrap().path());
+    let log = files.filter(|path| path.to_string_lossy().contains("/log_")).max().unwrap();
+    let mut log = fs::OpenOptions::new().append(true).open(log).unwrap();
+    log.write_all(&[1; 8192]).unwrap();
+    log.sync_all().expect_err("the volume is full");
+    drop(log);
+    volume.give(64 << 10).unwrap();
+
+    let store = SledBackend::open(&dir, SledOptions::default()).unwrap();
+    assert_eq!(store.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
 }
 
 /// Selects the behaviour of [`a_small_program`].

@@ -19,7 +19,7 @@
 //! ```
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -266,19 +266,23 @@ fn log_name(id: u64) -> String {
 }
 
 /// Checks that the first `length` bytes of the log at `path` are complete frames with valid checksums.
+///
+/// It does not read the rest: newer kernels fail the read of a block whose write-back has failed.
 fn verify_log(path: &Path, length: u64) -> io::Result<()> {
     let name = path.display();
-    let bytes = match fs::read(path) {
+    let file = match File::open(path) {
         // An empty log may be missing: sled makes the name of a new log durable only together with its first frame.
         Err(error) if error.kind() == io::ErrorKind::NotFound && length == 0 => return Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(invalid_data(format!("{name} is missing")));
         }
-        bytes => bytes?,
+        file => file?,
     };
-    let Some(mut rest) = usize::try_from(length).ok().and_then(|length| bytes.get(..length)) else {
+    let mut bytes = Vec::new();
+    if (file.take(length).read_to_end(&mut bytes)? as u64) < length {
         return Err(invalid_data(format!("{name} is shorter than recorded")));
-    };
+    }
+    let mut rest = &bytes[..];
     while !rest.is_empty() {
         match frame_bytes(rest) {
             Some(frame) => rest = &rest[frame..],
