@@ -416,7 +416,7 @@ fn store_opens_with_an_unreadable_end_of_its_metadata() {
     let dir = volume.mount_point().join("store");
     let store = SledBackend::open(&dir, SledOptions::default()).unwrap();
     let mut batch = Batch::default();
-    batch.put("key", b"value".to_vec());
+    batch.put("count", b"1".to_vec());
     store.commit(batch).unwrap();
     store.checkpoint().unwrap();
     drop(store);
@@ -431,7 +431,7 @@ fn store_opens_with_an_unreadable_end_of_its_metadata() {
     volume.give(64 << 10).unwrap();
 
     let store = SledBackend::open(&dir, SledOptions::default()).unwrap();
-    assert_eq!(store.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
+    assert_eq!(store.get(b"count").unwrap().as_deref(), Some(&b"1"[..]));
 }
 
 /// Selects the behaviour of [`a_small_program`].
