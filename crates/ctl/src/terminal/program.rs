@@ -80,7 +80,10 @@ fn status_text(status: ExitStatus) -> String {
 }
 
 fn start_text(name: &OsString, error: &io::Error) -> String {
-    if error.kind() == io::ErrorKind::NotFound && !name.as_bytes().contains(&b'/') {
+    // The search ends with `PermissionDenied` if `$PATH` has a directory that the user cannot read, as often after `su`.
+    let is_missing =
+        matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
+    if is_missing && !name.as_bytes().contains(&b'/') {
         let name = go::quote(name.as_bytes());
         return format!("exec: {name}: executable file not found in $PATH");
     }
@@ -114,6 +117,8 @@ mod tests {
         assert_eq!(outcome(&["sh", "-c", "kill -9 $$"]), failure("signal: killed", 255));
         let missing = r#"exec: "no-such-program": executable file not found in $PATH"#;
         assert_eq!(outcome(&["no-such-program"]), failure(missing, 1));
+        let denied = io::ErrorKind::PermissionDenied.into();
+        assert_eq!(not_started(&"no-such-program".into(), &denied).to_string(), missing);
         let missing = "fork/exec /no/such: no such file or directory";
         assert_eq!(outcome(&["/no/such"]), failure(missing, 1));
     }
