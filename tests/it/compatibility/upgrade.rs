@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{Read, Write as _};
+use std::io::{ErrorKind, Read, Write as _};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,14 +155,17 @@ async fn start(all: &[MemberAddresses], dir: &Path) -> Vec<Server> {
     members
 }
 
-/// Ensures that only one test on this machine uses the addresses of the fixtures.
-async fn lock() -> fs::File {
-    let path = std::env::temp_dir().join("quorate-upgrade.lock");
-    let file = fs::OpenOptions::new().create(true).append(true).open(path).unwrap();
-    while rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
+/// Ensures that only one test on this machine uses the addresses of the fixtures. The lock is an abstract socket,
+/// because a lock file that one user leaves behind would keep out all others.
+async fn lock() -> UnixListener {
+    let address = SocketAddr::from_abstract_name("quorate-upgrade-lock").unwrap();
+    loop {
+        match UnixListener::bind_addr(&address) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            bound => return bound.unwrap(),
+        }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    file
 }
 
 fn text_of(bytes: &[u8]) -> String {
