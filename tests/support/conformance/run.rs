@@ -15,8 +15,8 @@ use super::scope::Scope;
 use super::script::{Case, Topic};
 use super::session::Session;
 
-/// Timeout of a case.
-const CASE_SECONDS_MAX: u64 = 60;
+/// Timeout of a case. The longest one syncs 2,300 puts one after the other, which takes minutes on a busy machine.
+const CASE_SECONDS_MAX: u64 = 600;
 
 /// The output of one case.
 #[derive(Clone, Debug)]
