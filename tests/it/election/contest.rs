@@ -80,6 +80,8 @@ pub(super) struct Contest {
 
 impl Contest {
     pub(super) fn new(endpoints: &str) -> Contest {
+        // The first call may compile the program, which must not count against a timeout.
+        quoratectl();
         let folder = tempfile::tempdir().unwrap();
         Contest { folder, endpoints: endpoints.to_owned(), flags: Vec::new() }
     }
