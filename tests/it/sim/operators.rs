@@ -253,6 +253,10 @@ impl<'w> Operators<'w> {
                 host.start().await;
                 return Some(format!("{} is down", host.name()));
             }
+            // The list may be stale: its leader may have been paused and deposed, or its state disk may have hung.
+            if host.id().is_some_and(|id| !ids.contains(&id)) {
+                return Some(format!("{} runs, and is not listed", host.name()));
+            }
         }
         for member in &listed {
             let lives = |host: &&Arc<Host>| host.id() == Some(member.id);
