@@ -118,8 +118,13 @@ async fn redis(host: &Host, words: &[&'static str]) -> Option<RedisReply> {
 pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
     // A script takes up to this long.
     let script_time = TTL;
-    let plan =
-        Plan { blocking_max: script_time, snapshot_count: 10_000, ..Plan::without_faults(seed) };
+    let plan = Plan {
+        blocking_max: script_time,
+        // Keep the whole log in memory: reading it from disk would take as long as a script, like a disk that hangs.
+        ring_bytes: 1 << 20,
+        snapshot_count: 10_000,
+        ..Plan::without_faults(seed)
+    };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
         // Wait for the feature level to rise first, because that blocks like a script.
