@@ -104,12 +104,13 @@ impl Load {
         ledger.in_doubt.len() + ledger.counters.values().map(|count| count.in_doubt).sum::<usize>()
     }
 
-    /// Waits until `count` more writes are acknowledged.
+    /// Waits until `count` more writes are acknowledged. Panics if none is acknowledged for `limit`.
     pub(crate) async fn until_more(&self, count: usize, limit: Duration) {
         let enough = self.acknowledged() + count;
-        let deadline = clock::now() + limit;
+        let began = clock::now();
         while self.acknowledged() < enough {
-            assert!(clock::now() < deadline, "no writes are acknowledged for {limit:?}");
+            let last = self.ledger.borrow().acks.last().map_or(began, |last| began.max(*last));
+            assert!(clock::now() < last + limit, "no writes are acknowledged for {limit:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

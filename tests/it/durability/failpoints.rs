@@ -78,6 +78,9 @@ mod crashes {
     /// The number of SIGABRT.
     const ABORTED: i32 = 6;
 
+    /// The timeout for reaching a failpoint starts after this many writes, which take long on a busy machine.
+    const WRITES_MAX: usize = 5000;
+
     /// Leases granted in [`Scenario::Leases`].
     const LEASES: i64 = 200;
 
@@ -184,7 +187,9 @@ mod crashes {
             let endpoint = cluster.members[0].endpoint();
             stopped.set(false);
             let crashed = async {
-                let deadline = clock::now() + TIMEOUT;
+                let mut deadline = clock::now() + TIMEOUT;
+                let mut writes = load.acknowledged();
+                let writes_max = writes + WRITES_MAX;
                 while !which.iter().any(|&at| {
                     let server = cluster.members[at].running();
                     server.ended().is_some_and(|status| {
@@ -193,6 +198,9 @@ mod crashes {
                         true
                     })
                 }) {
+                    if (writes + 1..writes_max).contains(&load.acknowledged()) {
+                        (writes, deadline) = (load.acknowledged(), clock::now() + TIMEOUT);
+                    }
                     assert!(clock::now() < deadline, "no member has come to {}", point.name);
                     if point.scenario == Scenario::Deposed {
                         depose(cluster).await;
