@@ -24,6 +24,7 @@ impl View<'_> {
         let there = self.of(number);
         let reply = there.call(arguments);
         self.random.set(there.random.get());
+        self.meter.set(there.meter.get());
         self.is_late.set(self.is_late.get() || there.is_late.get());
         reply
     }

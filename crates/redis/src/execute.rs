@@ -33,7 +33,9 @@ impl Work<'_> {
         let misses_at = self.space.notices.len();
         let answer = match spec.run {
             Run::Read(run) => {
-                let answer = run(&self.view(), args);
+                let view = self.view();
+                let answer = run(&view, args);
+                self.space.count_metered(view.meter.get());
                 self.random();
                 answer
             }

@@ -1,39 +1,92 @@
 //! Glob patterns: `*`, `?`, `[a-c]`, `[^x]`, and `\` to escape a character.
+//!
+//! Matching can take time proportional to the length of the pattern times that of the text, and one command matches
+//! many texts. So a [`Meter`] counts its steps.
 
-/// Whether `text` matches `pattern`. Gives up and returns false after a fixed number of steps per byte, because a long
-/// part between stars that almost matches repeatedly would take quadratic time.
-pub fn fits(pattern: &[u8], text: &[u8]) -> bool {
+use crate::cost::Meter;
+use crate::reply::Error;
+
+/// The steps for starting a match.
+const START_STEPS: u64 = 8;
+
+/// Each name adds four steps to the budget for each of this many bytes.
+const NAME_BYTES: usize = 128;
+
+const TOO_MANY_STEPS: Error = Error::new("ERR matching the pattern takes too many steps");
+
+/// Whether `text` matches `pattern`.
+///
+/// # Errors
+/// If `meter` runs out of steps.
+pub fn fits(pattern: &[u8], text: &[u8], meter: &mut Meter) -> Result<bool, Error> {
+    let found = meter.run(|steps| {
+        *steps = steps.saturating_sub(START_STEPS);
+        search::<true>(pattern, text, steps)
+    });
+    found.ok_or(TOO_MANY_STEPS)
+}
+
+/// Like [`fits`], for one name of a list. Each name adds to the budget, so that ordinary patterns work on lists of any
+/// length.
+///
+/// # Errors
+/// If `meter` runs out of steps.
+pub fn fits_name(pattern: &[u8], name: &[u8], meter: &mut Meter) -> Result<bool, Error> {
+    meter.allow(4 * name.len().min(NAME_BYTES) as u64);
+    fits(pattern, name, meter)
+}
+
+/// Whether `text` matches `pattern`, as in release 0.3.0: false after a fixed number of steps per byte.
+pub(crate) fn fits_at_level_2(pattern: &[u8], text: &[u8]) -> bool {
+    let mut steps = 1000 + 64 * (pattern.len() + text.len()) as u64;
+    search::<false>(pattern, text, &mut steps).unwrap_or(false)
+}
+
+/// Whether `pattern` takes about the usual steps for a text of any length: it is short, and literal but for a final
+/// star.
+pub(crate) fn is_simple(pattern: &[u8]) -> bool {
+    pattern.len() <= NAME_BYTES && matches!(&pattern[literal_prefix(pattern).len()..], b"" | b"*")
+}
+
+/// Whether `text` matches `pattern`; `None` if that takes more than `steps`. With `IS_EXACT`, the steps are
+/// proportional to the time.
+fn search<const IS_EXACT: bool>(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
     let mut at = 0;
     let mut read = 0;
     // Where to continue if the part after the last star does not match: the star then consumes one more byte.
     let mut retry: Option<(usize, usize)> = None;
-    let mut steps = 1000 + 64 * (pattern.len() + text.len());
     loop {
-        steps -= 1;
-        if steps == 0 {
-            return false;
+        *steps = steps.saturating_sub(1);
+        if *steps == 0 {
+            return None;
         }
         if pattern.get(at) == Some(&b'*') {
             at += 1;
+            if IS_EXACT && at == pattern.len() {
+                return Some(true);
+            }
             retry = Some((at, read));
             continue;
         }
-        let next = match (text.get(read), at < pattern.len()) {
-            (None, false) => return true,
+        let (is_match, taken) = match (text.get(read), at < pattern.len()) {
+            (None, false) => return Some(true),
             (Some(byte), true) => one(&pattern[at..], *byte),
-            _ => None,
+            _ => (false, 0),
         };
-        match (next, retry) {
-            (Some(taken), _) => {
+        if IS_EXACT {
+            *steps = steps.saturating_sub(taken as u64 / 2);
+        }
+        match retry {
+            _ if is_match => {
                 at += taken;
                 read += 1;
             }
-            (None, Some((after, from))) if from < text.len() => {
+            Some((after, from)) if from < text.len() => {
                 retry = Some((after, from + 1));
                 at = after;
                 read = from + 1;
             }
-            (None, _) => return false,
+            _ => return Some(false),
         }
     }
 }
@@ -44,17 +97,17 @@ pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
-/// If the first item of `pattern` matches `byte`, returns the length of that item.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Whether the first item of `pattern` matches `byte`, and the length of that item.
+fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
-        [b'?', ..] => Some(1),
+        [b'?', ..] => (true, 1),
         [b'[', rest @ ..] => {
             let (is_in, taken) = class(rest, byte);
-            is_in.then_some(1 + taken)
+            (is_in, 1 + taken)
         }
-        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
-        [plain, ..] => (*plain == byte).then_some(1),
-        [] => None,
+        [b'\\', escaped, ..] => (*escaped == byte, 2),
+        [plain, ..] => (*plain == byte, 1),
+        [] => (false, 0),
     }
 }
 
@@ -88,6 +141,12 @@ fn class(class: &[u8], byte: u8) -> (bool, usize) {
 mod tests {
     use super::*;
 
+    fn fits(pattern: &[u8], text: &[u8]) -> bool {
+        let found = super::fits(pattern, text, &mut Meter::new(1 << 20)).unwrap();
+        assert_eq!(fits_at_level_2(pattern, text), found);
+        found
+    }
+
     #[test]
     fn patterns_match_like_in_redis() {
         for (pattern, text) in [
@@ -116,5 +175,24 @@ mod tests {
         let pattern = "a*".repeat(50) + "b";
         let text = "a".repeat(5000);
         assert!(!fits(pattern.as_bytes(), text.as_bytes()));
+    }
+
+    /// Regression: a character class counted as one step, whatever its length.
+    #[test]
+    fn long_patterns_use_up_the_budget() {
+        let long = "a".repeat(1 << 20);
+        for pattern in [format!("*[{}]", "b".repeat(1 << 20)), format!("*{}b", &long[..1000])] {
+            let found = fits_name(pattern.as_bytes(), long.as_bytes(), &mut Meter::new(1 << 22));
+            assert_eq!(found, Err(TOO_MANY_STEPS));
+        }
+    }
+
+    #[test]
+    fn ordinary_patterns_work_on_any_number_of_names() {
+        let name = b"session:8f14e45f-ceea-467f-a0e6-123456789012:attributes";
+        for pattern in ["*", "user:*", "*cart*", "*:[0-9][0-9]:*", "session:*-????-*:name"] {
+            let mut meter = Meter::new(0);
+            assert!((0..100).all(|_| fits_name(pattern.as_bytes(), name, &mut meter).is_ok()));
+        }
     }
 }

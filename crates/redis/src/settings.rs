@@ -6,10 +6,12 @@
 use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;
 
+use crate::Rules;
+use crate::cost::Meter;
+use crate::glob;
 use crate::keyspace::{Keyspace, Work, events, policy};
 use crate::reply::{Answer, Error, Reply};
 use crate::spec::Args;
-use crate::{Rules, glob};
 
 /// The possible values of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,17 +106,25 @@ fn out_of_range(name: &str, value: &str) -> Option<String> {
 
 /// The settings whose names match one of `patterns`, with their values. `changed` returns the value of a setting that
 /// was set.
+///
+/// # Errors
+/// If matching takes too many steps.
 pub fn matching(
     patterns: &[Bytes],
     changed: impl Fn(&str) -> Option<String>,
-) -> Vec<(&'static str, String)> {
-    let fits = |name: &str| {
-        patterns.iter().any(|pattern| glob::fits(&pattern.to_ascii_lowercase(), name.as_bytes()))
-    };
-    let found = ALL.iter().filter(|(name, ..)| fits(name));
-    found
-        .map(|(name, _, default)| (*name, changed(name).unwrap_or((*default).to_owned())))
-        .collect()
+) -> Result<Vec<(&'static str, String)>, Error> {
+    let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+    let mut meter = Meter::default();
+    let mut found = Vec::new();
+    for (name, _, default) in &ALL {
+        for pattern in &patterns {
+            if glob::fits_name(pattern, name.as_bytes(), &mut meter)? {
+                found.push((*name, changed(name).unwrap_or((*default).to_owned())));
+                break;
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Parses a size in bytes with a unit.
@@ -259,7 +269,8 @@ mod tests {
         let refusal = checked(Policy, "some").unwrap_err();
         assert!(refusal.ends_with(&policy::policies().collect::<Vec<_>>().join(", ")), "{refusal}");
         let patterns = [Bytes::from_static(b"SAVE"), Bytes::from_static(b"maxm*-p*")];
-        let found = matching(&patterns, |name| (name == "save").then(|| "900 1".to_owned()));
+        let found =
+            matching(&patterns, |name| (name == "save").then(|| "900 1".to_owned())).unwrap();
         assert_eq!(
             found,
             [("maxmemory-policy", "noeviction".to_owned()), ("save", "900 1".to_owned())]

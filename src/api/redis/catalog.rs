@@ -54,14 +54,20 @@ fn list(filter: &[Bytes]) -> Result<Reply, Error> {
         _ => return Err(Error::SYNTAX),
     };
     let wanted = wanted.strip_prefix(b"@").unwrap_or(wanted).to_ascii_lowercase();
-    let fits = |spec: &Spec, group: Group| match by {
-        "all" => true,
-        "pattern" => glob::fits(&wanted, spec.name.as_bytes()),
-        "category" => categories(spec, group).iter().any(|name| name.as_bytes()[1..] == *wanted),
-        _ => false,
-    };
-    let found = command::all().filter(|(spec, group)| fits(spec, *group));
-    Ok(Reply::Array(found.map(|(spec, _)| Reply::text(spec.name)).collect()))
+    let mut meter = quorate_redis::cost::Meter::default();
+    let mut found = Vec::new();
+    for (spec, group) in command::all() {
+        let fits = match by {
+            "all" => true,
+            "pattern" => glob::fits_name(&wanted, spec.name.as_bytes(), &mut meter)?,
+            "category" => {
+                categories(spec, group).iter().any(|name| name.as_bytes()[1..] == *wanted)
+            }
+            _ => false,
+        };
+        found.extend(fits.then(|| Reply::text(spec.name)));
+    }
+    Ok(Reply::Array(found))
 }
 
 /// ACL CAT: all categories, or the commands of one category.

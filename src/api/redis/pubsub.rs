@@ -1,7 +1,9 @@
 //! Pub/sub: SUBSCRIBE, PUBLISH, PUBSUB and their variants.
 
 use bytes::Bytes;
-use quorate_redis::reply::{Data, Error, Reply};
+use quorate_redis::cost::Meter;
+use quorate_redis::glob;
+use quorate_redis::reply::{Answer, Data, Error, Reply};
 use quorate_redis::{find_subcommand, subcommands_of};
 
 use super::registry::is_public;
@@ -25,6 +27,18 @@ fn kind(command: &str) -> (Kind, &'static str) {
 
 fn is_sharded(subscription: &Subscription) -> bool {
     matches!(subscription, Subscription::Shard(_))
+}
+
+/// The `channels` that match `pattern`, or all of them without one.
+fn matching<'c>(channels: impl Iterator<Item = &'c Data>, pattern: Option<&Bytes>) -> Answer {
+    let mut meter = Meter::default();
+    let mut found = Vec::new();
+    for name in channels {
+        if pattern.map_or(Ok(true), |pattern| glob::fits_name(pattern, name, &mut meter))? {
+            found.push(Reply::Bulk(Data::clone(name)));
+        }
+    }
+    Ok(Reply::Array(found))
 }
 
 /// The channel of PUBLISH and SPUBLISH; `None` for other commands.
@@ -103,11 +117,8 @@ impl Session {
 
     /// The number of subscribers of `channel` on this member.
     pub(super) fn receivers_of(&self, channel: &Subscription) -> usize {
-        let patterns = Subscription::Pattern(Data::default());
-        let patterns = self.early_subscriptions.starting_at(&patterns);
-        let early = patterns.filter(|it| it.receives(channel)).count()
-            + usize::from(self.early_subscriptions.contains(channel));
-        self.api.member.pubsub().count_receivers(channel) - early
+        let is_early = |subscription: &_| self.early_subscriptions.contains(subscription);
+        self.api.member.pubsub().count_receivers(channel, is_early)
     }
 
     /// Ends the given subscriptions. Without names, ends all subscriptions of the command's kind.
@@ -184,15 +195,12 @@ impl Session {
                 Reply::Error(Error::wrong_number(&format!("pubsub|{part}")))
             }
             "channels" | "shardchannels" => {
-                let fits = |name: &Data| {
-                    arguments.get(2).is_none_or(|pattern| quorate_redis::glob::fits(pattern, name))
-                };
                 let channels = subscriptions.keys().filter_map(|subscription| match subscription {
                     Subscription::Channel(name) if !is_sharded => Some(name),
                     Subscription::Shard(name) if is_sharded => Some(name),
                     _ => None,
                 });
-                Reply::bulks(channels.filter(|name| fits(name) && is_visible(name)))
+                matching(channels.filter(|name| is_visible(name)), arguments.get(2)).into()
             }
             "numpat" => {
                 let is_pattern =

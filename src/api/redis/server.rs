@@ -134,7 +134,10 @@ impl Session {
                     quorate_redis::settings::matching(&patterns, changed)
                 };
                 // Each pattern is compared with every setting.
-                let found = offload(command_bytes(arguments), find).await;
+                let found = match offload(command_bytes(arguments), find).await {
+                    Ok(found) => found,
+                    Err(error) => return Reply::Error(error),
+                };
                 let both = found.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
                 Reply::Map(both.map(Reply::text).collect())
             }

@@ -7,6 +7,9 @@ use crate::member::Subscription;
 /// The memory of a subscription besides its name: in the connection, in the broker, and in its confirmation.
 const SUBSCRIPTION_BYTES: usize = 400;
 
+/// The additional memory of a pattern, in the broker's index.
+const PATTERN_BYTES: usize = 300;
+
 /// A set of subscriptions. Only iteration takes linear time.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
@@ -65,6 +68,7 @@ impl Subscriptions {
 
     /// The approximate memory use of the set.
     pub(super) fn bytes(&self) -> usize {
-        self.name_bytes + self.len() * SUBSCRIPTION_BYTES
+        let [_, patterns, _] = self.counts;
+        self.name_bytes + self.len() * SUBSCRIPTION_BYTES + patterns * PATTERN_BYTES
     }
 }

@@ -9,7 +9,8 @@ use quorate_redis::reply::Data;
 
 use super::clock::RedisClock;
 use super::missed::MissedMessages;
-use super::pubsub::{PubSub, Subscription};
+use super::pubsub::PubSub;
+use super::subscriber::Subscription;
 use super::usage::KeyUsage;
 use crate::pb::quorate::peer::{self as pb, RedisEndpoint, SubscriptionCount};
 

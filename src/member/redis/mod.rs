@@ -11,11 +11,14 @@
 //! | `eviction` | removing keys when memory is nearly full |
 //! | `local_state` | this member's data for Redis besides the keys |
 //! | `missed` | which members have missed pub/sub messages |
+//! | `patterns` | finding the subscribed patterns that a channel matches |
 //! | `pipeline` | splitting pipelines into short log entries, and proposing deferred commands again |
 //! | `publish` | messages to the subscribers of other members |
 //! | `pubsub` | pub/sub, and clients that are blocked on keys |
 //! | `read` | reads of keys; long ones run on another thread |
 //! | `room` | the limit of what scripts may store |
+//! | `subscriber` | the queue of a connection's messages |
+//! | `subscriptions` | who is subscribed to what, and delivering a message to them |
 //! | `usage` | which keys are used, for LRU and LFU eviction |
 
 mod clock;
@@ -23,11 +26,14 @@ mod endpoints;
 mod eviction;
 mod local_state;
 mod missed;
+mod patterns;
 mod pipeline;
 mod publish;
 mod pubsub;
 mod read;
 mod room;
+mod subscriber;
+mod subscriptions;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -44,7 +50,8 @@ pub use endpoints::SWITCH_CHANNEL;
 pub(super) use local_state::LocalRedisState;
 pub use local_state::{RedisMember, RedisStats};
 pub use pipeline::WrittenPart;
-pub use pubsub::{AwaitedKeys, KEYS_AT_ONCE, Message, PubSub, Subscriber, Subscription};
+pub use pubsub::{AwaitedKeys, KEYS_AT_ONCE, PubSub};
+pub use subscriber::{Message, Subscriber, Subscription};
 
 use super::{Client, Error, Member};
 use crate::level::V0_3;

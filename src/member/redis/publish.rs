@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use quorate_redis::reply::Data;
 
 use super::super::Member;
-use super::pubsub::Subscription;
+use super::subscriber::Subscription;
 use crate::pb::quorate::peer::PublishRequest;
 use crate::{limits, tasks};
 
@@ -22,6 +22,11 @@ impl Member {
         // Send the index along, so that other members first apply a write that the client made just before publishing.
         let applied = self.acknowledged_index().await;
         let here = self.redis.pubsub.publish(channel, payload);
+        let [_, patterns, _] = self.redis.pubsub.counts();
+        if patterns > 0 {
+            // Yield within a pipeline: matching patterns may have taken milliseconds.
+            tokio::task::yield_now().await;
+        }
         let request = PublishRequest {
             channel: Bytes::copy_from_slice(channel.name()),
             payload: Bytes::copy_from_slice(payload),

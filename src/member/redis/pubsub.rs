@@ -1,174 +1,39 @@
 //! Pub/sub, and clients that are blocked until a key exists, on this member.
 //!
 //! Each connection has a [`Subscriber`], which receives everything in order. A slow connection never delays
-//! publishers or the apply loop: it is closed when too many bytes are queued for it.
+//! publishers or the apply loop: it is closed when too many bytes are queued for it. Subscribers are
+//! also closed if matching their patterns or delivering to them would take too long.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_redis::Notice;
-use quorate_redis::glob;
+use quorate_redis::cost::Meter;
 use quorate_redis::reply::Data;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
-use crate::memory::{Charge, Consumer};
+use super::subscriber::{Message, Subscriber, SubscriberHandle, Subscription};
+use super::subscriptions::SubscriptionTable;
+use crate::memory::Consumer;
 use crate::{clock, tasks};
 
-/// The maximum size of queued pub/sub messages per subscriber. A subscriber that exceeds it is disconnected.
-const REDIS_PUBSUB_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The budget for matching the channel of a message that a client publishes: about 2 ms.
+const MESSAGE_METER: Meter = Meter::new(1 << 20);
+
+/// The budget for matching the channels of all messages of a log entry: about 70 ms.
+const ENTRY_METER: Meter = Meter::new(1 << 25);
+
+/// The maximum number of messages that one log entry queues for all subscribers together.
+const ENTRY_DELIVERIES_MAX: usize = 2_000_000;
 
 /// The number of keys that a task handles before it yields to other clients. They take about a millisecond, and a
 /// command may have millions.
 pub const KEYS_AT_ONCE: usize = 1000;
-
-/// What a connection is subscribed to.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subscription {
-    /// A channel.
-    Channel(Data),
-    /// A channel of SPUBLISH. These are separate from other channels, even with the same name.
-    Shard(Data),
-    /// All channels whose names match a pattern.
-    Pattern(Data),
-}
-
-impl Subscription {
-    /// The name or the pattern.
-    pub fn name(&self) -> &Data {
-        let (Subscription::Channel(name) | Subscription::Shard(name) | Subscription::Pattern(name)) =
-            self;
-        name
-    }
-
-    /// Whether messages to `channel` match. Patterns do not apply to the channels of SPUBLISH.
-    pub fn receives(&self, channel: &Subscription) -> bool {
-        match (self, channel) {
-            (Subscription::Pattern(pattern), Subscription::Channel(name)) => {
-                glob::fits(pattern, name)
-            }
-            _ => self == channel,
-        }
-    }
-
-    /// 0 for a channel, 1 for a pattern, and 2 for a channel of SPUBLISH.
-    pub fn kind(&self) -> usize {
-        match self {
-            Subscription::Channel(_) => 0,
-            Subscription::Pattern(_) => 1,
-            Subscription::Shard(_) => 2,
-        }
-    }
-
-    /// The channel `name`; `is_sharded` selects those of SPUBLISH.
-    pub fn in_channel(name: Data, is_sharded: bool) -> Subscription {
-        if is_sharded { Subscription::Shard(name) } else { Subscription::Channel(name) }
-    }
-}
-
-/// A message to a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Message {
-    /// A message was published to a channel.
-    Published {
-        /// The subscription that matched.
-        subscription: Subscription,
-        /// The channel.
-        channel: Data,
-        /// The published message.
-        payload: Data,
-    },
-    /// A key that the connection is blocked on may exist now.
-    KeyReady,
-    /// Like `KeyReady`, but all other connections that are blocked on the key were woken too.
-    KeyReadyForAll,
-    /// Messages were lost. [`Subscriber::is_slow`] now tells the connection to close.
-    Lost,
-}
-
-impl Message {
-    fn bytes(&self) -> usize {
-        match self {
-            Message::Published { channel, payload, .. } => channel.len() + payload.len() + 64,
-            Message::KeyReady | Message::KeyReadyForAll | Message::Lost => 16,
-        }
-    }
-}
-
-/// The receiving end of a connection's messages.
-#[derive(Debug)]
-pub struct Subscriber {
-    handle: SubscriberHandle,
-    inbox: mpsc::UnboundedReceiver<(Message, Charge)>,
-}
-
-/// The sending end of a connection's messages.
-type SubscriberHandle = Arc<Mailbox>;
-
-#[derive(Debug)]
-struct Mailbox {
-    id: u64,
-    sender: mpsc::UnboundedSender<(Message, Charge)>,
-    waiting_bytes: AtomicUsize,
-    is_slow: AtomicBool,
-    /// How many times the connection was woken for a key and has not retried its command yet.
-    wakeups: AtomicUsize,
-    /// The sequence number of the connection's latest wait. All queues are sorted by it, so they agree on who is first.
-    ticket: AtomicU64,
-    memory: Consumer,
-}
-
-impl Mailbox {
-    /// The position of this connection in `queue`, or as an error the position at which it belongs.
-    fn find_in(&self, queue: &VecDeque<SubscriberHandle>) -> Result<usize, usize> {
-        queue.binary_search_by_key(&self.ticket.load(Relaxed), |it| it.ticket.load(Relaxed))
-    }
-
-    /// Sends a message whose memory `sharers` connections share; false if the connection is gone or too slow.
-    fn send(&self, message: Message, sharers: usize) -> bool {
-        if self.is_slow.load(Relaxed) {
-            return false;
-        }
-        let bytes = message.bytes();
-        if self.waiting_bytes.fetch_add(bytes, Relaxed) + bytes > REDIS_PUBSUB_BYTES_MAX {
-            self.is_slow.store(true, Relaxed);
-        }
-        let memory =
-            Charge::holding(&self.memory, size_of::<(Message, Charge)>() + bytes / sharers);
-        self.sender.send((message, memory)).is_ok()
-    }
-}
-
-impl Subscriber {
-    /// Waits for the next message. Never `None` before [`Subscriber::close`], because the subscriber owns a sender.
-    pub async fn next(&mut self) -> Option<Message> {
-        let (message, _) = self.inbox.recv().await?;
-        self.handle.waiting_bytes.fetch_sub(message.bytes(), Relaxed);
-        Some(message)
-    }
-
-    /// The next message, if one is queued.
-    pub fn try_next(&mut self) -> Option<Message> {
-        let (message, _) = self.inbox.try_recv().ok()?;
-        self.handle.waiting_bytes.fetch_sub(message.bytes(), Relaxed);
-        Some(message)
-    }
-
-    /// Refuses further messages.
-    pub fn close(&mut self) {
-        self.inbox.close();
-    }
-
-    /// Whether too many bytes are queued, here or in the connection's `unsent_bytes`. If so, the connection must be
-    /// closed, because messages may be lost.
-    pub fn is_slow(&self, unsent_bytes: usize) -> bool {
-        self.handle.is_slow.load(Relaxed) || unsent_bytes > REDIS_PUBSUB_BYTES_MAX
-    }
-}
 
 /// Database number and name of a key.
 type Key = (usize, Data);
@@ -198,11 +63,7 @@ impl AwaitedKeys {
 
 #[derive(Default)]
 struct Inner {
-    subscriptions: BTreeMap<Subscription, BTreeMap<u64, SubscriberHandle>>,
-    /// The number of entries in `subscriptions`, by [`Subscription::kind`].
-    counts: [usize; 3],
-    /// The subscribers that have subscriptions, each with its number of subscriptions.
-    subscribers: BTreeMap<u64, (SubscriberHandle, usize)>,
+    subscriptions: SubscriptionTable,
     /// Connections that are blocked on a key, in the order in which they started to wait. Each consumer group of the
     /// key has its own queue.
     waiting: BTreeMap<(usize, Data, Option<Data>), VecDeque<SubscriberHandle>>,
@@ -213,20 +74,6 @@ struct Inner {
 }
 
 impl Inner {
-    /// The connections that receive messages to `channel`, each with the subscription that matches.
-    fn receivers(
-        &self,
-        channel: &Subscription,
-    ) -> impl Iterator<Item = (&Subscription, &SubscriberHandle)> {
-        let named = self.subscriptions.get_key_value(channel).into_iter();
-        // Patterns sort last.
-        let first = Subscription::Pattern(Data::default());
-        let patterns =
-            self.subscriptions.range(first..).filter(move |(pattern, _)| pattern.receives(channel));
-        let fitting = named.chain(patterns);
-        fitting.flat_map(|(subscription, all)| all.values().map(move |it| (subscription, it)))
-    }
-
     /// The queues for `key`, each paired with whether it belongs to a consumer group.
     fn queues_for(&self, key: &Key) -> impl Iterator<Item = (bool, &VecDeque<SubscriberHandle>)> {
         let (database, name) = key;
@@ -259,94 +106,51 @@ const YIELD_MAX: Duration = Duration::from_millis(500);
 impl PubSub {
     /// Creates a subscriber without subscriptions. `memory` is charged for its queue.
     pub fn subscriber(&self, memory: &Consumer) -> Subscriber {
-        let (sender, inbox) = mpsc::unbounded_channel();
-        let id = self.last_id.fetch_add(1, Relaxed);
-        let handle = Arc::new(Mailbox {
-            id,
-            sender,
-            waiting_bytes: AtomicUsize::new(0),
-            is_slow: AtomicBool::new(false),
-            wakeups: AtomicUsize::new(0),
-            ticket: AtomicU64::new(0),
-            memory: memory.clone(),
-        });
-        Subscriber { handle, inbox }
+        Subscriber::new(self.last_id.fetch_add(1, Relaxed), memory)
     }
 
     /// Adds a subscription.
     pub fn subscribe(&self, subscriber: &Subscriber, subscription: Subscription) {
-        let mut inner = self.inner.lock();
-        let handle = &subscriber.handle;
-        inner.counts[subscription.kind()] +=
-            usize::from(!inner.subscriptions.contains_key(&subscription));
-        let handles = inner.subscriptions.entry(subscription).or_default();
-        if handles.insert(handle.id, Arc::clone(handle)).is_none() {
-            inner.subscribers.entry(handle.id).or_insert_with(|| (Arc::clone(handle), 0)).1 += 1;
-        }
+        self.inner.lock().subscriptions.insert(&subscriber.handle, subscription);
     }
 
     /// Removes a subscription.
     pub fn unsubscribe(&self, subscriber: &Subscriber, subscription: &Subscription) {
-        let id = subscriber.handle.id;
-        let mut inner = self.inner.lock();
-        let Some(handles) = inner.subscriptions.get_mut(subscription) else { return };
-        if handles.remove(&id).is_none() {
-            return;
-        }
-        if handles.is_empty() {
-            inner.subscriptions.remove(subscription);
-            inner.counts[subscription.kind()] -= 1;
-        }
-        match inner.subscribers.get_mut(&id) {
-            Some((_, count @ 2..)) => *count -= 1,
-            _ => drop(inner.subscribers.remove(&id)),
-        }
+        self.inner.lock().subscriptions.remove(subscriber.handle.id, subscription);
     }
 
     /// Makes all connections with subscriptions close, because they may have missed messages.
     pub fn disconnect_subscribers(&self) {
-        for (handle, _) in self.inner.lock().subscribers.values() {
-            if !handle.is_slow.swap(true, Relaxed) {
-                handle.waiting_bytes.fetch_add(Message::Lost.bytes(), Relaxed);
-                // Fails if the connection is closed already.
-                handle.sender.send((Message::Lost, Charge::new(&handle.memory))).ok();
-            }
-        }
+        self.inner.lock().subscriptions.disconnect_all();
     }
 
-    /// The number of subscribers of `channel` on this member.
-    pub fn count_receivers(&self, channel: &Subscription) -> usize {
-        self.inner.lock().receivers(channel).count()
+    /// The number of subscribers of `channel` on this member, less one for each subscription that `is_excluded`.
+    pub fn count_receivers(
+        &self,
+        channel: &Subscription,
+        is_excluded: impl Fn(&Subscription) -> bool,
+    ) -> usize {
+        let mut meter = MESSAGE_METER;
+        let subscriptions = &mut self.inner.lock().subscriptions;
+        let matching = subscriptions.matching(channel, &mut meter);
+        let count = |it| subscriptions.subscribers(it).saturating_sub(is_excluded(it).into());
+        matching.iter().map(count).sum()
     }
 
     /// Publishes a message to the subscribers of `channel` on this member, and returns their number.
     pub fn publish(&self, channel: &Subscription, payload: &Data) -> usize {
-        let inner = self.inner.lock();
-        let all: Vec<_> = inner.receivers(channel).collect();
-        let is_sent = |(subscription, handle): &&(&Subscription, &SubscriberHandle)| {
-            let message = Message::Published {
-                subscription: Subscription::clone(subscription),
-                channel: Data::clone(channel.name()),
-                payload: Data::clone(payload),
-            };
-            handle.send(message, all.len())
-        };
-        all.iter().filter(is_sent).count()
+        let mut meter = MESSAGE_METER;
+        self.inner.lock().subscriptions.publish(channel, payload, &mut meter).accepted
     }
 
     /// The number of different subscriptions on this member, by [`Subscription::kind`].
     pub fn counts(&self) -> [usize; 3] {
-        self.inner.lock().counts
+        self.inner.lock().subscriptions.counts()
     }
 
     /// All subscriptions on this member, with the number of subscribers.
     pub fn subscriptions(&self) -> Vec<(Subscription, usize)> {
-        let inner = self.inner.lock();
-        inner
-            .subscriptions
-            .iter()
-            .map(|(subscription, all)| (subscription.clone(), all.len()))
-            .collect()
+        self.inner.lock().subscriptions.list()
     }
 
     /// Calls `visit` for each of `keys`. Releases the lock and yields after every [`KEYS_AT_ONCE`] of them.
@@ -497,10 +301,19 @@ impl PubSub {
     pub fn deliver(&self, notices: Vec<Notice>) {
         // The last key for which all blocked connections have been woken.
         let mut woken_key = None;
+        let mut meter = ENTRY_METER;
+        let mut deliveries = 0;
         for notice in notices {
             match notice {
+                Notice::Message { .. } if deliveries > ENTRY_DELIVERIES_MAX => {}
                 Notice::Message { channel, is_sharded, payload } => {
-                    self.publish(&Subscription::in_channel(channel, is_sharded), &payload);
+                    let channel = Subscription::in_channel(channel, is_sharded);
+                    let subscriptions = &mut self.inner.lock().subscriptions;
+                    deliveries += subscriptions.publish(&channel, &payload, &mut meter).attempted;
+                    if deliveries > ENTRY_DELIVERIES_MAX {
+                        tracing::warn!("too many Redis messages; disconnecting the subscribers");
+                        subscriptions.disconnect_all();
+                    }
                 }
                 Notice::Ready { database, key, is_for_all } => {
                     let key = (database, key);
@@ -553,6 +366,7 @@ impl PubSub {
 
 #[cfg(test)]
 mod tests {
+    use super::super::subscriber::REDIS_PUBSUB_BYTES_MAX;
     use super::*;
 
     fn data(text: &str) -> Data {
@@ -574,7 +388,7 @@ mod tests {
         let mut other = pubsub.subscriber(&Consumer::unlimited());
         pubsub.subscribe(&one, channel("news.a"));
         pubsub.subscribe(&other, Subscription::Pattern(data("news.*")));
-        assert_eq!(pubsub.count_receivers(&channel("news.a")), 2);
+        assert_eq!(pubsub.count_receivers(&channel("news.a"), |_| false), 2);
         assert_eq!(pubsub.publish(&channel("news.a"), &data("x")), 2);
         assert_eq!(pubsub.publish(&channel("news.b"), &data("y")), 1);
         assert_eq!(pubsub.publish(&Subscription::Shard(data("news.a")), &data("z")), 0);
@@ -605,6 +419,42 @@ mod tests {
         assert!(subscriber.is_slow(REDIS_PUBSUB_BYTES_MAX + 1));
         assert_eq!((pubsub.publish(&channel("a"), &large), subscriber.is_slow(0)), (1, true));
         assert_eq!(pubsub.publish(&channel("a"), &large), 0);
+    }
+
+    fn messages(count: usize) -> Vec<Notice> {
+        vec![Notice::Message { channel: data("a"), is_sharded: false, payload: data("") }; count]
+    }
+
+    /// Regression: the apply loop compared each message of a script with each pattern.
+    #[test]
+    fn subscribers_of_too_many_patterns_are_disconnected() {
+        let pubsub = PubSub::default();
+        let [greedy, modest] = [(); 2].map(|()| pubsub.subscriber(&Consumer::unlimited()));
+        pubsub.subscribe(&modest, channel("a"));
+        for number in 0..10_000 {
+            pubsub.subscribe(&greedy, Subscription::Pattern(data(&format!("*{number}"))));
+        }
+        pubsub.deliver(messages(10));
+        assert!(!greedy.is_slow(0));
+        pubsub.deliver(messages(100_000));
+        assert!(greedy.is_slow(0) && !modest.is_slow(0));
+
+        let again = Subscription::Pattern(data("*7"));
+        pubsub.subscribe(&modest, again.clone());
+        pubsub.unsubscribe(&greedy, &again);
+        assert_eq!(pubsub.publish(&channel("7"), &data("")), 1);
+    }
+
+    #[test]
+    fn deliveries_of_an_entry_are_limited() {
+        let pubsub = PubSub::default();
+        let mut all = [(); 100].map(|()| pubsub.subscriber(&Consumer::unlimited()));
+        all.iter().for_each(|subscriber| pubsub.subscribe(subscriber, channel("a")));
+        // Only the first subscriber queues its messages, which saves memory.
+        all[1..].iter_mut().for_each(Subscriber::close);
+        pubsub.deliver(messages(100_000));
+        assert!(all[0].is_slow(0));
+        assert!(std::iter::from_fn(|| all[0].try_next()).count() < 21_000);
     }
 
     #[tokio::test]

@@ -169,7 +169,8 @@ impl<'a> CombineArgs<'a> {
             Join::Diff => {
                 members = sources[0].members();
                 let others = &sources[1..];
-                if is_shorter(members.len(), others.iter().map(|other| other.len())) {
+                let names = members.iter().map(|(_, member)| member);
+                if is_shorter(names, others.iter().map(|other| other.len())) {
                     members.retain(|(_, member)| {
                         !others.iter().any(|other| other.score(member).is_some())
                     });

@@ -194,6 +194,7 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let (is_new, found) = change(work, key, name, |stream, group| {
         group.last = group.last.max(claim.last);
         let is_new = group.touch_consumer(consumer, now_ms);
+        let number = group.number_of(consumer);
         let mut found = Vec::new();
         for id in ids {
             let pending = group.pending(id);
@@ -208,10 +209,12 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             if may_go {
                 let before = pending.map_or(1, |pending| pending.times);
                 let times = claim.times.unwrap_or(before + u64::from(!claim.wants_ids));
-                group.assign_pending(id, consumer, given_ms, times);
-                group.active(consumer, now_ms);
+                group.assign_pending(id, number, given_ms, times);
                 found.push(claimed(entry, claim.wants_ids));
             }
+        }
+        if !found.is_empty() {
+            group.active(consumer, now_ms);
         }
         (is_new, found)
     })?;
@@ -248,6 +251,7 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let now_ms = work.now_ms();
     let (is_new, reply) = change(work, key, name, |stream, group| {
         let is_new = group.touch_consumer(consumer, now_ms);
+        let number = group.number_of(consumer);
         let looks = count.saturating_mul(LOOKS_FOR_EACH);
         let mut found = Vec::new();
         let mut gone = Vec::new();
@@ -271,12 +275,14 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
                     gone.push(Reply::text(id.to_string()));
                 }
                 Some(entry) if idle_ms(now_ms, it.given_ms) >= idle_ms_min => {
-                    group.assign_pending(id, consumer, now_ms, it.times + u64::from(!wants_ids));
-                    group.active(consumer, now_ms);
+                    group.assign_pending(id, number, now_ms, it.times + u64::from(!wants_ids));
                     found.push(claimed(entry, wants_ids));
                 }
                 Some(_) => {}
             }
+        }
+        if !found.is_empty() {
+            group.active(consumer, now_ms);
         }
         let next = Reply::text(next.unwrap_or_default().to_string());
         (is_new, Reply::Array(vec![next, Reply::Array(found), Reply::Array(gone)]))
@@ -289,6 +295,13 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let read = ReadArgs::read(args)?;
     let (name, consumer) =
         read.group.ok_or(Error::new("ERR Missing GROUP option for XREADGROUP"))?;
+    let view = work.view();
+    for _ in read.keys {
+        // Each stream looks up the names, and copies that of the consumer.
+        view.count_bytes(2 * (name.len() + consumer.len()))?;
+    }
+    let meter = view.meter.get();
+    work.space.count_metered(meter);
     let view = work.view();
     let mut known = Vec::new();
     for (key, text) in read.keys.iter().zip(&args[read.ids_at..]) {
@@ -347,9 +360,10 @@ fn read_pending(
     let Some(from) = known.next() else { return Vec::new() };
     let own = group.pending_from(from, group.consumer(consumer));
     let own: Vec<_> = own.take(read.count).map(|(id, _, it)| (id, it.times)).collect();
+    let number = group.number_of(consumer);
     let again = own.into_iter().map(|(id, times)| match stream.entry(id) {
         Some(entry) => {
-            group.assign_pending(id, consumer, now_ms, times + 1);
+            group.assign_pending(id, number, now_ms, times + 1);
             entry_reply(entry)
         }
         None => Reply::Array(vec![Reply::text(id.to_string()), Reply::NullArray]),
@@ -367,6 +381,10 @@ fn fresh(
     let (_, consumer) = read.group?;
     let mut new = stream.from(group.last.next()?).take(read.count).peekable();
     new.peek()?;
+    let number = group.number_of(consumer);
+    if !read.is_acknowledged {
+        group.active(consumer, now_ms);
+    }
     let new = new.map(|entry| {
         let id = entry.id();
         group.read = match group.read {
@@ -376,8 +394,7 @@ fn fresh(
         };
         group.last = id;
         if !read.is_acknowledged {
-            group.assign_pending(id, consumer, now_ms, 1);
-            group.active(consumer, now_ms);
+            group.assign_pending(id, number, now_ms, 1);
         }
         entry_reply(entry)
     });

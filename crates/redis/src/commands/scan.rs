@@ -3,7 +3,6 @@
 //! A cursor is a hash, see `keyspace/table.rs`. It never expires, and is valid on every member.
 
 use super::args::is;
-use crate::glob;
 use crate::keyspace::View;
 use crate::keyspace::dict::{Dict, Part};
 use crate::keyspace::sorted::Sorted;
@@ -24,9 +23,13 @@ pub(crate) const TABLE: &[Spec] = table! {
 };
 
 fn keys(view: &View<'_>, args: Args<'_>) -> Answer {
-    let found = view.database().table.iter().filter(|item| glob::fits(&args[1], item.it.name()));
-    let found = found.filter(|item| view.is_there(&item.it));
-    Ok(Reply::Array(found.map(|item| Reply::text(item.it.name())).collect()))
+    let mut found = Vec::new();
+    for item in view.database().table.iter() {
+        if view.fits(&args[1], item.it.name())? && view.is_there(&item.it) {
+            found.push(Reply::text(item.it.name()));
+        }
+    }
+    Ok(Reply::Array(found))
 }
 
 /// The options of an iteration besides its cursor.
@@ -65,8 +68,8 @@ impl<'a> ScanArgs<'a> {
         if rest.is_empty() { Ok(options) } else { Err(Error::SYNTAX) }
     }
 
-    fn fits(&self, name: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob::fits(pattern, name))
+    fn fits(&self, view: &View<'_>, name: &[u8]) -> Result<bool, Error> {
+        self.pattern.map_or(Ok(true), |pattern| view.fits(pattern, name))
     }
 }
 
@@ -83,17 +86,22 @@ fn scan(view: &View<'_>, args: Args<'_>) -> Answer {
     let cursor = cursor(&args[1])?;
     let options = ScanArgs::read(&args[2..], Some(view.space.rules))?;
     let (found, next) = view.database().table.scan(cursor, options.count);
-    let found = found.into_iter().filter(|item| {
+    let mut names = Vec::new();
+    for item in found {
         let is_type = |wanted: &[u8]| is(wanted, item.it.type_name());
-        options.fits(item.it.name())
+        if options.fits(view, item.it.name())?
             && options.type_name.is_none_or(is_type)
             && view.is_there(&item.it)
-    });
-    Ok(page(next, found.map(|item| Reply::text(item.it.name())).collect()))
+        {
+            names.push(Reply::text(item.it.name()));
+        }
+    }
+    Ok(page(next, names))
 }
 
 /// Returns a page of a collection; `add_value` adds the value of a field.
 fn walk<V: Part>(
+    view: &View<'_>,
     dict: Option<&Dict<V>>,
     args: Args<'_>,
     mut add_value: impl FnMut(&mut Vec<Reply>, &V),
@@ -104,21 +112,23 @@ fn walk<V: Part>(
     let options = ScanArgs::read(&args[3..], None)?;
     let (found, next) = dict.scan(cursor, options.count);
     let mut replies = Vec::new();
-    for (name, value) in found.into_iter().filter(|(name, _)| options.fits(name)) {
-        replies.push(Reply::Bulk(Data::clone(name)));
-        add_value(&mut replies, value);
+    for (name, value) in found {
+        if options.fits(view, name)? {
+            replies.push(Reply::Bulk(Data::clone(name)));
+            add_value(&mut replies, value);
+        }
     }
     Ok(page(next, replies))
 }
 
 fn hscan(view: &View<'_>, args: Args<'_>) -> Answer {
-    walk(view.get::<Hash>(&args[1])?, args, |replies, value| {
+    walk(view, view.get::<Hash>(&args[1])?, args, |replies, value| {
         replies.push(Reply::Bulk(Data::clone(value)));
     })
 }
 
 fn sscan(view: &View<'_>, args: Args<'_>) -> Answer {
-    walk(view.get::<Set>(&args[1])?, args, |_, ()| {})
+    walk(view, view.get::<Set>(&args[1])?, args, |_, ()| {})
 }
 
 fn zscan(view: &View<'_>, args: Args<'_>) -> Answer {
@@ -127,12 +137,15 @@ fn zscan(view: &View<'_>, args: Args<'_>) -> Answer {
         // A small sorted set is returned as a whole, and therefore in order of scores.
         let _ = cursor(&args[2])?;
         let options = ScanArgs::read(&args[3..], None)?;
-        let found = sorted.ranks().from(0).filter(|(_, member)| options.fits(member));
-        let both =
-            |(score, member)| [Reply::Bulk(Data::clone(member)), Reply::text(shortest(score))];
-        return Ok(page(0, found.flat_map(both).collect()));
+        let mut replies = Vec::new();
+        for (score, member) in sorted.ranks().from(0) {
+            if options.fits(view, member)? {
+                replies.extend([Reply::Bulk(Data::clone(member)), Reply::text(shortest(score))]);
+            }
+        }
+        return Ok(page(0, replies));
     }
-    walk(sorted.map(Sorted::scores), args, |replies, score| {
+    walk(view, sorted.map(Sorted::scores), args, |replies, score| {
         replies.push(Reply::text(shortest(*score)));
     })
 }

@@ -185,9 +185,14 @@ enum Join {
     Diff,
 }
 
-/// Whether looking up `count` members in each of the other collections takes less time than collecting all their
-/// members. `others` contains the sizes of the other collections.
-pub(super) fn is_shorter(count: usize, others: impl ExactSizeIterator<Item = usize>) -> bool {
+/// Whether looking up `members` in each of the other collections takes less time than collecting all their members.
+/// `others` contains the sizes of the other collections.
+pub(super) fn is_shorter<'m>(
+    members: impl Iterator<Item = &'m Data>,
+    others: impl ExactSizeIterator<Item = usize>,
+) -> bool {
+    // A long member counts as several, because each lookup hashes it.
+    let count: usize = members.map(|member| 1 + member.len() / 200).sum();
     count.saturating_mul(others.len()) <= others.sum()
 }
 
@@ -211,7 +216,7 @@ fn joined(view: &View<'_>, join: Join, keys: Args<'_>, max: usize) -> Result<Vec
         Join::Diff => {
             let mut members = all(sets[0]);
             let others = &sets[1..];
-            if is_shorter(members.len(), others.iter().map(|set| set.map_or(0, Set::len))) {
+            if is_shorter(members.iter(), others.iter().map(|set| set.map_or(0, Set::len))) {
                 members.retain(|member| !others.iter().any(|other| has(other, member)));
             } else {
                 let others = others.iter().flatten().flat_map(|set| set.iter());

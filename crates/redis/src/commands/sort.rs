@@ -75,11 +75,19 @@ pub(super) fn keys_of<'a>(args: Args<'a>) -> Vec<&'a Bytes> {
 }
 
 /// Looks up the value for `element` at the key that `pattern` describes: a string, or a hash field if the pattern
-/// contains `->`.
-fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Option<Data> {
+/// contains `->`. The bytes are metered, because a long pattern or value may be repeated for each element.
+fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Data>, Error> {
     if pattern == b"#" {
-        return Some(Data::clone(element));
+        return Ok(Some(Data::clone(element)));
     }
+    // The pattern is searched twice, copied and hashed.
+    view.count_bytes(4 * pattern.len())?;
+    let value = value_at(view, pattern, element);
+    view.count_bytes(value.as_ref().map_or(0, |value| value.len()))?;
+    Ok(value)
+}
+
+fn value_at(view: &View<'_>, pattern: &[u8], element: &Data) -> Option<Data> {
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let before = &pattern[..star];
     let behind = &pattern[star + 1..];
@@ -126,11 +134,11 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     }
     let weight = |element: &Data| match options.by {
         Some(pattern) => look_up(view, pattern, element),
-        None => Some(Data::clone(element)),
+        None => Ok(Some(Data::clone(element))),
     };
     if options.as_text {
-        let mut weighed: Vec<(Option<Data>, Data)> =
-            all.into_iter().map(|element| (weight(&element), element)).collect();
+        let weighed = all.into_iter().map(|element| Ok((weight(&element)?, element)));
+        let mut weighed: Vec<(Option<Data>, Data)> = weighed.collect::<Result<_, Error>>()?;
         weighed.sort_by(|one, other| {
             let order = one.0.cmp(&other.0);
             if options.downwards { order.reverse() } else { order }
@@ -141,7 +149,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     let rules = view.space.rules;
     let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let weigh = |element: Data| {
-        let weight = weight(&element).unwrap_or_default();
+        let weight = weight(&element)?.unwrap_or_default();
         // As in Redis, a zero byte terminates the number, and an empty string counts as 0.
         let weight = weight.split(|byte| *byte == 0).next().unwrap_or_default();
         if weight.is_empty() {
@@ -179,7 +187,7 @@ fn found(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Opti
         return Ok(part.iter().map(|element| Some(Data::clone(element))).collect());
     }
     let look = |element| options.gets.iter().map(move |pattern| look_up(view, pattern, element));
-    Ok(part.iter().flat_map(look).collect())
+    part.iter().flat_map(look).collect()
 }
 
 fn replies(found: Vec<Option<Data>>) -> Reply {
@@ -192,7 +200,10 @@ fn sort_ro(view: &View<'_>, args: Args<'_>) -> Answer {
 
 fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let options = SortArgs::read(&args[2..], true)?;
-    let found = found(&work.view(), &args[1], &options)?;
+    let view = work.view();
+    let found = found(&view, &args[1], &options);
+    work.space.count_metered(view.meter.get());
+    let found = found?;
     let Some(to) = options.store else { return Ok(replies(found)) };
     // Count the full size of the elements: they may share memory with their sources now, but not after a restart.
     let bytes: usize = found.iter().flatten().map(|data| data.len()).sum();

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::Cost;
 use super::estimate::STEP_NANOS;
+use super::{Cost, Meter};
 use crate::Rules;
 use crate::command::checked;
 use crate::keyspace::Keyspace;
@@ -34,6 +34,16 @@ impl Keyspace {
                 || spec.name.starts_with("eval")
                 || more > 0 && steps > ENTRY_STEPS
         })
+    }
+
+    /// Counts the work of a command that its estimate could not know.
+    pub(crate) fn count_metered(&mut self, meter: Meter) {
+        /// The steps of a meter that take as long as a step of a script.
+        const PER_STEP: u64 = 4;
+        let steps = meter.unusual_steps() / PER_STEP;
+        if steps > 0 {
+            self.count_steps(steps, steps);
+        }
     }
 
     /// Counts a command before it is executed in database `number`.

@@ -6,22 +6,29 @@
 //! level. The estimates assume a slow machine.
 //!
 //! - `estimate`: what the time of each command depends on. `defer`: commands in the budget of a log entry.
+//! - `meter`: work that cannot be estimated.
 
 pub(crate) mod defer;
 mod estimate;
+mod meter;
 
 use bytes::Bytes;
 
 use crate::command::find;
-use crate::commands;
+use crate::commands::{self, args::is};
+use crate::glob;
 use crate::keyspace::View;
 use crate::number::integer;
-use crate::spec::Args;
+use crate::spec::{Args, Spec};
 use estimate::{FEW_ELEMENTS, Unit, popped_max, unit};
+pub use meter::Meter;
 
 /// The maximum estimate for a command that usually visits few elements of a large key. The size of its key alone must
 /// not cause a refusal.
 const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
+
+/// The time that a command may take for metered work, beyond its estimate.
+const METERED_NANOS_MAX: u64 = 150_000_000;
 
 /// The estimated cost of a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -62,6 +69,15 @@ fn chosen_max(args: Args<'_>) -> u64 {
     count.map_or(1, i64::unsigned_abs)
 }
 
+/// Whether the time for a pattern of KEYS, SCAN, SORT and the like may depend on the lengths of names or values.
+fn has_slow_pattern(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.name {
+        "keys" => !glob::is_simple(&args[1]),
+        "sort" | "sort_ro" => args.iter().any(|word| is(word, "BY") || is(word, "GET")),
+        _ => args.windows(2).any(|pair| is(&pair[0], "MATCH") && !glob::is_simple(&pair[1])),
+    }
+}
+
 /// Whether GETRANGE returns a short part, whatever the length of the string.
 fn returns_few_bytes(args: Args<'_>) -> bool {
     const BYTES: i64 = 1024;
@@ -96,6 +112,11 @@ impl View<'_> {
         let Some((spec, _)) = found.filter(|(spec, _)| spec.takes(args.len())) else { return 0 };
         match unit(spec) {
             Unit::Script => u64::MAX,
+            unit @ (Unit::Key(_) | Unit::Page(_) | Unit::Sorted(_))
+                if has_slow_pattern(spec, args) =>
+            {
+                self.nanos(unit, spec, args).saturating_add(METERED_NANOS_MAX)
+            }
             unit => self.nanos(unit, spec, args),
         }
     }

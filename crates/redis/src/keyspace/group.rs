@@ -42,6 +42,10 @@ impl Part for Pending {
     }
 }
 
+/// Identifies a consumer within its group. Work per entry uses it instead of the name, which may be megabytes long.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ConsumerNumber(u32);
+
 /// The stored data of a consumer besides its name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConsumerInfo {
@@ -75,6 +79,7 @@ impl Part for ConsumerInfo {
 /// A consumer of a group.
 #[derive(Debug, Clone)]
 pub(crate) struct Consumer {
+    name: Data,
     pub(crate) info: ConsumerInfo,
     pending: BTreeSet<Id>,
 }
@@ -93,8 +98,9 @@ pub(crate) struct Group {
     pub(crate) last: Id,
     /// The number of entries up to `last`; `None` if it is unknown.
     pub(crate) read: Option<u64>,
-    consumers: BTreeMap<Data, Consumer>,
-    names: BTreeMap<u32, Data>,
+    consumers: BTreeMap<u32, Consumer>,
+    /// The keys of `consumers`, by name.
+    numbers: BTreeMap<Data, u32>,
     /// The consumers in their stored form.
     known: Dict<ConsumerInfo>,
     /// The pending entries by id, in their stored form.
@@ -125,18 +131,18 @@ impl Undoable for Group {
         let known = self.known.undo_fields();
         let mut removed = BTreeMap::new();
         for (name, info) in &known.removed {
-            self.names.remove(&info.number);
-            removed.extend(self.consumers.remove_entry(name));
+            self.numbers.remove(name);
+            removed.extend(self.consumers.remove(&info.number).map(|it| (it.name, it.pending)));
         }
         for (name, info) in known.restored {
             // A consumer that existed throughout keeps those of its pending entries that have not changed.
-            let pending = removed.remove(&name).map_or(BTreeSet::new(), |it| it.pending);
-            self.names.insert(info.number, Data::clone(&name));
-            self.consumers.insert(name, Consumer { info, pending });
+            let pending = removed.remove(&name).unwrap_or_default();
+            self.numbers.insert(Data::clone(&name), info.number);
+            self.consumers.insert(info.number, Consumer { name, info, pending });
         }
         for (id, entry) in &pending.restored {
             self.ids.insert(id_of(id));
-            let consumer = self.consumers.get_mut(&self.names[&entry.consumer]);
+            let consumer = self.consumers.get_mut(&entry.consumer);
             consumer.expect("a pending entry has a consumer").pending.insert(id_of(id));
         }
     }
@@ -154,7 +160,7 @@ impl Group {
             last,
             read,
             consumers: BTreeMap::new(),
-            names: BTreeMap::new(),
+            numbers: BTreeMap::new(),
             known: Dict::new(seed),
             pending: Dict::new(seed),
             ids: BTreeSet::new(),
@@ -181,43 +187,53 @@ impl Group {
 
     /// Its consumers, by name.
     pub(crate) fn consumers(&self) -> impl ExactSizeIterator<Item = (&Data, &Consumer)> {
-        self.consumers.iter()
+        self.numbers.iter().map(|(name, number)| (name, &self.consumers[number]))
     }
 
     pub(crate) fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
-        self.consumers.get(name)
+        self.consumers.get(self.numbers.get(name)?)
+    }
+
+    fn consumer_mut(&mut self, name: &[u8]) -> Option<&mut Consumer> {
+        self.consumers.get_mut(self.numbers.get(name)?)
+    }
+
+    /// The number of the consumer `name`, which must exist.
+    pub(crate) fn number_of(&self, name: &[u8]) -> ConsumerNumber {
+        ConsumerNumber(self.numbers[name])
     }
 
     /// Records a request of the consumer `name`, and creates the consumer if necessary. Returns whether it is new.
     pub(crate) fn touch_consumer(&mut self, name: &[u8], now_ms: u64) -> bool {
-        if let Some(consumer) = self.consumers.get_mut(name) {
+        if let Some(consumer) = self.consumer_mut(name) {
             consumer.info.seen_ms = now_ms;
-            self.known.set(name.into(), consumer.info);
+            let info = consumer.info;
+            self.known.set(name.into(), info);
             return false;
         }
-        let number = self.names.last_key_value().map_or(0, |(last, _)| last + 1);
+        let number = self.consumers.last_key_value().map_or(0, |(last, _)| last + 1);
         self.add(name.into(), ConsumerInfo { number, seen_ms: now_ms, active_ms: None });
         true
     }
 
     fn add(&mut self, name: Data, info: ConsumerInfo) {
-        self.names.insert(info.number, Data::clone(&name));
+        self.numbers.insert(Data::clone(&name), info.number);
         self.known.set(Data::clone(&name), info);
-        self.consumers.insert(name, Consumer { info, pending: BTreeSet::new() });
+        self.consumers.insert(info.number, Consumer { name, info, pending: BTreeSet::new() });
     }
 
     /// Records a delivery to a consumer.
     pub(crate) fn active(&mut self, name: &[u8], now_ms: u64) {
-        if let Some(consumer) = self.consumers.get_mut(name) {
+        if let Some(consumer) = self.consumer_mut(name) {
             consumer.info.active_ms = Some(now_ms);
-            self.known.set(name.into(), consumer.info);
+            let info = consumer.info;
+            self.known.set(name.into(), info);
         }
     }
 
     /// Removes a consumer with its pending entries, and returns their number.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let consumer = self.consumers.remove(name)?;
-        self.names.remove(&consumer.info.number);
+        let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
         self.known.remove(name);
         for id in &consumer.pending {
             self.ids.remove(id);
@@ -226,9 +242,9 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Assigns the pending entry `id` to the consumer `name`, regardless of its previous consumer.
-    pub(crate) fn assign_pending(&mut self, id: Id, name: &[u8], given_ms: u64, times: u64) {
-        let Some(number) = self.consumers.get(name).map(|it| it.info.number) else { return };
+    /// Assigns the pending entry `id` to a consumer, regardless of its previous one.
+    pub(crate) fn assign_pending(&mut self, id: Id, to: ConsumerNumber, given_ms: u64, times: u64) {
+        let ConsumerNumber(number) = to;
         let pending = Pending { consumer: number, given_ms, times };
         let before = self.pending.set(id.bytes()[..].into(), pending);
         match before {
@@ -236,14 +252,13 @@ impl Group {
             Some(before) => self.release(before.consumer, id),
             None => drop(self.ids.insert(id)),
         }
-        if let Some(consumer) = self.consumers.get_mut(name) {
+        if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.pending.insert(id);
         }
     }
 
     fn release(&mut self, number: u32, id: Id) {
-        let name = self.names.get(&number);
-        if let Some(consumer) = name.and_then(|name| self.consumers.get_mut(name)) {
+        if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.pending.remove(&id);
         }
     }
@@ -270,7 +285,7 @@ impl Group {
         let ids = of.map_or(&self.ids, |consumer| &consumer.pending).range(from..);
         ids.filter_map(|id| {
             let pending = self.pending(*id)?;
-            Some((*id, self.names.get(&pending.consumer)?, pending))
+            Some((*id, &self.consumers.get(&pending.consumer)?.name, pending))
         })
     }
 
@@ -281,7 +296,7 @@ impl Group {
             self.pending(*id).map(|it| pending.set(id.bytes()[..].into(), it));
         }
         let mut known = Dict::new(seed);
-        for (name, consumer) in &self.consumers {
+        for (name, consumer) in self.consumers() {
             known.set(Data::clone(name), consumer.info);
         }
         Group { known, pending, owners: [0; 2], frames: Frames::default(), ..self.clone() }
@@ -323,7 +338,7 @@ impl Group {
         group.pending = Dict::load(seed, from, &parts(owners[1]))?;
         for (id, pending) in group.pending.iter() {
             let id = Id::read(&mut &id[..])?;
-            let consumer = group.consumers.get_mut(group.names.get(&pending.consumer)?)?;
+            let consumer = group.consumers.get_mut(&pending.consumer)?;
             consumer.pending.insert(id);
             group.ids.insert(id);
         }

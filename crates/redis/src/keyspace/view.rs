@@ -8,6 +8,8 @@ use super::entry::{Entry, Text};
 use super::metadata::{DATABASES, SCRIPTS};
 use super::policy::Order;
 use super::value::{Typed, Value};
+use crate::cost::Meter;
+use crate::glob;
 use crate::reply::{Data, Error};
 use crate::{Rules, number};
 
@@ -28,7 +30,12 @@ pub struct View<'a> {
     pub(crate) is_replicated: bool,
     /// For OBJECT FREQ: how often this member has recently read the key; 0 for replicated commands.
     pub(crate) reads: Cell<u32>,
+    /// Shared by all commands that use this view.
+    pub(crate) meter: Cell<Meter>,
 }
+
+/// The budget for metered work, besides what each element adds to it: about 150 ms.
+const METER: Meter = Meter::new(1 << 26);
 
 impl Keyspace {
     /// Database `number`, read-only, for a reader whose copy of the cluster's clock shows `clock_ms`.
@@ -43,6 +50,7 @@ impl Keyspace {
             is_late: Cell::new(false),
             is_replicated: false,
             reads: Cell::new(0),
+            meter: Cell::new(METER),
         }
     }
 
@@ -57,6 +65,7 @@ impl Keyspace {
             is_late: Cell::new(false),
             is_replicated: true,
             reads: Cell::new(0),
+            meter: Cell::new(METER),
         }
     }
 }
@@ -86,6 +95,30 @@ impl<'a> View<'a> {
     pub(crate) fn entry(&self, name: &[u8]) -> Option<&'a Entry> {
         let entry = self.database().table.get(self.space.hash(name), name)?;
         self.is_there(entry).then_some(entry)
+    }
+
+    /// False in log entries below level 3, whose results must be those of release 0.3.0.
+    fn is_metered(&self) -> bool {
+        !self.is_replicated || self.space.rules >= Rules::Level3
+    }
+
+    /// Whether `name` matches `pattern`. Fails if the budget for metered work is used up.
+    pub(crate) fn fits(&self, pattern: &[u8], name: &[u8]) -> Result<bool, Error> {
+        if !self.is_metered() {
+            return Ok(glob::fits_at_level_2(pattern, name));
+        }
+        let mut meter = self.meter.get();
+        let fits = glob::fits_name(pattern, name, &mut meter);
+        self.meter.set(meter);
+        fits
+    }
+
+    /// Counts `bytes` that are about to be copied or hashed for one element. Fails like [`View::fits`].
+    pub(crate) fn count_bytes(&self, bytes: usize) -> Result<(), Error> {
+        let mut meter = self.meter.get();
+        let is_left = !self.is_metered() || meter.count_bytes(bytes);
+        self.meter.set(meter);
+        is_left.then_some(()).ok_or(Error::new("ERR the command looks up too many bytes"))
     }
 
     /// Whether `entry` has not expired.

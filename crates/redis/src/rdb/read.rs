@@ -331,10 +331,11 @@ impl<'a> Reader<'a, '_> {
             if let Some(active_ms) = active_ms {
                 group.active(&name, active_ms);
             }
+            let consumer = group.number_of(&name);
             for _ in 0..self.number()? {
                 let id = self.raw_id()?;
                 let (given_ms, times) = pending.remove(&id)?;
-                group.assign_pending(id, &name, given_ms, times);
+                group.assign_pending(id, consumer, given_ms, times);
             }
         }
         pending.is_empty().then_some(group)

@@ -350,7 +350,13 @@ impl<'a, 'w> Host<'a, 'w> {
         }
         let has_changes = work.space.changes() != self.began_changes;
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
+        let counted = work.space.command_steps();
         let reply = work.call_within(spec, arguments, is_out_of_memory);
+        // Charge the metered steps, which are known only now.
+        let metered = work.space.command_steps() - counted;
+        if metered > 0 && !self.context.budget.take(metered) {
+            return Err(Error::new("ERR the script takes too many steps"));
+        }
         if self.context.budget.is_exact
             && has_changes
             && reply == Reply::Error(Error::OUT_OF_MEMORY)

@@ -166,3 +166,49 @@ fn memory_addresses_are_not_observable() {
         assert_eq!(one, run(), "{script}");
     }
 }
+
+/// Executes a command, and returns its error; empty if it succeeds.
+fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
+    let words: Vec<_> = words.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
+    match space.work(0).call(&words) {
+        Reply::Error(Error(text)) => text.to_string(),
+        _ => String::new(),
+    }
+}
+
+/// Regression: matching took the length of the pattern times that of the names, and none of it was charged.
+#[test]
+fn matching_patterns_is_bounded() {
+    let mut space = space(Rules::Level3);
+    let mut call = |words: &[&str]| error_of(&mut space, words);
+    let name = "a".repeat(1 << 20);
+    assert_eq!(call(&["set", &name, "1"]) + &call(&["sadd", "set", &name]), "");
+    assert_eq!(call(&["keys", "*b"]), "");
+    let class = format!("*[{}]", "b-c".repeat(1 << 18));
+    for words in [&["keys", &class][..], &["sscan", "set", "0", "match", &class]] {
+        assert_eq!(call(words), "ERR matching the pattern takes too many steps");
+    }
+    let error = call(&["eval", "for i = 1, 1e4 do redis.pcall('keys', '*b') end", "0"]);
+    assert!(error.contains("the script takes too many steps"), "{error}");
+}
+
+/// Regression: SORT copied a long value for each element, and XREADGROUP the name of the consumer for each stream.
+#[test]
+fn repeated_lookups_are_bounded() {
+    const TOO_MANY: &str = "ERR the command looks up too many bytes";
+    let mut space = space(Rules::Level3);
+    let mut call = |words: &[&str]| error_of(&mut space, words);
+    let long = "1".repeat(1 << 20);
+    assert_eq!(call(&[&["rpush", "list"][..], &["x"; 10_000]].concat()), "");
+    assert_eq!(call(&["hset", "of:x", "long", &long]), "");
+    assert_eq!(call(&["sort", "list", "alpha", "limit", "0", "100", "get", "of:*->long"]), "");
+    assert_eq!(call(&["sort", "list", "alpha", "get", "of:*->long"]), TOO_MANY);
+    assert_eq!(call(&["sort", "list", "alpha", "by", "of:*->long"]), TOO_MANY);
+    let script = "for i = 1, 1e4 do redis.pcall('sort', 'list', 'alpha', 'by', 'of:*->long') end";
+    assert!(call(&["eval", script, "0"]).contains("the script takes too many steps"));
+
+    assert_eq!(call(&["xgroup", "create", "s", "g", "0", "mkstream"]), "");
+    let read = ["xreadgroup", "group", "g", &long, "streams"];
+    assert_eq!(call(&[&read[..], &["s", ">"]].concat()), "");
+    assert_eq!(call(&[&read[..], &["s"; 10_000], &[">"; 10_000]].concat()), TOO_MANY);
+}

@@ -1,0 +1,54 @@
+//! Counts work that cannot be estimated before a command runs, because it depends on what the command finds: matching
+//! patterns, and lookups of long names. A step takes about two nanoseconds.
+
+/// The steps per element that the estimates of commands include.
+const USUAL_STEPS: u64 = 40;
+
+/// The bytes that are copied or hashed in one step.
+const STEP_BYTES: usize = 8;
+
+/// A budget of steps.
+#[derive(Debug, Clone, Copy)]
+pub struct Meter {
+    steps_left: u64,
+    unusual_steps: u64,
+}
+
+impl Default for Meter {
+    /// A budget for a thread that serves clients.
+    fn default() -> Meter {
+        Meter::new(1 << 16)
+    }
+}
+
+impl Meter {
+    /// A budget of `steps`.
+    pub const fn new(steps: u64) -> Meter {
+        Meter { steps_left: steps, unusual_steps: 0 }
+    }
+
+    /// Adds the usual steps of an element, and `more`, to the budget.
+    pub(crate) fn allow(&mut self, more: u64) {
+        self.steps_left += USUAL_STEPS + more;
+    }
+
+    /// Runs `work` for one element. It subtracts its steps from its argument.
+    pub(crate) fn run<T>(&mut self, work: impl FnOnce(&mut u64) -> T) -> T {
+        let before = self.steps_left;
+        let result = work(&mut self.steps_left);
+        self.unusual_steps += (before - self.steps_left).saturating_sub(USUAL_STEPS);
+        result
+    }
+
+    /// Counts `bytes` that are copied or hashed for one element. Returns false if the budget is used up.
+    pub(crate) fn count_bytes(&mut self, bytes: usize) -> bool {
+        self.allow(0);
+        self.run(|steps| *steps = steps.saturating_sub((bytes / STEP_BYTES) as u64));
+        self.steps_left > 0
+    }
+
+    /// The steps so far that estimates do not include.
+    pub(crate) fn unusual_steps(&self) -> u64 {
+        self.unusual_steps
+    }
+}
