@@ -100,7 +100,7 @@ impl Id {
             let is_super = self.scheme == "sasl" && client.id == "super";
             return is_super || self.id == client.id;
         }
-        match (network(&self.id), client.id.parse::<IpAddr>()) {
+        match (valid_network(&self.id), client.id.parse::<IpAddr>()) {
             (Some((network, bits)), Ok(address)) => {
                 network.is_ipv4() == address.is_ipv4()
                     && prefix(network, bits) == prefix(address, bits)
@@ -117,6 +117,17 @@ fn network(text: &str) -> Option<(IpAddr, u32)> {
     let bits_max = if address.is_ipv4() { 32 } else { 128 };
     let bits = bits.map_or(Some(bits_max), |bits| bits.parse().ok())?;
     (bits <= bits_max).then_some((address, bits))
+}
+
+/// Like [`network`], for a text that it has accepted. Skips the leading zeros of the prefix length: there may be a
+/// million, and every access to a node parses them.
+fn valid_network(text: &str) -> Option<(IpAddr, u32)> {
+    match text.split_once('/') {
+        Some((address, bits)) if bits.len() > 3 => {
+            Some((address.parse().ok()?, bits.get(bits.len() - 3..)?.parse().ok()?))
+        }
+        _ => network(text),
+    }
 }
 
 /// The first `bits` of an address.
@@ -387,5 +398,12 @@ mod tests {
         let long: Vec<_> = (0..1001).map(|number| entry(number, "world", "anyone")).collect();
         assert_eq!(resolve(&long, &ids), Err(Code::InvalidAcl));
         assert_eq!(without_hashes(&expected)[0], entry(31, "digest", "a:x"));
+    }
+
+    #[test]
+    fn leading_zeros_do_not_change_a_network() {
+        for text in ["10.0.0.0/0008", "10.0.0.0/+024", "::1/00000128", "10.0.0.0/0000"] {
+            assert!(network(text).is_some() && valid_network(text) == network(text), "{text}");
+        }
     }
 }

@@ -113,7 +113,9 @@ pub struct Watches {
     /// The zxid of each watch, by the number of its path and by its connection.
     watchers: BTreeMap<(u64, u64, Watch), i64>,
     connections: HashMap<u64, Watched>,
-    recursive: usize,
+    /// The number of recursive watches, by the length of their paths. Hashing every ancestor of a deep path would take
+    /// quadratic time.
+    recursive: BTreeMap<usize, usize>,
 }
 
 impl Watches {
@@ -145,7 +147,9 @@ impl Watches {
         // An earlier watch stays as it is, because it may still have to report earlier changes.
         let Entry::Vacant(place) = self.watchers.entry((number, connection, watch)) else { return };
         place.insert(zxid);
-        self.recursive += usize::from(watch == Watch::Recursive);
+        if watch == Watch::Recursive {
+            *self.recursive.entry(path.len()).or_default() += 1;
+        }
         let watched = self.connections.entry(connection).or_default();
         let bytes = path.len();
         if watched.paths.insert(path) {
@@ -229,20 +233,16 @@ impl Watches {
     /// Whether a change may trigger a watch. Takes a few lookups, however many watches there are.
     pub fn may_concern(&self, change: &Change) -> bool {
         let is_watched = |path: &str| self.paths.contains_key(path);
-        let mut above = &*change.path;
-        let mut is_below_recursive = || {
-            while above != "/" {
-                above = crate::path::parent(above);
-                if is_watched(above) {
-                    return true;
-                }
-            }
-            false
-        };
         !self.is_empty()
             && (is_watched(&change.path)
                 || change.parent_event().is_some_and(|event| is_watched(event.path))
-                || self.recursive > 0 && is_below_recursive())
+                || self.watchable_ancestors(&change.path).any(is_watched))
+    }
+
+    /// The ancestors of `path` that are as long as the path of some recursive watch.
+    fn watchable_ancestors<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
+        let lens = self.recursive.range(1..path.len().max(1)).map(|(len, _)| *len);
+        lens.filter(|len| *len == 1 || path.as_bytes()[*len] == b'/').map(|len| &path[..len])
     }
 
     /// Reports a change once to each connection that watches it, and removes the one-shot watches that fired. The
@@ -253,9 +253,7 @@ impl Watches {
         }
         let event = change.event();
         let mut connections = self.take_watchers(&event);
-        if self.recursive > 0 {
-            self.add_recursive(&event, &mut connections);
-        }
+        self.add_recursive(&event, &mut connections);
         for event in [Some(event), change.parent_event()].into_iter().flatten() {
             if event.kind == EventKind::ChildrenChanged {
                 connections = self.take_watchers(&event);
@@ -281,9 +279,7 @@ impl Watches {
 
     /// Adds the connections with recursive watches above the event's path.
     fn add_recursive(&self, event: &Event<'_>, connections: &mut Vec<u64>) {
-        let mut path = event.path;
-        while path != "/" {
-            path = crate::path::parent(path);
+        for path in self.watchable_ancestors(event.path) {
             let watchers = self.watchers_of(path, ALL);
             let hit = watchers.filter(|it| it.watch == Watch::Recursive && it.zxid < event.zxid);
             connections.extend(hit.map(|it| it.connection));
@@ -301,7 +297,14 @@ impl Watches {
         let removed: Vec<Watcher> = self.watchers(number, connections).filter(is_removed).collect();
         for Watcher { connection, watch, .. } in removed {
             self.watchers.remove(&(number, connection, watch));
-            self.recursive -= usize::from(watch == Watch::Recursive);
+            if watch == Watch::Recursive
+                && let Entry::Occupied(mut count) = self.recursive.entry(path.len())
+            {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
             if self.watchers(number, connection..=connection).next().is_none()
                 && let Some(watched) = self.connections.get_mut(&connection)
             {

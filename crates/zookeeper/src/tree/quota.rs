@@ -6,10 +6,14 @@
 use super::data::Tree;
 use super::node::{QUOTA, ROOT, Usage};
 use crate::Code;
+use crate::command::Rules;
 
 const PREFIX: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
+
+/// A longer text is ignored like a malformed one, because every write below its node parses it.
+const LIMITS_BYTES_MAX: usize = 1024;
 
 /// The value of `key` in the text of a quota, such as `count=5,bytes=-1=;countHardLimit=9`.
 fn value(text: &[u8], key: &str) -> Option<i64> {
@@ -29,7 +33,13 @@ impl Tree {
 
     /// Fails if adding `nodes` and `bytes` at `path` exceeds a hard limit. Of several limits above a node, the closest
     /// one applies.
-    pub(super) fn check_quota(&self, path: &str, nodes: i64, bytes: i64) -> Result<(), Code> {
+    pub(super) fn check_quota(
+        &self,
+        rules: Rules,
+        path: &str,
+        nodes: i64,
+        bytes: i64,
+    ) -> Result<(), Code> {
         let mut quota = QUOTA;
         let mut at = Some(ROOT);
         let mut closest = None;
@@ -47,6 +57,10 @@ impl Tree {
             return Ok(());
         };
         let text = self.node(limits).data.unwrap_or_default();
+        // Only commands of level 3 have `bytes_max`.
+        if text.len() > LIMITS_BYTES_MAX && rules.bytes_max.is_some() {
+            return Ok(());
+        }
         let usage = at.map_or(Usage::default(), |at| self.usage(at));
         let exceeds = |key, now: i64, added: i64| {
             added != 0 && value(text, key).is_some_and(|limit| now + added > limit)

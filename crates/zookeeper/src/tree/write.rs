@@ -129,7 +129,7 @@ impl Tree {
         }
         if caller.rules.enforces_quota {
             let bytes = create.data.map_or(0, <[u8]>::len).cast_signed() as i64;
-            self.check_quota(&path, 1, bytes)?;
+            self.check_quota(caller.rules, &path, 1, bytes)?;
         }
         self.open_directory(parent, parent_path);
         let zxid = self.facts.zxid;
@@ -193,7 +193,7 @@ impl Tree {
         let node = self.node(at.index);
         if caller.rules.enforces_quota {
             let bytes = data.map_or(0, <[u8]>::len).cast_signed() - node.data_len().cast_signed();
-            self.check_quota(path, 0, bytes as i64)?;
+            self.check_quota(caller.rules, path, 0, bytes as i64)?;
         }
         let content = Content::new(&Node {
             data,
