@@ -3,10 +3,12 @@
 //! A Txn is applied as a whole, and each of its hundreds of compares and ranges may cover the whole store. That would
 //! keep all members busy for minutes. Txns that only read need no limit: they are executed in steps, outside the log.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use quorate_proto::etcdserverpb::TxnRequest;
+use quorate_proto::etcdserverpb::range_request::SortTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Backend;
@@ -15,6 +17,7 @@ use super::kv::{KEYS_MAX, KEYS_PER_PAIR, PAIR_BYTES_PER_KEY};
 use crate::State;
 use crate::kv::key_range::KeyRange;
 use crate::kv::range::Query;
+use crate::kv::txn::needs_pair;
 use crate::mvcc::index::Traversal;
 
 /// A Txn may scan each key this many times, however large the store is.
@@ -29,14 +32,17 @@ const SHORT_RANGE_KEYS: usize = 100;
 /// Calls `visit` with the scans in the compares and in both branches of `txn`. Deletions do not count, because a key is
 /// deleted only once.
 fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
-    for compare in txn.compare.iter().filter(|compare| !compare.range_end.is_empty()) {
+    // The compare of a single key counts if it copies the pair, which may be large.
+    for compare in txn.compare.iter().filter(|it| !it.range_end.is_empty() || needs_pair(it)) {
         visit(KeyRange::new(&compare.key, &compare.range_end));
     }
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.request {
             Some(Request::RequestRange(range)) if !range.range_end.is_empty() => {
-                let is_short =
-                    range.count_only || Query::new(range).scanned_max() <= SHORT_RANGE_KEYS;
+                // Sorting by value reads pairs that do not count towards the limit of the response.
+                let is_short = range.count_only
+                    || Query::new(range).scanned_max() <= SHORT_RANGE_KEYS
+                        && range.sort_target != i32::from(SortTarget::Value);
                 // At an earlier revision, even the count needs a scan.
                 if !is_short || range.revision != 0 {
                     visit(KeyRange::new(&range.key, &range.range_end));
@@ -63,17 +69,21 @@ impl<B: Backend> State<B> {
     pub fn scans_too_often(&self, command: &Body) -> bool {
         let Body::Txn(txn) = command else { return false };
         // How the number of scans changes at each key.
-        let mut changes: BTreeMap<&[u8], i64> = BTreeMap::new();
+        let mut changes: BTreeMap<Cow<'_, [u8]>, i64> = BTreeMap::new();
         visit_scans(txn, &mut |range| match range {
             KeyRange::Span { start, end } if end.is_none_or(|end| start < end) => {
-                *changes.entry(start).or_default() += 1;
+                *changes.entry(start.into()).or_default() += 1;
                 if let Some(end) = end {
-                    *changes.entry(end).or_default() -= 1;
+                    *changes.entry(end.into()).or_default() -= 1;
                 }
             }
-            KeyRange::Span { .. } | KeyRange::Key(_) => {}
+            KeyRange::Span { .. } => {}
+            KeyRange::Key(key) => {
+                *changes.entry(key.into()).or_default() += 1;
+                *changes.entry([key, &[0]].concat().into()).or_default() -= 1;
+            }
         });
-        let ends = changes.keys().skip(1).map(|end| Some(*end)).chain([None]);
+        let ends = changes.keys().skip(1).map(|end| Some(&**end)).chain([None]);
         let (mut scans, mut excess) = (0_u64, 0_u64);
         for ((start, change), end) in changes.iter().zip(ends) {
             scans = scans.saturating_add_signed(*change);
@@ -100,7 +110,8 @@ impl<B: Backend> State<B> {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp};
+    use quorate_proto::etcdserverpb::compare::CompareTarget;
+    use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp};
     use quorate_proto::quorate::command::Command;
     use quorate_storage::memory::Memory;
 
@@ -136,5 +147,39 @@ mod tests {
         assert!(!is_refused(repeated("0/199", 128)), "the range is small");
         let disjoint = (0..10).flat_map(|prefix| repeated(&format!("{prefix}/"), 8));
         assert!(!is_refused(disjoint.collect()));
+    }
+
+    /// Regression: nested Txns could copy one large value 160,000 times.
+    #[test]
+    fn repeated_reads_of_a_large_value_are_refused() {
+        let options = Options { value_cache_bytes: 0 };
+        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let put =
+            PutRequest { key: "k".into(), value: vec![7; 1 << 20].into(), ..Default::default() };
+        state
+            .apply(Position { index: 1, term: 1, leader: 1 }, 1, &[Command::from(Body::Put(put))])
+            .unwrap();
+        let is_refused = |compare, success| {
+            let txn = Body::Txn(TxnRequest { compare, success, failure: Vec::new() });
+            has_many_scans(&txn) && state.scans_too_often(&txn)
+        };
+        let compare = |target: CompareTarget| Compare {
+            key: "k".into(),
+            target: target.into(),
+            ..Default::default()
+        };
+        assert!(is_refused(vec![compare(CompareTarget::Value); 10_000], Vec::new()));
+        assert!(!is_refused(vec![compare(CompareTarget::Value); 128], Vec::new()));
+        assert!(!is_refused(vec![compare(CompareTarget::Mod); 10_000], Vec::new()));
+        let range = RangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            limit: 1,
+            sort_target: SortTarget::Value.into(),
+            keys_only: true,
+            ..Default::default()
+        };
+        let sorted = RequestOp { request: Some(Request::RequestRange(range)) };
+        assert!(is_refused(Vec::new(), vec![sorted; 10_000]));
     }
 }
