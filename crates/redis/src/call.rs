@@ -45,7 +45,13 @@ impl Work<'_> {
         let answer = self.checked(args).and_then(|spec| {
             self.space.count_command(self.number, spec, args);
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
-                return self.run_with_room(spec, args);
+                let answer = self.run_with_room(spec, args);
+                if let (Ok(reply), Some(_)) = (&answer, &self.space.transaction) {
+                    // A transaction goes on after its replies have reached their limit, and a command may copy its
+                    // reply.
+                    self.space.count_unestimated(reply.bytes() / 4);
+                }
+                return answer;
             }
             self.space.save();
             let answer = self.run_with_room(spec, args);

@@ -14,7 +14,8 @@ pub fn integer(text: &[u8]) -> Result<i64, Error> {
         [first, ..] => first.is_ascii_digit() && *first != b'0' && digits.len() < 20,
         [] => false,
     };
-    let text = std::str::from_utf8(text).ok().filter(|_| is_plain);
+    // Check the encoding last: a stored value may have megabytes.
+    let text = is_plain.then(|| std::str::from_utf8(text).ok()).flatten();
     text.and_then(|text| text.parse().ok()).ok_or(Error::NOT_AN_INTEGER)
 }
 
@@ -220,6 +221,14 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
 /// The maximum number of decimal places that Redis writes.
 const PLACES: u32 = 17;
 
+/// The limit of a summand's length, as in Redis. It is needed because parsing takes quadratic time.
+const DIGITS_MAX: usize = 5 * 1024;
+
+/// The approximate time that [`sum`] takes for a summand.
+pub(crate) fn sum_nanos(summand: &[u8]) -> usize {
+    30 * summand.len().min(DIGITS_MAX)
+}
+
 /// The sum of two numbers, formatted as INCRBYFLOAT does; `None` if it is infinite.
 ///
 /// Redis computes such sums with 80 bits, which gives the expected decimal results. With 64 bits, 0.1 plus 0.2 would be
@@ -229,8 +238,6 @@ const PLACES: u32 = 17;
 /// If one of the arguments is not a number.
 pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<String>, Error> {
     let wide = |text: &[u8]| {
-        // The same limit as in Redis. It is needed because parsing takes quadratic time.
-        const DIGITS_MAX: usize = 5 * 1024;
         if text.len() >= DIGITS_MAX {
             return Err(Error::NOT_A_FLOAT);
         }
@@ -264,14 +271,19 @@ fn written_out(number: X87DoubleExtended) -> String {
         let mut shifts = exponent;
         digits.reverse();
         while shifts > 0 {
+            // Ten times the largest factor still fits into 64 bits.
+            let shift = shifts.min(60);
             let mut carry = 0;
             for digit in &mut digits {
-                let doubled = (*digit - b'0') * 2 + carry;
-                *digit = b'0' + doubled % 10;
-                carry = doubled / 10;
+                carry += u64::from(*digit - b'0') << shift;
+                *digit = b'0' + (carry % 10) as u8;
+                carry /= 10;
             }
-            digits.extend((carry > 0).then_some(b'1'));
-            shifts -= 1;
+            while carry > 0 {
+                digits.push(b'0' + (carry % 10) as u8);
+                carry /= 10;
+            }
+            shifts -= shift;
         }
         return digits.iter().rev().map(|digit| char::from(*digit)).collect();
     }
@@ -291,6 +303,14 @@ fn written_out(number: X87DoubleExtended) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_sums_are_written_out_exactly() {
+        for number in [1e19, 3e40, 7e150, f64::MAX] {
+            let exact = format!("{number:.0}");
+            assert_eq!(sum(Rules::Level3, exact.as_bytes(), b"0"), Ok(Some(exact)));
+        }
+    }
 
     #[test]
     fn integers_are_parsed_strictly() {

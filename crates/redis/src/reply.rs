@@ -174,6 +174,25 @@ impl Replies {
     }
 }
 
+/// Builds the elements of a reply that may repeat large data, as long as the reply can still be sent.
+#[derive(Default)]
+pub(crate) struct Elements {
+    bytes: usize,
+}
+
+impl Elements {
+    /// The element that `build` returns, or a placeholder if the earlier ones exceed the limit of a reply. Such a
+    /// reply is replaced by an error in any case.
+    pub(crate) fn next(&mut self, build: impl FnOnce() -> Reply) -> Reply {
+        if self.bytes > Replies::REPLY_BYTES_MAX {
+            return Reply::Error(Error::new("ERR too large"));
+        }
+        let element = build();
+        self.bytes += element.bytes();
+        element
+    }
+}
+
 impl Reply {
     /// `OK`.
     pub const OK: Reply = Reply::Status(Cow::Borrowed("OK"));

@@ -11,7 +11,7 @@ use crate::keyspace::stream::{Entry, Stream};
 use crate::keyspace::stream_id::Id;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
-use crate::reply::{Answer, Error, Reply};
+use crate::reply::{Answer, Elements, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
@@ -196,6 +196,7 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         let is_new = group.touch_consumer(consumer, now_ms);
         let number = group.number_of(consumer);
         let mut found = Vec::new();
+        let mut elements = Elements::default();
         for id in ids {
             let pending = group.pending(id);
             let Some(entry) = stream.entry(id) else {
@@ -210,7 +211,7 @@ fn xclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
                 let before = pending.map_or(1, |pending| pending.times);
                 let times = claim.times.unwrap_or(before + u64::from(!claim.wants_ids));
                 group.assign_pending(id, number, given_ms, times);
-                found.push(claimed(entry, claim.wants_ids));
+                found.push(elements.next(|| claimed(entry, claim.wants_ids)));
             }
         }
         if !found.is_empty() {
@@ -254,6 +255,7 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         let number = group.number_of(consumer);
         let looks = count.saturating_mul(LOOKS_FOR_EACH);
         let mut found = Vec::new();
+        let mut elements = Elements::default();
         let mut gone = Vec::new();
         let mut next = Some(from);
         let mut looked = 0;
@@ -276,7 +278,7 @@ fn xautoclaim(work: &mut Work<'_>, args: Args<'_>) -> Answer {
                 }
                 Some(entry) if idle_ms(now_ms, it.given_ms) >= idle_ms_min => {
                     group.assign_pending(id, number, now_ms, it.times + u64::from(!wants_ids));
-                    found.push(claimed(entry, wants_ids));
+                    found.push(elements.next(|| claimed(entry, wants_ids)));
                 }
                 Some(_) => {}
             }
@@ -331,12 +333,20 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     let now_ms = work.now_ms();
     let mut found = Vec::new();
+    let elements = &mut Elements::default();
     for (key, known) in read.keys.iter().zip(known) {
         let (is_new, entries) = change(work, key, name, |stream, group| {
             let is_new = group.touch_consumer(consumer, now_ms);
             let entries = match known {
-                Some(known) => Some(read_pending(stream, group, &read, known, now_ms)),
-                None => fresh(stream, group, &read, now_ms),
+                Some(known) => {
+                    let ids = redeliver(stream, group, &read, known, now_ms);
+                    Some(
+                        ids.into_iter()
+                            .map(|id| elements.next(|| pending_reply(stream, id)))
+                            .collect(),
+                    )
+                }
+                None => fresh(stream, group, &read, now_ms, elements),
             };
             (is_new, entries)
         })?;
@@ -348,27 +358,29 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Named(found) })
 }
 
-/// The entries after `known` that were already delivered to this consumer and are still pending.
-fn read_pending(
+/// Delivers the consumer's pending entries after `known` again, and returns their ids.
+fn redeliver(
     stream: &Stream,
     group: &mut Group,
     read: &ReadArgs<'_>,
     known: Id,
     now_ms: u64,
-) -> Vec<Reply> {
+) -> Vec<Id> {
     let Some((_, consumer)) = read.group else { return Vec::new() };
     let Some(from) = known.next() else { return Vec::new() };
     let own = group.pending_from(from, group.consumer(consumer));
     let own: Vec<_> = own.take(read.count).map(|(id, _, it)| (id, it.times)).collect();
     let number = group.number_of(consumer);
-    let again = own.into_iter().map(|(id, times)| match stream.entry(id) {
-        Some(entry) => {
-            group.assign_pending(id, number, now_ms, times + 1);
-            entry_reply(entry)
-        }
-        None => Reply::Array(vec![Reply::text(id.to_string()), Reply::NullArray]),
-    });
-    again.collect()
+    for (id, times) in own.iter().filter(|(id, _)| stream.entry(*id).is_some()) {
+        group.assign_pending(*id, number, now_ms, times + 1);
+    }
+    own.into_iter().map(|(id, _)| id).collect()
+}
+
+/// The reply for a pending entry, which may have been deleted.
+fn pending_reply(stream: &Stream, id: Id) -> Reply {
+    let deleted = || Reply::Array(vec![Reply::text(id.to_string()), Reply::NullArray]);
+    stream.entry(id).map_or_else(deleted, entry_reply)
 }
 
 /// Delivers entries that are new to the group; `None` if there are none.
@@ -377,6 +389,7 @@ fn fresh(
     group: &mut Group,
     read: &ReadArgs<'_>,
     now_ms: u64,
+    elements: &mut Elements,
 ) -> Option<Vec<Reply>> {
     let (_, consumer) = read.group?;
     let mut new = stream.from(group.last.next()?).take(read.count).peekable();
@@ -396,7 +409,7 @@ fn fresh(
         if !read.is_acknowledged {
             group.assign_pending(id, number, now_ms, 1);
         }
-        entry_reply(entry)
+        elements.next(|| entry_reply(entry))
     });
     Some(new.collect())
 }

@@ -4,7 +4,7 @@ use super::args::is;
 use crate::keyspace::events::class;
 use crate::keyspace::value::Hash;
 use crate::keyspace::{View, Work};
-use crate::number::{float_by, integer, sum};
+use crate::number::{float_by, integer, sum, sum_nanos};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Run::{Read, Write};
@@ -136,6 +136,7 @@ fn hincrbyfloat(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     let before = work.view().get::<Hash>(&args[1])?.and_then(|hash| hash.get(&args[2]));
     let before = before.map_or(Data::from(&b"0"[..]), Data::clone);
+    work.space.count_unestimated(sum_nanos(&before));
     let sum =
         sum(rules, &before, &args[3]).map_err(|_| Error::new("ERR hash value is not a float"))?;
     let sum = sum.ok_or(Error::new("ERR increment would produce NaN or Infinity"))?;

@@ -348,7 +348,11 @@ fn zrangestore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let view = work.view();
     let sorted = view.get::<Sorted>(&args[2])?;
     let found = sorted.map_or(Vec::new(), |sorted| wanted.members(sorted));
-    let found = found.into_iter().map(|(score, member)| (score, Data::clone(member))).collect();
+    let found: Vec<_> =
+        found.into_iter().map(|(score, member)| (score, Data::clone(member))).collect();
+    // The estimate counts the members, but each of them is also hashed, and it may be long.
+    let long = found.iter().map(|(_, member)| member.len()).filter(|len| *len > 1024);
+    work.space.count_unestimated(long.sum());
     store(work, &args[1], found, "zrangestore")
 }
 

@@ -13,7 +13,7 @@ use crate::keyspace::stream::{Entry, Stream};
 use crate::keyspace::stream_id::Id;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
-use crate::reply::{Answer, Data, Error, Reply};
+use crate::reply::{Answer, Data, Elements, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
@@ -390,12 +390,14 @@ fn range(view: &View<'_>, args: Args<'_>, from_end: bool) -> Answer {
     if count == 0 {
         return Ok(Reply::NullArray);
     }
+    let mut elements = Elements::default();
+    let reply = |entry| elements.next(|| entry_reply(entry));
     let found: Vec<Reply> = if from_end {
         let found = stream.back_from(high.next()).take_while(|entry| entry.id() >= low);
-        found.take(count).map(entry_reply).collect()
+        found.take(count).map(reply).collect()
     } else {
         let found = stream.from(low).take_while(|entry| entry.id() <= high);
-        found.take(count).map(entry_reply).collect()
+        found.take(count).map(reply).collect()
     };
     Ok(Reply::Array(found))
 }

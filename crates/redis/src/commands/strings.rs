@@ -8,8 +8,8 @@ use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
-use crate::number::{integer, sum};
-use crate::reply::{Answer, Error, Reply};
+use crate::number::{integer, sum, sum_nanos};
+use crate::reply::{Answer, Elements, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Run::{Read, Write};
 use crate::spec::{Args, Spec, table};
@@ -235,7 +235,8 @@ fn getex(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 fn mget(view: &View<'_>, args: Args<'_>) -> Answer {
     // A key of another type counts as missing.
     let one = |key| string_reply(view.string(key).ok().flatten());
-    Ok(Reply::Array(args[1..].iter().map(|key| one(key)).collect()))
+    let mut elements = Elements::default();
+    Ok(Reply::Array(args[1..].iter().map(|key| elements.next(|| one(key))).collect()))
 }
 
 fn pairs<'a>(command: &str, args: Args<'a>) -> Result<&'a [[bytes::Bytes; 2]], Error> {
@@ -301,8 +302,9 @@ fn incrbyfloat(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         Some(Text::Chunked(_)) => return Err(Error::NOT_A_FLOAT),
         Some(text) => text.bytes(),
     };
-    let sum = sum(work.space.rules, &before, &args[2])?;
-    let sum = sum.ok_or(Error::new("ERR increment would produce NaN or Infinity"))?;
+    let sum = sum(work.space.rules, &before, &args[2]);
+    work.space.count_unestimated(sum_nanos(&before));
+    let sum = sum?.ok_or(Error::new("ERR increment would produce NaN or Infinity"))?;
     work.put_string(key, sum.as_bytes(), None);
     work.notify(class::STRING, "incrbyfloat", key);
     Ok(Reply::text(sum))

@@ -5,11 +5,12 @@ use super::entries::id;
 use super::subcommands::{find_subcommand, subcommands_of};
 use crate::keyspace::Work;
 use crate::keyspace::events::{Notice, class};
-use crate::keyspace::group::Group;
+use crate::keyspace::group::{Group, Groups};
 use crate::keyspace::stream::Stream;
 use crate::keyspace::stream_id::Id;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
+use crate::rules::Rules;
 use crate::spec::Args;
 
 /// The options of XGROUP after the id.
@@ -71,6 +72,10 @@ pub(super) fn xgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             let last = if args[4] == "$" { top } else { id(work.space.rules, &args[4], 0)? };
             if is_there {
                 return Err(Error::new("BUSYGROUP Consumer Group name already exists"));
+            }
+            let has_room = stream.map_or(&Groups::default(), |it| &it.groups).has_room_for(group);
+            if !has_room && work.space.rules >= Rules::Level3 {
+                return Err(Error::new("ERR the consumer groups of the stream exceed 8 MiB"));
             }
             let seed = work.space.seed();
             let new = Group::new(seed, last, options.read);
@@ -140,8 +145,7 @@ pub(super) fn change<R>(
 ) -> Result<R, Error> {
     work.change(key, |stream: &mut Stream| {
         let mut groups = std::mem::take(&mut stream.groups);
-        let group = groups.get_mut(name).expect("it was looked up");
-        let result = change(stream, group);
+        let result = groups.change(name, |group| change(stream, group)).expect("it was looked up");
         stream.groups = groups;
         (result, true)
     })

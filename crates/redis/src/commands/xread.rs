@@ -8,7 +8,7 @@ use crate::keyspace::View;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::stream_id::Id;
 use crate::number::integer;
-use crate::reply::{Answer, Error, Reply};
+use crate::reply::{Answer, Elements, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Args;
 
@@ -101,6 +101,7 @@ impl<'a> ReadArgs<'a> {
 pub(super) fn xread(view: &View<'_>, args: Args<'_>) -> Answer {
     let read = ReadArgs::read(args)?;
     let mut found = Vec::new();
+    let mut elements = Elements::default();
     for (key, text) in read.keys.iter().zip(&args[read.ids_at..]) {
         let stream = view.get::<Stream>(key)?;
         let known = match &text[..] {
@@ -123,7 +124,8 @@ pub(super) fn xread(view: &View<'_>, args: Args<'_>) -> Answer {
             _ => id(view.space.rules, text, 0)?,
         };
         let Some((stream, next)) = stream.zip(known.next()) else { continue };
-        let entries: Vec<Reply> = stream.from(next).take(read.count).map(entry_reply).collect();
+        let entries = stream.from(next).take(read.count);
+        let entries: Vec<Reply> = entries.map(|it| elements.next(|| entry_reply(it))).collect();
         if !entries.is_empty() {
             found.extend([Reply::text(key), Reply::Array(entries)]);
         }

@@ -46,6 +46,15 @@ impl Keyspace {
         }
     }
 
+    /// Counts `nanos` of work that depends on the size of stored data, unless the estimate of any command covers it.
+    pub(crate) fn count_unestimated(&mut self, nanos: usize) {
+        const COVERED_NANOS: usize = 1000;
+        let steps = nanos.saturating_sub(COVERED_NANOS) as u64 / STEP_NANOS;
+        if steps > 0 && self.rules >= Rules::Level3 {
+            self.count_steps(steps, steps);
+        }
+    }
+
     /// Counts a command before it is executed in database `number`.
     pub(crate) fn count_command(&mut self, number: usize, spec: &Spec, args: Args<'_>) {
         if self.rules < Rules::Level3 {

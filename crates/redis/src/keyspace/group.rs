@@ -14,6 +14,11 @@ const PENDING_BYTES: usize = 64;
 /// The approximate memory of a consumer besides its name.
 const CONSUMER_BYTES: usize = 128;
 
+/// The approximate size of a group in its stream's record, besides its name.
+const GROUP_RECORD_BYTES: usize = 64;
+/// The limit for the groups in a stream's record.
+const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 /// An entry that was delivered to a consumer, but not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pending {
@@ -352,7 +357,30 @@ pub(crate) struct Groups {
     all: BTreeMap<Data, Group>,
     /// The records of deleted groups.
     gone: Vec<RecordLocation>,
+    totals: Totals,
     frames: Frames<Frame>,
+}
+
+/// Sums over all groups. Every change of the stream needs them.
+#[derive(Debug, Clone, Copy, Default)]
+struct Totals {
+    name_bytes: usize,
+    bytes: usize,
+    pending: usize,
+}
+
+impl Totals {
+    fn add(&mut self, name: &[u8], group: &Group) {
+        self.name_bytes += name.len();
+        self.bytes += group.bytes();
+        self.pending += group.len();
+    }
+
+    fn subtract(&mut self, name: &[u8], group: &Group) {
+        self.name_bytes -= name.len();
+        self.bytes -= group.bytes();
+        self.pending -= group.len();
+    }
 }
 
 /// An earlier state of the groups of a stream.
@@ -383,13 +411,14 @@ impl Undoable for Groups {
         let frame = self.frames.pop();
         self.gone.truncate(frame.gone);
         for (name, earlier) in frame.used {
-            let current = self.all.remove(&name);
+            let current = self.all.remove(&name).inspect(|it| self.totals.subtract(&name, it));
             let mut group = match earlier {
                 Earlier::Missing => continue,
                 Earlier::Present => current.expect("it was not removed"),
                 Earlier::Removed(group) => *group,
             };
             group.undo_frame();
+            self.totals.add(&name, &group);
             self.all.insert(name, group);
         }
     }
@@ -416,19 +445,33 @@ impl Groups {
         self.all.get(name)
     }
 
-    pub(crate) fn get_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
+    /// Changes a group; `None` if it does not exist.
+    pub(crate) fn change<R>(
+        &mut self,
+        name: &[u8],
+        change: impl FnOnce(&mut Group) -> R,
+    ) -> Option<R> {
         let group = self.all.get_mut(name)?;
         if let Some(frame) = self.frames.top().filter(|frame| !frame.used.contains_key(name)) {
             frame.used.insert(name.into(), Earlier::Present);
             group.begin_frame(frame.epoch);
         }
-        Some(group)
+        self.totals.subtract(name, group);
+        let result = change(group);
+        self.totals.add(name, group);
+        Some(result)
+    }
+
+    /// Whether a group called `name` may be added. All groups are in the stream's record, which every change rewrites.
+    pub(crate) fn has_room_for(&self, name: &[u8]) -> bool {
+        self.totals.name_bytes + name.len() + self.len() * GROUP_RECORD_BYTES <= GROUPS_BYTES_MAX
     }
 
     /// Adds a group; returns false if the name exists.
     pub(crate) fn add(&mut self, name: &[u8], group: Group) -> bool {
         let is_new = !self.all.contains_key(name);
         if is_new {
+            self.totals.add(name, &group);
             self.all.insert(name.into(), group);
             if let Some(frame) = self.frames.top() {
                 frame.used.entry(name.into()).or_insert(Earlier::Missing);
@@ -440,8 +483,9 @@ impl Groups {
     /// Removes a group; returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         // Begin the group's frame, so that the removal can be undone.
-        self.get_mut(name);
+        self.change(name, |_| {});
         let Some(group) = self.all.remove(name) else { return false };
+        self.totals.subtract(name, &group);
         self.gone.extend(group.record_locations());
         let earlier = self.frames.top().and_then(|frame| frame.used.get_mut(name));
         if let Some(earlier @ Earlier::Present) = earlier {
@@ -452,18 +496,21 @@ impl Groups {
 
     /// The approximate memory that the groups take.
     pub(super) fn bytes(&self) -> usize {
-        self.all.iter().map(|(name, group)| name.len() + group.bytes()).sum()
+        self.totals.name_bytes + self.totals.bytes
     }
 
     /// The number of pending entries of all groups.
     pub(crate) fn pending(&self) -> usize {
-        self.all.values().map(Group::len).sum()
+        self.totals.pending
     }
 
     /// A copy with its own records.
     pub(super) fn copied(&self, seed: u64) -> Groups {
-        let copied = |(name, group): (&Data, &Group)| (Data::clone(name), group.copied(seed));
-        Groups { all: self.all.iter().map(copied).collect(), ..Groups::default() }
+        let mut copy = Groups::default();
+        for (name, group) in &self.all {
+            copy.add(name, group.copied(seed));
+        }
+        copy
     }
 
     /// As [`Group::record_locations`].

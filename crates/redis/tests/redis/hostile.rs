@@ -212,3 +212,49 @@ fn repeated_lookups_are_bounded() {
     assert_eq!(call(&[&read[..], &["s", ">"]].concat()), "");
     assert_eq!(call(&[&read[..], &["s"; 10_000], &[">"; 10_000]].concat()), TOO_MANY);
 }
+
+/// Regression: a reply was built completely before its size was checked, so repeating an argument exhausted the memory.
+#[test]
+fn replies_stop_growing_at_their_limit() {
+    let mut space = space(Rules::Level3);
+    let value = "v".repeat(16 << 20);
+    for words in [
+        &["set", "k", &value][..],
+        &["xadd", "s", "1-1", "f", &value],
+        &["xgroup", "create", "s", "g", "0"],
+    ] {
+        assert_eq!(error_of(&mut space, words), "");
+    }
+    for words in [
+        [&["mget"][..], &["k"; 1000]].concat(),
+        [&["xclaim", "s", "g", "c", "0"][..], &["1-1"; 1000], &["force"]].concat(),
+        [&["xread", "streams"][..], &["s"; 1000], &["0"; 1000]].concat(),
+        [&["xreadgroup", "group", "g", "c", "streams"][..], &["s"; 1000], &["0"; 1000]].concat(),
+    ] {
+        let words: Vec<_> = words.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
+        let mebibytes = space.work(0).call(&words).bytes() >> 20;
+        assert!((512..550).contains(&mebibytes), "{:?}: {mebibytes} MiB", words[0]);
+    }
+}
+
+/// Regression: these calls were charged as if the stored data were small, and a loop of them ran for hours.
+#[test]
+fn scripts_are_charged_for_large_stored_data() {
+    let mut space = space(Rules::Level3);
+    let mut call = |words: &[&str]| error_of(&mut space, words);
+    assert_eq!(call(&["zadd", "z", "1", &"m".repeat(1 << 20)]), "");
+    assert_eq!(call(&["set", "n", &format!("0.{}", "1".repeat(5000))]), "");
+    for arguments in ["'zrangestore', 'd', 'z', 0, -1", "'incrbyfloat', 'n', 'inf'"] {
+        let script = format!("for i = 1, 1000 do redis.pcall({arguments}) end");
+        assert!(call(&["eval", &script, "0"]).contains("takes too many steps"), "{arguments}");
+    }
+}
+
+#[test]
+fn groups_of_a_stream_are_limited() {
+    let mut space = space(Rules::Level3);
+    let mut create =
+        |name: &str| error_of(&mut space, &["xgroup", "create", "s", name, "0", "mkstream"]);
+    assert!((0..50_000).all(|number| create(&number.to_string()).is_empty()));
+    assert_eq!(create(&"g".repeat(6 << 20)), "ERR the consumer groups of the stream exceed 8 MiB");
+}
