@@ -139,6 +139,9 @@ pub const WATCH_CHUNK_EVENTS_MAX: usize = 1000;
 /// The total size of key-value pairs, including previous ones, after which a catch-up step ends.
 pub const WATCH_CHUNK_BYTES_MAX: usize = 512 * 1024;
 
+/// The maximum number of pairs of a watcher and an event that are collected at once, unless one watcher has more.
+pub const WATCH_MATCHES_MAX: usize = 1_000_000;
+
 /// The default of `--watch-progress-notify-interval`.
 pub const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
 

@@ -232,8 +232,7 @@ impl Inner {
     /// Delivers the events of `batches` to the watchers in `slots`. The batches must contain all events from the lowest
     /// `next` of these watchers up to, but not including, `end`.
     fn distribute(&mut self, batches: &[Arc<Batch>], slots: &[u32], end: i64) {
-        let found = self.find(batches, slots, end);
-        for (slot, events) in slots.iter().copied().zip(found) {
+        for (slot, events) in self.find(batches, slots, end) {
             let watcher = self.registry.watcher(slot);
             if events.iter().any(|event| watcher.passes(event) && watcher.lacks_prev(event)) {
                 self.registry.watcher_mut(slot).needs_storage = true;
@@ -246,8 +245,7 @@ impl Inner {
 
     /// Like [`Inner::distribute`], for events whose missing previous pairs are not in the storage either.
     fn distribute_read(&mut self, batches: &[Arc<Batch>], slots: &[u32], end: i64) {
-        let found = self.find(batches, slots, end);
-        for (slot, events) in slots.iter().copied().zip(found) {
+        for (slot, events) in self.find(batches, slots, end) {
             self.advance(slot, events, end);
         }
     }
@@ -266,37 +264,56 @@ impl Inner {
         registry.sync_if_caught_up(slot);
     }
 
-    /// The events on the keys of each watcher, in the order of `slots`.
-    fn find(&self, batches: &[Arc<Batch>], slots: &[u32], end: i64) -> Vec<Vec<SharedEvent>> {
+    /// The events on the keys of each watcher. If there are too many, the result covers only the watchers that are
+    /// furthest behind, and the others have to wait.
+    fn find(
+        &self,
+        batches: &[Arc<Batch>],
+        slots: &[u32],
+        end: i64,
+    ) -> Vec<(u32, Vec<SharedEvent>)> {
         let mut found: Vec<Vec<SharedEvent>> = vec![Vec::new(); slots.len()];
         let registry = &self.registry;
-        let mut group = WatcherGroup::default();
-        if slots.len() > LINEAR_SEARCH_MAX {
+        let mut slots = slots.to_vec();
+        slots.sort_by_key(|slot| registry.watcher(*slot).next);
+        let mut group = self.group_of(&slots);
+        let mut matches = 0;
+        for event in batches.iter().flat_map(|batch| batch.events()) {
+            let main = event.event().revision.main;
+            let key = &event.event().key;
+            let mut take = |number: u32| {
+                let watcher = registry.watcher(slots[number as usize]);
+                if (watcher.next..end).contains(&main) {
+                    found[number as usize].push(event.clone());
+                    matches += 1;
+                }
+            };
+            if let Some(group) = &group {
+                group.visit(key, take);
+            } else {
+                let numbers = (0..).zip(&slots);
+                let watching =
+                    numbers.filter(|(_, slot)| registry.watcher(**slot).keys.contains(key));
+                watching.for_each(|(number, _)| take(number));
+            }
+            if matches > limits::WATCH_MATCHES_MAX && slots.len() > 1 {
+                slots.truncate(slots.len() / 2);
+                group = self.group_of(&slots);
+                found.truncate(slots.len());
+                matches = found.iter().map(Vec::len).sum();
+            }
+        }
+        slots.into_iter().zip(found).collect()
+    }
+
+    /// An index from keys to positions in `slots`; `None` if a linear search is faster.
+    fn group_of(&self, slots: &[u32]) -> Option<WatcherGroup> {
+        (slots.len() > LINEAR_SEARCH_MAX).then(|| {
+            let mut group = WatcherGroup::default();
             for (number, slot) in (0..).zip(slots) {
-                group.insert(&registry.watcher(*slot).keys, number);
+                group.insert(&self.registry.watcher(*slot).keys, number);
             }
-        }
-        for batch in batches {
-            for event in batch.events() {
-                let main = event.event().revision.main;
-                let key = &event.event().key;
-                let mut take = |number: u32| {
-                    let watcher = registry.watcher(slots[number as usize]);
-                    if (watcher.next..end).contains(&main) {
-                        found[number as usize].push(event.clone());
-                    }
-                };
-                if slots.len() > LINEAR_SEARCH_MAX {
-                    group.visit(key, take);
-                    continue;
-                }
-                for (number, slot) in (0..).zip(slots) {
-                    if registry.watcher(*slot).keys.contains(key) {
-                        take(number);
-                    }
-                }
-            }
-        }
-        found
+            group
+        })
     }
 }

@@ -16,6 +16,7 @@ use super::event::{Batch, Events, PastEvents, SharedEvent};
 use super::feed::{Counters, Feed, FeedUpdate};
 use super::group::{Keys, WatcherGroup};
 use super::request::{CreateError, Created, Revisions, WatchOptions, WatchRequest};
+use crate::limits;
 use crate::state::EventKind;
 
 /// The maximum number of watch ids per stream that stay reserved after a compaction has canceled their watchers.
@@ -240,6 +241,11 @@ impl Inner {
                 for (place, event) in events.iter().enumerate().skip(at).take(count) {
                     let key = &event.event().key;
                     self.group.visit(key, |slot| matches.push((slot, place)));
+                    if matches.len() > limits::WATCH_MATCHES_MAX {
+                        // Let the watchers catch up instead, a few at a time and as fast as their clients read.
+                        registry.advance_to(main.max(registry.next));
+                        return self.resync(last + 1);
+                    }
                 }
                 matches.sort_unstable();
                 for matches in matches.chunk_by(|a, b| a.0 == b.0) {

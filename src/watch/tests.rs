@@ -197,6 +197,32 @@ fn synced_watchers_receive_events_immediately() {
     assert_eq!(member.feed.totals(), Totals { events: 8, ..Totals::default() });
 }
 
+/// Regression: all pairs of a watcher and an event of one revision were collected at once, which could take gigabytes.
+#[test]
+fn many_watchers_of_a_large_revision_are_served_a_few_at_a_time() {
+    const WATCHERS: i64 = 512;
+    const KEYS: usize = 5000;
+    for window in [0, 8 << 20] {
+        let member = Member::new(window, 8 << 20);
+        member.change((0..KEYS).map(|number| put(&format!("k{number:0100}"), "")).collect());
+        let stream = WatchStream::open(&member.hub, 1 << 30);
+        (0..WATCHERS).for_each(|id| assert_eq!(member.watch(&stream, "k", "l", 0), id));
+        member.change(vec![put("k", "before"), delete("k0", "l")]);
+        member.put("k", "after");
+        assert_eq!(member.feed.totals().slow_watchers, WATCHERS as u64);
+        let mut received = vec![Vec::new(); WATCHERS as usize];
+        while member.feed.totals().slow_watchers > 0 {
+            member.catch_up();
+            for (id, _, revisions) in deliveries(&stream) {
+                received[id as usize].extend(revisions);
+            }
+        }
+        let last = member.now().current;
+        let expected = [vec![last - 2], vec![last - 1; KEYS], vec![last]].concat();
+        assert!(received.iter().all(|revisions| *revisions == expected), "window of {window}");
+    }
+}
+
 #[test]
 fn past_events_come_from_window_or_history() {
     for window in [0, 1 << 20] {
