@@ -46,6 +46,11 @@ impl Work<'_> {
             self.space.missed += misses.len();
             self.space.notices.splice(misses_at..misses_at, misses);
         }
+        // The commands of a script have counted their own notices.
+        if self.space.notices.len() > misses_at && !spec.name.starts_with("eval") {
+            let bytes = self.space.notices[misses_at..].iter().map(Notice::bytes).sum();
+            self.space.count_kept(bytes);
+        }
         answer
     }
 }

@@ -47,7 +47,9 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let encoded = rdb::checked(payload)
         .ok_or(Error::new("ERR DUMP payload version or checksum are wrong"))?;
     let owner = work.space.journal.reserve();
-    let value = rdb::value(encoded, owner, work.space).ok_or(Error::new("ERR Bad data format"))?;
+    let (value, expanded_bytes) = rdb::value(encoded, owner, work.space);
+    work.space.count_unestimated(expanded_bytes);
+    let value = value.ok_or(Error::new("ERR Bad data format"))?;
     let now_ms = work.now_ms().cast_signed();
     let deadline_ms = match ttl_ms {
         0 => 0,

@@ -355,7 +355,12 @@ impl<'a> GeoSearchArgs<'a> {
         // At level 1, the distance may be NaN, which is not a valid score. Store 0, which WITHDIST also returns.
         let score =
             |it: &Match<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
-        let members = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
+        let members: Vec<_> = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
+        if event != "geosearchstore" {
+            // The estimate of GEORADIUS does not include storing the members.
+            let nanos = members.iter().map(|(_, member)| 600 + member.len()).sum();
+            work.space.count_unestimated(nanos);
+        }
         store(work, to, members, event)
     }
 }

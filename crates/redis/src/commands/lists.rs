@@ -257,6 +257,7 @@ fn lrange(view: &View<'_>, args: Args<'_>) -> Answer {
     let end = integer(&args[3])?;
     let Some(list) = view.get::<List>(&args[1])? else { return Ok(Reply::Array(Vec::new())) };
     let span = span(start, end, list.len());
+    view.count_nanos(list.search_nanos(span.start));
     Ok(Reply::bulks(list.range(span.start, span.len())))
 }
 
@@ -313,6 +314,7 @@ fn place(index: i64, len: usize) -> Option<usize> {
 fn lindex(view: &View<'_>, args: Args<'_>) -> Answer {
     let Some(list) = view.get::<List>(&args[1])? else { return Ok(Reply::Null) };
     let place = place(integer(&args[2])?, list.len());
+    view.count_nanos(place.map_or(0, |place| list.search_nanos(place)));
     Ok(Reply::maybe(place.and_then(|place| list.get(place))))
 }
 
@@ -388,10 +390,13 @@ fn lset(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let view = work.view();
     let len = view.get::<List>(&args[1])?.ok_or(Error::NO_KEY)?.len();
     let place = place(index?, len).ok_or(Error::new("ERR index out of range"))?;
-    work.change(&args[1], |list: &mut List| {
-        list.replace(place, Data::from(&args[3][..]));
-        ((), true)
+    let rules = work.space.rules;
+    let nanos = work.change(&args[1], |list: &mut List| {
+        let is_rebuilt = list.replace(place, Data::from(&args[3][..]), rules);
+        // A rebuild takes about a nanosecond per byte of memory.
+        (if is_rebuilt { list.bytes() } else { list.search_nanos(place) }, true)
     })?;
+    work.space.count_unestimated(nanos);
     work.notify(class::LIST, "lset", &args[1]);
     Ok(Reply::OK)
 }

@@ -209,7 +209,11 @@ fn murmur(data: &[u8]) -> u64 {
 }
 
 fn registers(view: &View<'_>, key: &[u8]) -> Result<Option<Registers>, Error> {
-    view.string(key)?.map(|text| Registers::read(&text.bytes())).transpose()
+    // Copy only the start of a longer string: it is invalid in the same way as the whole.
+    const BYTES_MAX: usize = HEAD_BYTES + 2 * (REGISTERS + 1);
+    view.string(key)?
+        .map(|text| Registers::read(&text.part(0..text.len().min(BYTES_MAX))))
+        .transpose()
 }
 
 fn pfadd(work: &mut Work<'_>, args: Args<'_>) -> Answer {

@@ -55,6 +55,12 @@ impl Keyspace {
         }
     }
 
+    /// Counts `bytes` that stay in memory until the end of the log entry. A step per byte limits a script or a
+    /// transaction to about the size of a reply.
+    pub(crate) fn count_kept(&mut self, bytes: usize) {
+        self.count_unestimated(bytes * STEP_NANOS as usize);
+    }
+
     /// Counts a command before it is executed in database `number`.
     pub(crate) fn count_command(&mut self, number: usize, spec: &Spec, args: Args<'_>) {
         if self.rules < Rules::Level3 {

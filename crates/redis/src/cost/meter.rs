@@ -47,6 +47,11 @@ impl Meter {
         self.steps_left > 0
     }
 
+    /// Counts `nanos` of work without taking them from the budget.
+    pub(crate) fn count_nanos(&mut self, nanos: usize) {
+        self.unusual_steps += (nanos as u64 / 2).saturating_sub(USUAL_STEPS);
+    }
+
     /// The steps so far that estimates do not include.
     pub(crate) fn unusual_steps(&self) -> u64 {
         self.unusual_steps

@@ -27,6 +27,17 @@ pub enum Notice {
     },
 }
 
+impl Notice {
+    /// The length of its names and its payload.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Notice::Ready { key, .. } => key.len(),
+            Notice::Swapped => 0,
+            Notice::Message { channel, payload, .. } => channel.len() + payload.len(),
+        }
+    }
+}
+
 /// Classes of keyspace notifications, as in `notify-keyspace-events`.
 pub(crate) mod class {
     pub(crate) const KEYSPACE: u32 = 1;

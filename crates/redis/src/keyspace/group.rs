@@ -14,9 +14,9 @@ const PENDING_BYTES: usize = 64;
 /// The approximate memory of a consumer besides its name.
 const CONSUMER_BYTES: usize = 128;
 
-/// The approximate size of a group in its stream's record, besides its name.
+/// The approximate size of a group without consumers in its stream's record, besides its name.
 const GROUP_RECORD_BYTES: usize = 64;
-/// The limit for the groups in a stream's record.
+/// The limit for the names of a stream's groups, each with [`GROUP_RECORD_BYTES`] more.
 const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// An entry that was delivered to a consumer, but not acknowledged.

@@ -11,15 +11,15 @@
 use std::collections::VecDeque;
 
 use super::frames::{Frames, Undoable};
-use super::journal::{self, Journal, put_bytes, put_number, take_bytes, take_number};
+use super::journal::{self, Journal, put_bytes, put_number};
+use super::row::{ROW_ELEMENTS, Row};
 use super::table::RecordLocation;
 use crate::Rules;
 use crate::reply::Data;
 
-/// The maximum number of elements in a row.
-const ROW_ELEMENTS: usize = 128;
-/// Once a row reaches this size, no more elements are added to it.
-const ROW_BYTES: usize = 4096;
+/// From level 3 on, a larger row is split when one of its elements is replaced or inserted. Otherwise each small change
+/// of it could write gigabytes. Pushes alone never make a row this large.
+const SPLIT_BYTES: usize = 128 << 20;
 /// The approximate memory of an element besides its bytes.
 const ELEMENT_BYTES: usize = 32;
 /// The number of the first row, which leaves equal room to grow at both ends.
@@ -34,103 +34,6 @@ const SPACED_ROWS: u64 = 5 << 60;
 const ROW_DISTANCE: u64 = 1 << 10;
 /// Added to a row's number to get the number of its tombstone record.
 const TOMBSTONES: u64 = 1 << 63;
-
-#[derive(Debug, Clone)]
-struct Row {
-    /// Increases from row to row.
-    number: u64,
-    elements: VecDeque<Data>,
-    bytes: usize,
-    location: RecordLocation,
-    is_changed: bool,
-    /// Whether the next record has to contain the whole row.
-    is_rewritten: bool,
-    /// The elements that were removed since the row's record was written. Boxed, because there are many short lists.
-    tombstones: Option<Box<Tombstones>>,
-    /// The epoch of the last frame that can restore the row.
-    epoch: u64,
-}
-
-/// The elements that were removed from a row but are still in its record.
-#[derive(Debug, Clone, Default)]
-struct Tombstones {
-    /// Their positions in the record, in ascending order.
-    positions: Vec<u32>,
-    bytes: usize,
-    location: RecordLocation,
-}
-
-impl Row {
-    fn new(number: u64) -> Row {
-        Row {
-            number,
-            elements: VecDeque::new(),
-            bytes: 0,
-            location: RecordLocation::default(),
-            is_changed: false,
-            is_rewritten: false,
-            tombstones: None,
-            epoch: 0,
-        }
-    }
-
-    /// Records that an element of `len` bytes was removed at index `at`.
-    fn add_tombstone(&mut self, at: usize, len: usize) {
-        if self.is_rewritten || self.location.slot == 0 {
-            return;
-        }
-        let Tombstones { positions, bytes, .. } = self.tombstones.get_or_insert_default().as_mut();
-        *bytes += len;
-        if positions.len() >= self.elements.len() || *bytes > self.bytes {
-            self.is_rewritten = true;
-            return;
-        }
-        let mut position = at as u32;
-        let mut before = 0;
-        while positions.get(before).is_some_and(|removed| *removed <= position) {
-            position += 1;
-            before += 1;
-        }
-        positions.insert(before, position);
-    }
-
-    /// The location of the record with the tombstones, if there is one.
-    fn tombstones_location(&self) -> Option<RecordLocation> {
-        let location = self.tombstones.as_ref().map(|tombstones| tombstones.location);
-        location.filter(|location| location.slot != 0)
-    }
-
-    /// Appends the stored `elements`; `None` if they are damaged.
-    fn load(&mut self, mut elements: &[u8]) -> Option<()> {
-        while !elements.is_empty() {
-            let element = Data::from(take_bytes(&mut elements)?);
-            self.bytes += element.len();
-            self.elements.push_back(element);
-        }
-        Some(())
-    }
-
-    /// Removes the elements whose positions are in `record`; `None` if it is damaged.
-    fn load_tombstones(&mut self, location: RecordLocation, mut record: &[u8]) -> Option<()> {
-        (location.slot > self.location.slot).then_some(())?;
-        let mut positions = Vec::new();
-        let stored_bytes = self.bytes;
-        while !record.is_empty() {
-            let position = u32::try_from(take_number(&mut record)?).ok()?;
-            positions.last().is_none_or(|last| *last < position).then_some(())?;
-            let at = position as usize - positions.len();
-            self.bytes -= self.elements.remove(at)?.len();
-            positions.push(position);
-        }
-        let bytes = stored_bytes - self.bytes;
-        self.tombstones = Some(Box::new(Tombstones { positions, bytes, location }));
-        Some(())
-    }
-
-    fn is_full(&self) -> bool {
-        self.elements.len() >= ROW_ELEMENTS || self.bytes >= ROW_BYTES
-    }
-}
 
 /// The gap between the row `number` at an end of the list and a new row next to it.
 fn distance(number: u64) -> u64 {
@@ -309,6 +212,13 @@ impl List {
 
     /// The row that contains the element at `index`, and the element's offset in it.
     fn find(&self, mut index: usize) -> Option<(usize, usize)> {
+        if (self.len / 2..self.len).contains(&index) {
+            let mut start = self.len;
+            return self.rows.iter().enumerate().rev().find_map(|(at, row)| {
+                start -= row.elements.len();
+                Some((at, index.checked_sub(start)?))
+            });
+        }
         for (at, row) in self.rows.iter().enumerate() {
             if index < row.elements.len() {
                 return Some((at, index));
@@ -316,6 +226,11 @@ impl List {
             index -= row.elements.len();
         }
         None
+    }
+
+    /// An upper bound of the time to find the element at `index`, in nanoseconds.
+    pub(crate) fn search_nanos(&self, index: usize) -> usize {
+        2 * self.rows.len().min(index).min(self.len.saturating_sub(index))
     }
 
     /// The position of the first element for which `is_before` is false. `is_before` must also be false for all later
@@ -356,19 +271,17 @@ impl List {
     }
 
     pub(crate) fn get(&self, index: usize) -> Option<&Data> {
-        if index + 1 == self.len {
-            return self.rows.back()?.elements.back();
-        }
         let (row, at) = self.find(index)?;
         self.rows[row].elements.get(at)
     }
 
-    /// Replaces the element at `index`, which must exist.
-    pub(crate) fn replace(&mut self, index: usize, element: Data) {
-        let Some((row, at)) = self.find(index) else { return };
+    /// Replaces the element at `index`, which must exist. Returns whether the whole list was divided into new rows.
+    pub(crate) fn replace(&mut self, index: usize, element: Data, rules: Rules) -> bool {
+        let Some((row, at)) = self.find(index) else { return false };
         let before = self.rows[row].elements[at].len();
         self.rewrites(row, element.len() as isize - before as isize, 0);
         self.rows[row].elements[at] = element;
+        self.split_if_large(row, at, rules)
     }
 
     /// Inserts `element` before the one at `index`, or at the end.
@@ -376,14 +289,21 @@ impl List {
         let Some((row, at)) = self.find(index) else { return self.push(End::Right, element) };
         self.rewrites(row, element.len() as isize, 1);
         self.rows[row].elements.insert(at, element);
-        if self.rows[row].elements.len() <= 2 * ROW_ELEMENTS {
-            return;
+        self.split_if_large(row, at, rules);
+    }
+
+    /// Splits a row that has grown too large by a change at index `at`. Returns whether that took a rebuild.
+    fn split_if_large(&mut self, row: usize, at: usize, rules: Rules) -> bool {
+        let Row { ref elements, bytes, .. } = self.rows[row];
+        let is_heavy = rules >= Rules::Level3 && bytes > SPLIT_BYTES && elements.len() > 1;
+        if elements.len() <= 2 * ROW_ELEMENTS && !is_heavy {
+            return false;
         }
-        if rules < Rules::Level2 {
-            self.rebuild(FIRST_ROW + 1);
-        } else if !self.split_row(row, at) {
-            self.rebuild(FIRST_SPACED_ROW);
+        if rules >= Rules::Level2 && self.split_row(row, at) {
+            return false;
         }
+        self.rebuild(if rules < Rules::Level2 { FIRST_ROW + 1 } else { FIRST_SPACED_ROW });
+        true
     }
 
     /// Splits a row in half. Returns false if no number is free for another row. `at` is the index of the last
@@ -590,6 +510,7 @@ impl List {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keyspace::journal::take_number;
 
     fn data(number: u32) -> Data {
         Data::from(vec![b'x'; number as usize % 200].as_slice())
@@ -650,7 +571,7 @@ mod tests {
         list.push(End::Left, Data::from(vec![b'x'; 5000]));
         let read = stored(&mut list, &mut disk);
         let written = |mut list: List, is_pushed| {
-            list.replace(1, data(2));
+            list.replace(1, data(2), Rules::Level3);
             if is_pushed {
                 list.push(End::Left, data(3));
             }
@@ -686,7 +607,7 @@ mod tests {
                 8 => assert_eq!(list.pop(End::Right), row.pop_back()),
                 9 if !row.is_empty() => {
                     let at = random.usize(..row.len());
-                    list.replace(at, element.clone());
+                    list.replace(at, element.clone(), Rules::Level3);
                     row[at] = element;
                 }
                 10 => {

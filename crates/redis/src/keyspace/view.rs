@@ -121,6 +121,15 @@ impl<'a> View<'a> {
         is_left.then_some(()).ok_or(Error::new("ERR the command looks up too many bytes"))
     }
 
+    /// Counts `nanos` of work towards the budgets of the script and the log entry. It never fails the command.
+    pub(crate) fn count_nanos(&self, nanos: usize) {
+        if self.is_metered() {
+            let mut meter = self.meter.get();
+            meter.count_nanos(nanos);
+            self.meter.set(meter);
+        }
+    }
+
     /// Whether `entry` has not expired.
     pub(crate) fn is_there(&self, entry: &Entry) -> bool {
         if entry.deadline_ms() == 0 {

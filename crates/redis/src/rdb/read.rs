@@ -25,24 +25,33 @@ pub(crate) enum Loaded<'a> {
 }
 
 /// Decodes the value in `from` for `space`; `None` if it is damaged, empty, or of an unknown type. A collection is
-/// stored under the number `owner`.
-pub(crate) fn value<'a>(from: &'a [u8], owner: u64, space: &Keyspace) -> Option<Loaded<'a>> {
-    let (kind, rest) = from.split_first()?;
-    let seed = space.seed();
-    let mut reader = Reader { rest, unpacked: 0, space };
-    if *kind == kind::STRING {
+/// stored under the number `owner`. Also returns the number of bytes by which the value has expanded.
+pub(crate) fn value<'a>(
+    from: &'a [u8],
+    owner: u64,
+    space: &Keyspace,
+) -> (Option<Loaded<'a>>, usize) {
+    let mut reader = Reader { rest: from, unpacked: 0, space };
+    let value = read_value(&mut reader, owner);
+    (value, reader.unpacked.min(STRING_BYTES_MAX + STREAM_BYTES_MAX))
+}
+
+fn read_value<'a>(reader: &mut Reader<'a, '_>, owner: u64) -> Option<Loaded<'a>> {
+    let kind = take_byte(&mut reader.rest)?;
+    let seed = reader.space.seed();
+    if kind == kind::STRING {
         let text = reader.text()?;
         return reader.rest.is_empty().then_some(Loaded::Text(text));
     }
-    let value = match *kind {
+    let value = match kind {
         kind::LIST | kind::LIST_ZIPLIST | kind::QUICKLIST | kind::QUICKLIST_2 => {
             made::<List>(owner, seed, |list| {
                 let push = |element: Element<'_>| list.push(End::Right, Data::from(&*element));
-                reader.elements(*kind, push)
+                reader.elements(kind, push)
             })
         }
         kind::SET | kind::SET_INTSET | kind::SET_LISTPACK => made::<Set>(owner, seed, |set| {
-            reader.elements(*kind, |member| {
+            reader.elements(kind, |member| {
                 set.set(Data::from(&*member), ());
             })
         }),
@@ -52,15 +61,17 @@ pub(crate) fn value<'a>(from: &'a [u8], owner: u64, space: &Keyspace) -> Option<
                     hash.set(Data::from(&*field), Data::from(&*value));
                     Some(())
                 };
-                reader.pairs(*kind, set)
+                reader.pairs(kind, set)
             })
         }
         kind::SORTED_TEXT | kind::SORTED | kind::SORTED_ZIPLIST | kind::SORTED_LISTPACK => {
-            made::<Sorted>(owner, seed, |sorted| reader.scores(*kind, sorted))
+            made::<Sorted>(owner, seed, |sorted| reader.scores(kind, sorted))
         }
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
-            made::<Stream>(owner, seed, |stream| reader.stream(*kind, stream))
-        }
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => made::<Stream>(owner, seed, |stream| {
+            let read = reader.stream(kind, stream);
+            reader.unpacked = reader.unpacked.saturating_add(stream.bytes());
+            read
+        }),
         _ => None,
     }?;
     (reader.rest.is_empty() && value.len() > 0).then_some(Loaded::Collection(value))

@@ -244,9 +244,20 @@ fn scripts_are_charged_for_large_stored_data() {
     let mut call = |words: &[&str]| error_of(&mut space, words);
     assert_eq!(call(&["zadd", "z", "1", &"m".repeat(1 << 20)]), "");
     assert_eq!(call(&["set", "n", &format!("0.{}", "1".repeat(5000))]), "");
-    for arguments in ["'zrangestore', 'd', 'z', 0, -1", "'incrbyfloat', 'n', 'inf'"] {
+    let element = "e".repeat(4096);
+    assert_eq!(call(&[&["rpush", "l"][..], &vec![&element[..]; 40_000]].concat()), "");
+    for arguments in [
+        "'zrangestore', 'd', 'z', 0, -1",
+        "'incrbyfloat', 'n', 'inf'",
+        "'lindex', 'l', 20000",
+        "'lset', 'l', 20000, 'x'",
+        "'publish', 'c', ARGV[1]",
+    ] {
         let script = format!("for i = 1, 1000 do redis.pcall({arguments}) end");
-        assert!(call(&["eval", &script, "0"]).contains("takes too many steps"), "{arguments}");
+        assert!(
+            call(&["eval", &script, "0", &element]).contains("takes too many steps"),
+            "{arguments}"
+        );
     }
 }
 
@@ -257,4 +268,20 @@ fn groups_of_a_stream_are_limited() {
         |name: &str| error_of(&mut space, &["xgroup", "create", "s", name, "0", "mkstream"]);
     assert!((0..50_000).all(|number| create(&number.to_string()).is_empty()));
     assert_eq!(create(&"g".repeat(6 << 20)), "ERR the consumer groups of the stream exceed 8 MiB");
+}
+
+/// Regression: LSET could fill a row with gigabytes, which each later change of the row wrote again.
+#[test]
+fn rows_of_large_elements_are_split() {
+    let mut space = space(Rules::Level3);
+    let large = "e".repeat(15 << 20);
+    assert_eq!(error_of(&mut space, &[&["rpush", "l"][..], &["x"; 16]].concat()), "");
+    for index in 0..16 {
+        assert_eq!(error_of(&mut space, &["lset", "l", &index.to_string(), &large]), "");
+    }
+    drop(space.finish());
+    space.begin(1001, 7, false);
+    assert_eq!(error_of(&mut space, &["lset", "l", "3", "x"]), "");
+    let written: usize = space.finish().0.added.iter().map(|(_, record)| record.len()).sum();
+    assert!(written <= 128 << 20, "{written} bytes");
 }

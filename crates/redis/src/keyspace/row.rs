@@ -1,0 +1,113 @@
+//! A row of a [list](super::list): consecutive elements that share a record, and the tombstones of removed ones.
+
+use std::collections::VecDeque;
+
+use super::journal::{take_bytes, take_number};
+use super::table::RecordLocation;
+use crate::reply::Data;
+
+/// The maximum number of elements in a row.
+pub(super) const ROW_ELEMENTS: usize = 128;
+/// Once a row reaches this size, no more elements are added to it.
+const ROW_BYTES: usize = 4096;
+
+#[derive(Debug, Clone)]
+pub(super) struct Row {
+    /// Increases from row to row.
+    pub(super) number: u64,
+    pub(super) elements: VecDeque<Data>,
+    pub(super) bytes: usize,
+    pub(super) location: RecordLocation,
+    pub(super) is_changed: bool,
+    /// Whether the next record has to contain the whole row.
+    pub(super) is_rewritten: bool,
+    /// The elements that were removed since the row's record was written. Boxed, because there are many short lists.
+    pub(super) tombstones: Option<Box<Tombstones>>,
+    /// The epoch of the last frame that can restore the row.
+    pub(super) epoch: u64,
+}
+
+/// The elements that were removed from a row but are still in its record.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Tombstones {
+    /// Their positions in the record, in ascending order.
+    pub(super) positions: Vec<u32>,
+    pub(super) bytes: usize,
+    pub(super) location: RecordLocation,
+}
+
+impl Row {
+    pub(super) fn new(number: u64) -> Row {
+        Row {
+            number,
+            elements: VecDeque::new(),
+            bytes: 0,
+            location: RecordLocation::default(),
+            is_changed: false,
+            is_rewritten: false,
+            tombstones: None,
+            epoch: 0,
+        }
+    }
+
+    /// Records that an element of `len` bytes was removed at index `at`.
+    pub(super) fn add_tombstone(&mut self, at: usize, len: usize) {
+        if self.is_rewritten || self.location.slot == 0 {
+            return;
+        }
+        let Tombstones { positions, bytes, .. } = self.tombstones.get_or_insert_default().as_mut();
+        *bytes += len;
+        if positions.len() >= self.elements.len() || *bytes > self.bytes {
+            self.is_rewritten = true;
+            return;
+        }
+        let mut position = at as u32;
+        let mut before = 0;
+        while positions.get(before).is_some_and(|removed| *removed <= position) {
+            position += 1;
+            before += 1;
+        }
+        positions.insert(before, position);
+    }
+
+    /// The location of the record with the tombstones, if there is one.
+    pub(super) fn tombstones_location(&self) -> Option<RecordLocation> {
+        let location = self.tombstones.as_ref().map(|tombstones| tombstones.location);
+        location.filter(|location| location.slot != 0)
+    }
+
+    /// Appends the stored `elements`; `None` if they are damaged.
+    pub(super) fn load(&mut self, mut elements: &[u8]) -> Option<()> {
+        while !elements.is_empty() {
+            let element = Data::from(take_bytes(&mut elements)?);
+            self.bytes += element.len();
+            self.elements.push_back(element);
+        }
+        Some(())
+    }
+
+    /// Removes the elements whose positions are in `record`; `None` if it is damaged.
+    pub(super) fn load_tombstones(
+        &mut self,
+        location: RecordLocation,
+        mut record: &[u8],
+    ) -> Option<()> {
+        (location.slot > self.location.slot).then_some(())?;
+        let mut positions = Vec::new();
+        let stored_bytes = self.bytes;
+        while !record.is_empty() {
+            let position = u32::try_from(take_number(&mut record)?).ok()?;
+            positions.last().is_none_or(|last| *last < position).then_some(())?;
+            let at = position as usize - positions.len();
+            self.bytes -= self.elements.remove(at)?.len();
+            positions.push(position);
+        }
+        let bytes = stored_bytes - self.bytes;
+        self.tombstones = Some(Box::new(Tombstones { positions, bytes, location }));
+        Some(())
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.elements.len() >= ROW_ELEMENTS || self.bytes >= ROW_BYTES
+    }
+}
