@@ -5,7 +5,7 @@
 //! also closed if matching their patterns or delivering to them would take too long.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -303,16 +303,22 @@ impl PubSub {
         let mut woken_key = None;
         let mut meter = ENTRY_METER;
         let mut deliveries = 0;
+        // The subscriptions that have missed a message, because the entry has too many.
+        let mut skipped = BTreeSet::new();
         for notice in notices {
             match notice {
-                Notice::Message { .. } if deliveries > ENTRY_DELIVERIES_MAX => {}
                 Notice::Message { channel, is_sharded, payload } => {
                     let channel = Subscription::in_channel(channel, is_sharded);
                     let subscriptions = &mut self.inner.lock().subscriptions;
-                    deliveries += subscriptions.publish(&channel, &payload, &mut meter).attempted;
-                    if deliveries > ENTRY_DELIVERIES_MAX {
-                        tracing::warn!("too many Redis messages; disconnecting the subscribers");
-                        subscriptions.disconnect_all();
+                    if deliveries < ENTRY_DELIVERIES_MAX {
+                        deliveries +=
+                            subscriptions.publish(&channel, &payload, &mut meter).attempted;
+                        continue;
+                    }
+                    for subscription in subscriptions.matching(&channel, &mut meter) {
+                        if skipped.insert(subscription.clone()) {
+                            subscriptions.disconnect(&subscription);
+                        }
                     }
                 }
                 Notice::Ready { database, key, is_for_all } => {
@@ -452,8 +458,10 @@ mod tests {
         all.iter().for_each(|subscriber| pubsub.subscribe(subscriber, channel("a")));
         // Only the first subscriber queues its messages, which saves memory.
         all[1..].iter_mut().for_each(Subscriber::close);
+        let other = pubsub.subscriber(&Consumer::unlimited());
+        pubsub.subscribe(&other, channel("b"));
         pubsub.deliver(messages(100_000));
-        assert!(all[0].is_slow(0));
+        assert!(all[0].is_slow(0) && !other.is_slow(0));
         assert!(std::iter::from_fn(|| all[0].try_next()).count() < 21_000);
     }
 

@@ -86,6 +86,11 @@ impl SubscriptionTable {
         self.subscribers.values().for_each(|(handle, _)| handle.disconnect());
     }
 
+    /// Disconnects the subscribers of `subscription`.
+    pub(super) fn disconnect(&self, subscription: &Subscription) {
+        self.all.get(subscription).into_iter().flatten().for_each(|(_, it)| it.disconnect());
+    }
+
     /// `channel` and the patterns that it matches. Patterns do not apply to the channels of SPUBLISH. If `meter` runs
     /// out of steps, the subscribers of all patterns are disconnected instead.
     pub(super) fn matching(
