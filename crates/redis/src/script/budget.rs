@@ -92,6 +92,8 @@ pub(super) struct Budget {
     keys: Cell<usize>,
     /// The memory of the values that functions in Rust have created since Lua's memory was last checked.
     created: Cell<usize>,
+    /// The size of the captures of patterns since Lua's memory was last checked.
+    captured: Cell<usize>,
 }
 
 impl Budget {
@@ -108,6 +110,7 @@ impl Budget {
             answered: Cell::default(),
             keys: Cell::default(),
             created: Cell::default(),
+            captured: Cell::default(),
         }
     }
 
@@ -118,6 +121,7 @@ impl Budget {
         self.reached.set(None);
         self.answered.set(0);
         self.created.set(0);
+        self.captured.set(0);
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -175,6 +179,14 @@ impl Budget {
         Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     }
 
+    /// As [`Budget::builds`], for the captures of a match. From level 3 on, earlier matches count too: `gsub` may find
+    /// any number before the memory is checked again.
+    pub(super) fn captures(&self, bytes: usize) -> mlua::Result<()> {
+        let earlier = if self.rules >= Rules::Level3 { self.captured.get() } else { 0 };
+        self.captured.set(earlier.saturating_add(bytes));
+        self.builds(self.captured.get())
+    }
+
     /// As [`Budget::has_room`], for a reply that grows by `bytes`.
     pub(super) fn answers(&self, bytes: usize) -> bool {
         self.answered.set(self.answered.get().saturating_add(bytes));
@@ -220,6 +232,7 @@ impl Budget {
     /// Records that Lua's memory, which includes all created values, was checked and is below the limit.
     pub(super) fn has_checked_memory(&self) {
         self.created.set(0);
+        self.captured.set(0);
     }
 
     /// Aborts the script because of a limit other than its steps.

@@ -218,6 +218,8 @@ pub(super) fn next(
         }
         return Ok((Value::Nil, Value::Nil));
     }
+    // The key is copied, even if the table is empty.
+    budget.scans(key.as_string().map_or(0, |key| key.as_bytes().len()))?;
     let mut objects = Objects { lua, all: None };
     let from = if key.is_nil() { None } else { Some(objects.sort_key(key)?) };
     let mut next: Option<SortKey> = None;

@@ -9,6 +9,7 @@ use super::pattern::{self, Capture, Failure, Steps};
 /// Calls `look` with the remaining steps, and charges for the steps that it uses.
 fn counted<T>(
     budget: &Budget,
+    pattern: &[u8],
     look: impl FnOnce(&mut Steps) -> std::result::Result<T, Failure>,
 ) -> Result<T> {
     /// The fixed cost of a match at level 1, and from level 2 on.
@@ -19,7 +20,10 @@ fn counted<T>(
     let found = look(&mut steps);
     budget.take(before - steps.left);
     found.map_err(|failure| match failure {
-        Failure::Malformed(text) => Error::runtime(text),
+        // Finding the error may have taken a scan of the whole pattern.
+        Failure::Malformed(text) => {
+            budget.scans(pattern.len()).err().unwrap_or_else(|| Error::runtime(text))
+        }
         Failure::Spent => {
             budget.take(before);
             Error::runtime(BUDGET_EXHAUSTED)
@@ -42,7 +46,7 @@ fn values(
     (start, end, captures): &(usize, usize, Vec<Capture>),
 ) -> Result<Vec<Value>> {
     // Check the total size: nested captures each copy the same part of the subject.
-    budget.builds(captures.iter().map(|capture| capture.len()).sum())?;
+    budget.captures(captures.iter().map(|capture| capture.len()).sum())?;
     if captures.is_empty() {
         return Ok(vec![value(lua, subject, Capture::Part(*start, *end))?]);
     }
@@ -68,8 +72,8 @@ pub(super) fn find(lua: &Lua, budget: &Budget, search: Search) -> Result<MultiVa
     let from = begin(init, subject.len(), budget);
     let is_plain =
         is_plain.is_some_and(|plain| !matches!(plain, Value::Nil | Value::Boolean(false)));
+    budget.scans(pattern.len())?;
     if is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
-        budget.scans(pattern.len())?;
         let rest = &subject[from..];
         let at = memmem::find(rest, &pattern);
         let weight = 1 + pattern.len() as u64 / 64;
@@ -84,7 +88,7 @@ pub(super) fn find(lua: &Lua, budget: &Budget, search: Search) -> Result<MultiVa
         });
         return Ok(places.map_or(vec![Value::Nil], Vec::from).into_iter().collect());
     }
-    let found = counted(budget, |steps| pattern::find(&subject, &pattern, from, steps))?;
+    let found = counted(budget, &pattern, |steps| pattern::find(&subject, &pattern, from, steps))?;
     let Some(found) = found else { return Ok([Value::Nil].into_iter().collect()) };
     let places = [Value::Integer(found.0 as i64 + 1), Value::Integer(found.1 as i64)];
     let captures =
@@ -100,7 +104,7 @@ pub(super) fn matches(
     let subject = subject.as_bytes();
     let pattern = pattern.as_bytes();
     let from = begin(init, subject.len(), budget);
-    let found = counted(budget, |steps| pattern::find(&subject, &pattern, from, steps))?;
+    let found = counted(budget, &pattern, |steps| pattern::find(&subject, &pattern, from, steps))?;
     let found =
         found.map_or(Ok(vec![Value::Nil]), |found| values(lua, budget, &subject, &found))?;
     Ok(found.into_iter().collect())
@@ -118,7 +122,7 @@ pub(super) fn next_match(
     if from > subject.len() {
         return Ok(MultiValue::new());
     }
-    let found = counted(budget, |steps| {
+    let found = counted(budget, &pattern, |steps| {
         let mut start = from;
         // As in Lua 5.1, `^` is not an anchor here.
         loop {
@@ -248,7 +252,7 @@ pub(super) fn gsub(
     let mut at = 0;
     let mut count = 0;
     while count < max {
-        let found = counted(budget, |steps| pattern::fit(&subject, pattern, at, steps))?;
+        let found = counted(budget, pattern, |steps| pattern::fit(&subject, pattern, at, steps))?;
         let end = found.as_ref().map_or(at, |found| found.1);
         let len = out.len();
         if let Some(found) = &found {

@@ -285,3 +285,26 @@ fn rows_of_large_elements_are_split() {
     let written: usize = space.finish().0.added.iter().map(|(_, record)| record.len()).sum();
     assert!(written <= 128 << 20, "{written} bytes");
 }
+
+/// Regression: these functions read a long argument without a charge.
+#[test]
+fn scripts_are_charged_for_long_arguments() {
+    for call in ["next({}, s)", "string.find('', p)", "pcall(string.match, '', s)"] {
+        let script = format!(
+            "local p = ('a'):rep(1e5) .. '.' local s = '[' .. p for i = 1, 1000 do {call} end"
+        );
+        let error = error_of(&mut space(Rules::Level3), &["eval", &script, "0"]);
+        assert!(error.contains("takes too many steps"), "{call}: {error}");
+    }
+}
+
+/// Regression: Lua's hash skips the first bytes of these strings, so creating them took minutes.
+#[test]
+fn similar_strings_are_created_in_linear_time() {
+    let script =
+        "local t, p = {}, ('x'):rep(250) for i = 1, 3e5 do t[i] = string.format('%06d', i) .. p end
+        assert(t[7] == '000007' .. p and t[7] ~= t[8])";
+    let mut space = Keyspace::default();
+    space.begin(1000, 7, false);
+    assert_eq!(error_of(&mut space, &["eval", script, "0"]), "");
+}
