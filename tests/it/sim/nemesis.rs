@@ -5,6 +5,7 @@
 //! acknowledged writes would then be lost by design.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -238,12 +239,21 @@ impl<'w> Nemesis<'w> {
     /// Starts a member. A joining member waits for a majority, which may have to be started after it, so its start is
     /// not awaited.
     async fn start(&self, host: usize) {
+        let is_space = |remedy: &Remedy| matches!(remedy, Remedy::Space(of) if *of == host);
+        let space_at = self.remedies.iter().filter(|(_, it)| is_space(it)).map(|(at, _)| *at).min();
         let host = Arc::clone(&self.hosts[host]);
         if host.joins() {
-            drop(tasks::spawn("start", async move { host.start().await }));
-        } else {
-            host.start().await;
+            return drop(tasks::spawn("start", async move { host.start().await }));
         }
+        let mut started = pin!(host.start());
+        // Free a full disk on time, because the start may wait for space.
+        if let Some(at) = space_at {
+            if tokio::time::timeout_at(at, &mut started).await.is_ok() {
+                return;
+            }
+            host.disk().limit_bytes(None);
+        }
+        started.await;
     }
 
     async fn inject(&mut self, fault: Fault) {
