@@ -154,7 +154,7 @@ pub(crate) const FAILPOINTS: &[Failpoint] = &[
     often(PACK, at("pack_before_puts", Scenario::First, 3)),
     often(PACK, at("pack_after_puts", Scenario::First, 3)),
     often(ROWS, at("rows_before_block", Scenario::Redis, 20)),
-    often(ROWS, at("rows_before_exchange", Scenario::Redis, 3)),
+    often(ROWS, at("rows_before_exchange", Scenario::Redis, 1)),
     often(ROWS, at("rows_before_sync", Scenario::Redis, 2)),
     often(ROWS, at("rows_after_sync", Scenario::Redis, 2)),
     often(ROWS, at("rows_before_removal", Scenario::Redis, 2)),

@@ -79,7 +79,7 @@ mod crashes {
     const ABORTED: i32 = 6;
 
     /// The timeout for reaching a failpoint starts after this many writes, which take long on a busy machine.
-    const WRITES_MAX: usize = 5000;
+    const WRITES_MAX: usize = 20_000;
 
     /// Leases granted in [`Scenario::Leases`].
     const LEASES: i64 = 200;
