@@ -412,10 +412,11 @@ fn linsert(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let pivot = list.iter().position(|element| element[..] == args[3][..]);
     let Some(pivot) = pivot else { return Ok(Reply::Integer(-1)) };
     let rules = work.space.rules;
-    let len = work.change(&args[1], |list: &mut List| {
-        list.insert(pivot + behind, Data::from(&args[4][..]), rules);
-        (list.len(), true)
+    let (len, nanos) = work.change(&args[1], |list: &mut List| {
+        let is_rebuilt = list.insert(pivot + behind, Data::from(&args[4][..]), rules);
+        ((list.len(), if is_rebuilt { list.bytes() } else { 0 }), true)
     })?;
+    work.space.count_unestimated(nanos);
     work.notify(class::LIST, "linsert", &args[1]);
     Ok(Reply::count(len))
 }

@@ -284,12 +284,15 @@ impl List {
         self.split_if_large(row, at, rules)
     }
 
-    /// Inserts `element` before the one at `index`, or at the end.
-    pub(crate) fn insert(&mut self, index: usize, element: Data, rules: Rules) {
-        let Some((row, at)) = self.find(index) else { return self.push(End::Right, element) };
+    /// Inserts `element` before the one at `index`, or at the end. Returns the same as [`List::replace`].
+    pub(crate) fn insert(&mut self, index: usize, element: Data, rules: Rules) -> bool {
+        let Some((row, at)) = self.find(index) else {
+            self.push(End::Right, element);
+            return false;
+        };
         self.rewrites(row, element.len() as isize, 1);
         self.rows[row].elements.insert(at, element);
-        self.split_if_large(row, at, rules);
+        self.split_if_large(row, at, rules)
     }
 
     /// Splits a row that has grown too large by a change at index `at`. Returns whether that took a rebuild.
@@ -299,7 +302,7 @@ impl List {
         if elements.len() <= 2 * ROW_ELEMENTS && !is_heavy {
             return false;
         }
-        if rules >= Rules::Level2 && self.split_row(row, at) {
+        if rules >= Rules::Level2 && self.split_row(row, at, is_heavy) {
             return false;
         }
         self.rebuild(if rules < Rules::Level2 { FIRST_ROW + 1 } else { FIRST_SPACED_ROW });
@@ -308,8 +311,9 @@ impl List {
 
     /// Splits a row in half. Returns false if no number is free for another row. `at` is the index of the last
     /// insertion. More insertions at that position are likely, so the half without `at` moves to the new row, which
-    /// gets the free row number farthest from the old row's.
-    fn split_row(&mut self, row: usize, at: usize) -> bool {
+    /// gets the free row number farthest from the old row's. Both halves of a row that `is_heavy` are likely to be split
+    /// again, so they share the free numbers.
+    fn split_row(&mut self, row: usize, at: usize, is_heavy: bool) -> bool {
         let Row { number, ref elements, .. } = self.rows[row];
         let half = elements.len() / 2;
         let is_before = at >= half;
@@ -320,6 +324,7 @@ impl List {
             _ if !self.is_parted => number,
             _ if number < SPACED_ROWS => return false,
             Some(other) if other.abs_diff(number) == 1 => return false,
+            Some(other) if is_heavy => other.midpoint(number),
             Some(other) => {
                 if is_before {
                     other + 1
@@ -560,6 +565,22 @@ mod tests {
             }
             assert!(list.iter().eq(&row));
             assert!(list.rows.iter().all(|row| row.elements.len() <= 2 * ROW_ELEMENTS));
+        }
+    }
+
+    /// Regression: a few large elements used up the free row numbers, so that the whole list was written again.
+    #[test]
+    fn rows_of_large_elements_are_split_without_a_rebuild() {
+        let large = Data::from(vec![b'x'; 64 << 20]);
+        let mut list = List::default();
+        (0..2000).for_each(|_| list.push(End::Right, data(1)));
+        list = stored(&mut list, &mut Default::default());
+        let seed = fastrand::u64(..);
+        eprintln!("seed {seed}");
+        let mut indexes: Vec<usize> = (900..1200).collect();
+        fastrand::Rng::with_seed(seed).shuffle(&mut indexes);
+        for index in indexes {
+            assert!(!list.replace(index, Data::clone(&large), Rules::Level3), "index {index}");
         }
     }
 
