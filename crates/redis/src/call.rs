@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::command::{checked, find, unknown};
+use crate::cost::defer::copies_entries;
 use crate::keyspace::events::{Notice, class};
 use crate::keyspace::{Keyspace, View, Work};
 use crate::reply::{Answer, Error, Reply};
@@ -46,9 +47,10 @@ impl Work<'_> {
             self.space.count_command(self.number, spec, args);
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
-                if let (Ok(reply), Some(_)) = (&answer, &self.space.transaction) {
-                    // A transaction goes on after its replies have reached their limit, and a command may copy its
-                    // reply.
+                // The limit of replies stops neither a transaction nor the commands of other clients.
+                if let Ok(reply) = &answer
+                    && (self.space.transaction.is_some() || copies_entries(spec))
+                {
                     self.space.count_unestimated(reply.bytes() / 4);
                 }
                 return answer;

@@ -2,6 +2,7 @@
 
 use super::args::is;
 use crate::keyspace::events::class;
+use crate::keyspace::value::Value;
 use crate::keyspace::{View, Work};
 use crate::number::integer;
 use crate::rdb::{self, Loaded};
@@ -50,6 +51,9 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let (value, expanded_bytes) = rdb::value(encoded, owner, work.space);
     work.space.count_unestimated(expanded_bytes);
     let value = value.ok_or(Error::new("ERR Bad data format"))?;
+    if let Loaded::Collection(Value::Stream(stream)) = &value {
+        stream.it.groups.check_size(None, work.space.rules)?;
+    }
     let now_ms = work.now_ms().cast_signed();
     let deadline_ms = match ttl_ms {
         0 => 0,

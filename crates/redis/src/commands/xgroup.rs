@@ -10,7 +10,6 @@ use crate::keyspace::stream::Stream;
 use crate::keyspace::stream_id::Id;
 use crate::number::integer;
 use crate::reply::{Answer, Data, Error, Reply};
-use crate::rules::Rules;
 use crate::spec::Args;
 
 /// The options of XGROUP after the id.
@@ -73,10 +72,8 @@ pub(super) fn xgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
             if is_there {
                 return Err(Error::new("BUSYGROUP Consumer Group name already exists"));
             }
-            let has_room = stream.map_or(&Groups::default(), |it| &it.groups).has_room_for(group);
-            if !has_room && work.space.rules >= Rules::Level3 {
-                return Err(Error::new("ERR the consumer groups of the stream exceed 8 MiB"));
-            }
+            let rules = work.space.rules;
+            stream.map_or(&Groups::default(), |it| &it.groups).check_size(Some(group), rules)?;
             let seed = work.space.seed();
             let new = Group::new(seed, last, options.read);
             work.change(key, |stream: &mut Stream| ((), stream.groups.add(group, new)))?;

@@ -6,14 +6,40 @@ use super::estimate::STEP_NANOS;
 use super::{Cost, Meter};
 use crate::Rules;
 use crate::command::checked;
-use crate::keyspace::Keyspace;
 use crate::keyspace::steps::ENTRY_STEPS;
+use crate::keyspace::stream::Stream;
+use crate::keyspace::{Keyspace, View};
 use crate::spec::{Args, Spec};
 
 /// Whether a log entry may defer this command, so that the member that proposes it has to keep a copy.
 pub fn is_deferrable(args: &[Bytes]) -> bool {
-    let is_script = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"script"));
-    is_script || Cost::fixed(args) != Some(Cost::default())
+    let Some(name) = args.first() else { return false };
+    name.eq_ignore_ascii_case(b"script")
+        || is_of_streams(name)
+        || Cost::fixed(args) != Some(Cost::default())
+}
+
+fn is_of_streams(name: &[u8]) -> bool {
+    matches!(name, [b'x' | b'X', ..])
+}
+
+/// Whether the reply of a command has copies of stream entries. Other replies share their data with the keys, or have
+/// an estimate that covers the copy.
+pub(crate) fn copies_entries(spec: &Spec) -> bool {
+    matches!(
+        spec.name,
+        "xautoclaim" | "xclaim" | "xinfo" | "xrange" | "xread" | "xreadgroup" | "xrevrange"
+    )
+}
+
+/// Whether a command may copy or rewrite a large part of a stream, which is counted only afterwards.
+fn uses_large_stream(view: &View<'_>, spec: &Spec, args: Args<'_>) -> bool {
+    const LARGE_BYTES: usize = 64 * 1024;
+    let bytes = |stream: &Stream| {
+        if copies_entries(spec) { stream.bytes() } else { stream.groups.record_bytes() }
+    };
+    let is_large = |key| view.get(key).ok().flatten().is_some_and(|it| bytes(it) > LARGE_BYTES);
+    is_of_streams(&args[0]) && spec.keys_of(args).into_iter().any(|key| is_large(&key[..]))
 }
 
 impl Keyspace {
@@ -26,13 +52,15 @@ impl Keyspace {
         let mut steps = self.command_steps();
         commands.into_iter().filter(|(_, args)| is_deferrable(args)).any(|(number, args)| {
             let Ok(spec) = checked(args) else { return false };
-            let more = self.view_at_entry(number).entry_steps(spec, args);
+            let view = self.view_at_entry(number);
+            let more = view.entry_steps(spec, args);
+            let is_estimated = more > 0 && Cost::fixed(args) != Some(Cost::default());
             steps = steps.saturating_add(more);
             // Do not defer short commands after a long script, or their clients might have to wait for another long
             // script.
             spec.name == "script"
                 || spec.name.starts_with("eval")
-                || more > 0 && steps > ENTRY_STEPS
+                || steps > ENTRY_STEPS && (is_estimated || uses_large_stream(&view, spec, args))
         })
     }
 

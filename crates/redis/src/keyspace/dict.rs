@@ -179,8 +179,16 @@ impl<V: Part> Dict<V> {
         };
         let gone = before.as_ref().map_or(0, |before| name_bytes + before.bytes());
         self.bytes = self.bytes + name_bytes + value_bytes - gone;
+        if self.len() > SMALL_FIELDS || self.bytes > SMALL_BYTES {
+            self.make_large();
+        }
+        before
+    }
+
+    /// Moves the fields, if there are any, from the key's record to records of their own.
+    pub(crate) fn make_large(&mut self) {
         if let Form::Small(row) = &mut self.form
-            && (row.len() > SMALL_FIELDS || self.bytes > SMALL_BYTES)
+            && !row.is_empty()
         {
             let mut table = Table::noting();
             for (name, value) in row.drain(..) {
@@ -188,7 +196,6 @@ impl<V: Part> Dict<V> {
             }
             self.form = Form::Large(Box::new(table));
         }
-        before
     }
 
     pub(crate) fn remove(&mut self, field: &[u8]) -> Option<V> {

@@ -7,7 +7,8 @@ use super::frames::{Frames, Undoable};
 use super::journal::{Journal, put_bytes, put_number, take_bytes, take_number};
 use super::stream_id::Id;
 use super::table::RecordLocation;
-use crate::reply::Data;
+use crate::Rules;
+use crate::reply::{Data, Error};
 
 /// The approximate memory of a pending entry besides its slot in the [`Dict`].
 const PENDING_BYTES: usize = 64;
@@ -18,6 +19,8 @@ const CONSUMER_BYTES: usize = 128;
 const GROUP_RECORD_BYTES: usize = 64;
 /// The limit for the names of a stream's groups, each with [`GROUP_RECORD_BYTES`] more.
 const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// From level 3 on, the record of a stream with more groups contains neither consumers nor pending entries.
+const FEW_GROUPS: usize = 16;
 
 /// An entry that was delivered to a consumer, but not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -462,9 +465,18 @@ impl Groups {
         Some(result)
     }
 
-    /// Whether a group called `name` may be added. All groups are in the stream's record, which every change rewrites.
-    pub(crate) fn has_room_for(&self, name: &[u8]) -> bool {
-        self.totals.name_bytes + name.len() + self.len() * GROUP_RECORD_BYTES <= GROUPS_BYTES_MAX
+    /// The approximate size of the groups in the stream's record, which every change of the stream rewrites.
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.totals.name_bytes + self.len() * GROUP_RECORD_BYTES
+    }
+
+    /// Checks that the groups are within their limit after one with the name `added`, if any, has been added.
+    pub(crate) fn check_size(&self, added: Option<&[u8]>, rules: Rules) -> Result<(), Error> {
+        let bytes = self.record_bytes() + added.map_or(0, |name| name.len() + GROUP_RECORD_BYTES);
+        if bytes > GROUPS_BYTES_MAX && rules >= Rules::Level3 {
+            return Err(Error::new("ERR the consumer groups of the stream exceed 8 MiB"));
+        }
+        Ok(())
     }
 
     /// Adds a group; returns false if the name exists.
@@ -525,7 +537,12 @@ impl Groups {
             return;
         }
         put_number(out, self.all.len() as u64);
+        let are_many = self.all.len() > FEW_GROUPS && journal.rules >= Rules::Level3;
         for (name, group) in &mut self.all {
+            if are_many {
+                group.known.make_large();
+                group.pending.make_large();
+            }
             let mut body = Vec::new();
             group.save(journal, &mut body);
             put_bytes(out, name);

@@ -236,6 +236,14 @@ impl Value {
         for_each_type!(self, _ => None, kept => Some(kept.stored_len))
     }
 
+    /// The time to write the key's record again after a small change, if that may be long.
+    pub(crate) fn rewrite_nanos(&self) -> usize {
+        match self {
+            Value::Stream(kept) => 4 * kept.it.groups.record_bytes(),
+            _ => 0,
+        }
+    }
+
     /// A copy of the elements, with its own records.
     pub(crate) fn copied(&self, owner: u64, seed: u64) -> Value {
         use super::list::End;

@@ -387,10 +387,12 @@ impl Work<'_> {
             return Ok(result);
         }
         let (before, now) = value.count_again();
+        let rewrite_nanos = value.rewrite_nanos();
         entry.version = self.space.journal.reserve();
         let database = &mut self.space.databases[database_index];
         database.bytes = database.bytes + now - before;
         if version < self.space.begun_slot {
+            self.space.count_unestimated(rewrite_nanos);
             let len = stored_len.unwrap_or_default();
             self.space.journal.replaced(RecordLocation { slot: version, len });
             self.space.touched.push((database_index as u8, name.into()));

@@ -72,6 +72,33 @@ fn large_groups_are_stored_in_parts_and_reloaded() {
     assert!(disk.records.is_empty(), "{:?}", disk.records);
 }
 
+/// Regression: the stream's record, which every change rewrites, took up to 8 KB for each group.
+#[test]
+fn consumers_of_many_groups_have_their_own_records() {
+    let mut disk = Disk::default();
+    let consumer = "c".repeat(2000);
+    for number in 1..=100 {
+        disk.call(&format!("xadd s {number}-0 field value"));
+        disk.call(&format!("xgroup create s {number} 0"));
+        disk.call(&format!("xreadgroup group {number} {consumer} streams s >"));
+        if number % 9 == 0 {
+            disk.restart();
+        }
+    }
+    let full = disk.call("xinfo stream s full count 0");
+    let longest = disk.records.values().map(Vec::len).max().unwrap();
+    assert!(longest < 10_000, "{longest} bytes are written for each change");
+    disk.restart();
+    assert_eq!(disk.call("xinfo stream s full count 0"), full);
+    for number in 1..=100 {
+        let pending = disk.call(&format!("xgroup delconsumer s {number} {consumer}"));
+        assert_eq!(pending, Reply::Integer(number));
+    }
+    disk.restart();
+    disk.call("del s");
+    assert!(disk.records.is_empty(), "{:?}", disk.records);
+}
+
 #[test]
 fn idle_times_increase_without_writes() {
     let mut disk = Disk::default();

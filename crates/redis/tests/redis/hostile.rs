@@ -270,6 +270,33 @@ fn groups_of_a_stream_are_limited() {
     assert_eq!(create(&"g".repeat(6 << 20)), "ERR the consumer groups of the stream exceed 8 MiB");
 }
 
+/// Regression: each client's commands in a log entry could copy a large stream entry, or rewrite a large record.
+#[test]
+fn work_on_large_streams_is_deferred_once_the_entry_is_full() {
+    let large = "e".repeat(6 << 20);
+    for line in ["xread count 1 streams KEY 0", "xclaim KEY g c 0 1-0 force", "xadd KEY * f v"] {
+        let mut space = space(Rules::Level3);
+        for key in ["small", "a", "b", "c"] {
+            let value = if key == "small" { "v" } else { &large };
+            assert_eq!(error_of(&mut space, &["xadd", key, "1-0", "f", value]), "");
+            for name in ["g", value] {
+                assert_eq!(error_of(&mut space, &["xgroup", "create", key, name, "0"]), "");
+            }
+        }
+        drop(space.finish());
+        space.begin(1001, 7, false);
+        let words = |key| -> Vec<Bytes> {
+            line.replace("KEY", key).split(' ').map(|word| word.to_owned().into()).collect()
+        };
+        let is_deferred = ["a", "b", "c"].into_iter().cycle().take(30).map(words).any(|words| {
+            assert!(!matches!(space.work(0).call(&words), Reply::Error(_)), "{line}");
+            space.defers([(0, &words[..])])
+        });
+        assert!(is_deferred, "{line}");
+        assert!(!space.defers([(0, &words("small")[..])]), "{line}");
+    }
+}
+
 /// Regression: LSET could fill a row with gigabytes, which each later change of the row wrote again.
 #[test]
 fn rows_of_large_elements_are_split() {
