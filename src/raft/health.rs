@@ -28,6 +28,9 @@ const APPLY_DELAY_MIN: Duration = Duration::from_secs(3);
 /// this.
 const EXPENSIVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
+/// The longest time after expensive entries that counts as part of them; see [`Backlog::aftermath`].
+const AFTERMATH_MAX: Duration = Duration::from_secs(10);
+
 /// The lower bound of the time for which a leader's clock keeps running after a successful check.
 const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
 
@@ -54,6 +57,9 @@ impl Progress {
 struct Backlog {
     /// The committed index at earlier checks, oldest first.
     marks: VecDeque<Mark>,
+    /// How much longer the member counts as busy. The storage may need as long to write the changes of an expensive
+    /// entry as it took to apply them, and later entries wait meanwhile.
+    aftermath: Duration,
 }
 
 #[derive(Debug)]
@@ -78,9 +84,15 @@ impl Backlog {
     /// `delay_max`, not counting up to [`EXPENSIVE_DELAY_MAX`] of expensive entries.
     fn is_overdue(&mut self, sample: Sample, interval: Duration, delay_max: Duration) -> bool {
         self.marks.retain(|mark| mark.index > sample.applied);
+        let is_busy = sample.is_busy || !self.aftermath.is_zero();
+        self.aftermath = if sample.is_busy {
+            (self.aftermath + interval).min(AFTERMATH_MAX)
+        } else {
+            self.aftermath.saturating_sub(interval)
+        };
         for mark in &mut self.marks {
             mark.age += interval;
-            mark.idle_age += if sample.is_busy { Duration::ZERO } else { interval };
+            mark.idle_age += if is_busy { Duration::ZERO } else { interval };
         }
         let is_overdue =
             |mark: &Mark| mark.idle_age >= delay_max || mark.age >= delay_max + EXPENSIVE_DELAY_MAX;
@@ -248,8 +260,16 @@ mod tests {
     #[test]
     fn expensive_entries_get_more_time() {
         let busy_until = |end| move |at| Sample { applied: 7, committed: 8, is_busy: at <= end };
-        assert_eq!(first_overdue(busy_until(10)), Some(13));
+        assert_eq!(first_overdue(busy_until(1)), Some(6));
+        assert_eq!(first_overdue(busy_until(15)), Some(28));
         assert_eq!(first_overdue(busy_until(100)), Some(33));
+    }
+
+    /// Regression: members disconnected their clients while the storage wrote the keys of a large MSET.
+    #[test]
+    fn member_has_not_stalled_while_it_stores_the_changes_of_expensive_entries() {
+        let sample = |at| Sample { applied: at / 8, committed: at / 8 + 2, is_busy: at % 8 < 4 };
+        assert_eq!(first_overdue(sample), None);
     }
 
     #[test]
