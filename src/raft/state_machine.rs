@@ -33,6 +33,9 @@ use crate::{clock, limits, tasks};
 /// How long an expensive entry waits for worker threads that may be about to read the state.
 const WORKERS_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// Larger entries are decoded on another thread. One with millions of arguments would delay heartbeats.
+const DECODED_INLINE_BYTES_MAX: usize = 4 << 20;
+
 /// openraft's state machine.
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
@@ -69,12 +72,12 @@ impl StateMachine {
         let marker = self.marker.as_ref().filter(|_| Some(at.index) <= self.last_replayed);
         let skipped = self.skipped.as_ref().filter(|skipped| skipped.index == at.index);
         if marker.is_none() && skipped.is_none() {
-            return self.apply_proposal(at, self.decode(at, encoded)?, |_| {}).await;
+            return self.apply_proposal(at, self.decode(at, encoded).await?, |_| {}).await;
         }
         if let Some(marker) = marker {
             marker.set(at, 0);
         }
-        let mut proposal = self.decode(at, encoded)?;
+        let mut proposal = self.decode(at, encoded).await?;
         let numbers = remove_skipped(&mut proposal, skipped);
         let own_marker = marker.cloned();
         let before = move |position: usize| {
@@ -94,11 +97,13 @@ impl StateMachine {
         Ok(())
     }
 
-    fn decode(&self, at: Position, encoded: Bytes) -> io::Result<Proposal> {
-        let supported = self.replica.peers.version().supported();
-        let level_after =
-            |raise: &RaiseLevel| self.replica.state.read().version_after_raise(raise).level;
-        proposal::decode(supported, at.index, encoded, level_after).map_err(io::Error::other)
+    async fn decode(&self, at: Position, encoded: Bytes) -> io::Result<Proposal> {
+        if encoded.len() <= DECODED_INLINE_BYTES_MAX {
+            return decode(&self.replica, at, encoded);
+        }
+        let replica = Arc::clone(&self.replica);
+        let decoded = tasks::spawn_blocking(move || decode(&replica, at, encoded));
+        decoded.await.map_err(io::Error::other)?
     }
 
     /// Applies one proposal and reports the results of each group. For `before`, see [`Store::apply_observed`].
@@ -172,6 +177,12 @@ impl StateMachine {
         self.replica.peers.removed_members().update(state.removed_members());
         Ok(())
     }
+}
+
+fn decode(replica: &Replica, at: Position, encoded: Bytes) -> io::Result<Proposal> {
+    let supported = replica.peers.version().supported();
+    let level_after = |raise: &RaiseLevel| replica.state.read().version_after_raise(raise).level;
+    proposal::decode(supported, at.index, encoded, level_after).map_err(io::Error::other)
 }
 
 /// Applies the commands of the entry at `at` and reports the results of each group.
