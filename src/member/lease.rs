@@ -57,12 +57,12 @@ impl Member {
         (self.lessor.keep_alive(permitted, Some(client.worker().id), &self.node), error)
     }
 
-    /// The position of the first lease that `client` may not renew, and the reason. While the state is busy, the result
-    /// of the last check is used if there is one.
+    /// The position of the first lease that `client` may not renew, and the reason. While the state is held up, the
+    /// result of the last check is used if there is one.
     async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<(usize, Error)> {
         let renewers = self.lessor.renewers();
-        let is_busy = self.node.replica().state.is_busy();
-        if is_busy && renewers.contains_all(ids, client.caller(), self.permissions_version()) {
+        let is_held_up = self.node.replica().state.is_held_up();
+        if is_held_up && renewers.contains_all(ids, client.caller(), self.permissions_version()) {
             return None;
         }
         let state = self.read_state().await;

@@ -416,7 +416,7 @@ impl Member {
         loop {
             tokio::time::sleep(limits::TIMEOUT_POLL).await;
             let now = clock::now();
-            if self.node.replica().state.is_busy() {
+            if self.node.replica().state.is_held_up() {
                 busy_at = Some(now);
             }
             // Keep waiting for outcomes while the state is busy and shortly after. A script may outlast the request

@@ -66,7 +66,7 @@ struct Backlog {
 struct Mark {
     index: u64,
     age: Duration,
-    /// The part of `age` in which no expensive entry was being applied.
+    /// The part of `age` in which the member was not busy.
     idle_age: Duration,
 }
 
@@ -75,7 +75,7 @@ struct Mark {
 struct Sample {
     applied: u64,
     committed: u64,
-    /// Whether an expensive entry is being applied.
+    /// Whether an expensive entry is being applied, or an entry waits for a long read.
     is_busy: bool,
 }
 
@@ -131,6 +131,18 @@ impl Node {
         let mut health = self.health.subscribe();
         // The sender lives as long as `self`.
         drop(health.wait_for(|health| *health == Health::default()).await);
+    }
+
+    /// Waits until this member has applied the entries that it knows to be committed now, or has stalled.
+    pub async fn wait_backlog_applied(&self) {
+        let committed = self.committed_index();
+        let (mut applied, mut health) = (self.replica.applied(), self.health.subscribe());
+        // The senders live as long as `self`.
+        tokio::select! {
+            biased;
+            _ = applied.wait_for(|index| *index >= committed) => {}
+            _ = health.wait_for(|health| health.is_stalled) => {}
+        }
     }
 
     /// Checks for progress four times per election timeout, and acts on the result.
@@ -191,7 +203,7 @@ impl Node {
         Sample {
             applied: self.applied_index(),
             committed: committed.map_or(0, |id| id.index()),
-            is_busy: self.replica.state.is_busy(),
+            is_busy: self.replica.state.is_held_up(),
         }
     }
 

@@ -13,7 +13,7 @@
 //! | raft thread | `read_async`, `write_async` |
 //! | worker thread | `read_for_client`; in functions that are not async, `try_read_briefly` or `summarize` |
 //! | any, if the work can be skipped | `try_read` |
-//! | blocking thread | `read`, `write` |
+//! | blocking thread | `read`, `write`; `read_long` for a client's read that may take seconds |
 //!
 //! **Invariant:** only the raft thread makes the state busy, and only while the current task awaits. So a task on that
 //! thread that has found the state idle may read it until its next `await`.
@@ -47,6 +47,8 @@ pub struct StateLock {
     raft_thread: OnceLock<ThreadId>,
     /// Number of writers on the raft thread that have waited for [`LOCK_TIMEOUT`].
     starved_writers: AtomicUsize,
+    /// Number of calls of [`StateLock::read_long`] that hold the lock.
+    long_reads: AtomicUsize,
     /// Notified when the state is no longer busy, and when a starved writer has the lock.
     idle: Notify,
     summary: Mutex<Option<Arc<StateSummary>>>,
@@ -146,6 +148,7 @@ impl StateLock {
             is_busy: AtomicBool::new(false),
             raft_thread: OnceLock::new(),
             starved_writers: AtomicUsize::new(0),
+            long_reads: AtomicUsize::new(0),
             idle: Notify::new(),
             summary: Mutex::default(),
         }
@@ -155,6 +158,16 @@ impl StateLock {
     pub fn read(&self) -> RwLockReadGuard<'_, Store> {
         debug_assert!(!self.would_block_raft(), "the raft thread must use `read_async`");
         self.state.read()
+    }
+
+    /// Runs `read` on a thread that may block. It may compute for long, but must not wait for the disk: a hung disk would
+    /// then be mistaken for expensive work; see [`StateLock::is_held_up`].
+    pub fn read_long<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
+        let state = self.read();
+        self.long_reads.fetch_add(1, Ordering::AcqRel);
+        let result = read(&state);
+        self.long_reads.fetch_sub(1, Ordering::AcqRel);
+        result
     }
 
     /// Locks for writing, on a thread that may block.
@@ -224,6 +237,11 @@ impl StateLock {
     /// Whether an entry is being applied on another thread.
     pub fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Acquire)
+    }
+
+    /// Whether entries are delayed by expensive work: one is being applied on another thread, or waits for a long read.
+    pub fn is_held_up(&self) -> bool {
+        self.is_busy() || self.long_reads.load(Ordering::Acquire) > 0 && !self.is_readable()
     }
 
     /// Waits until no entry is being applied on another thread.
@@ -379,6 +397,17 @@ mod tests {
         drop((state, long_apply));
         assert!(lock.read_for_client().now_or_never().is_some());
         assert_eq!(what_is_read(), "state");
+    }
+
+    /// Regression: a member counted as stalled while an entry waited for a long read, and disconnected its clients.
+    #[test]
+    fn only_a_long_read_with_a_waiting_writer_holds_the_state_up() {
+        let lock = empty();
+        assert!(!lock.read_long(|_| lock.is_held_up()), "no entry waits");
+        let _starved = StarvedWriter::new(&lock);
+        assert!(lock.read_long(|_| lock.is_held_up()));
+        let _read = lock.read();
+        assert!(!lock.is_held_up(), "other reads may be waiting for the disk");
     }
 
     /// Regression: overlapping client reads prevented any entry from being applied.

@@ -120,15 +120,17 @@ impl Member {
         is_repeated: bool,
     ) -> Result<Attempt, Error> {
         let permit = LONG_READS.with(Arc::clone).acquire_owned().await;
-        // Yield to a writer that has been waiting for the previous read.
+        // Let all entries go first that have waited for the previous read. If they took turns with reads, a follower
+        // would fall ever further behind.
+        self.node.wait_backlog_applied().await;
         self.node.replica().state.wait_readable().await;
         let (member, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
         let read = tasks::spawn_blocking(move || {
-            let state = member.node.replica().state.read();
             let reads =
                 Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };
+            let execute = |state: &Store| member.execute_reads(state, &client, reads);
             // Pass the permit to the caller, so that no other read begins before it can reserve memory for the replies.
-            (member.execute_reads(&state, &client, reads), permit)
+            (member.node.replica().state.read_long(execute), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.
         read.await.map(|(attempt, _permit)| attempt).map_err(|_| Error::Stopped)

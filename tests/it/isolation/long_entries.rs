@@ -1,5 +1,6 @@
-//! Entries that take long to apply.
+//! Entries that take long to apply, and long reads that entries wait for.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -119,4 +120,46 @@ async fn pipelined_scripts_when_the_client_has_gone_are_given_up() {
     let executed = replies.lines().take_while(|reply| reply.starts_with(':')).count();
     assert!(replies.ends_with("the command was not executed\r\n"), "{executed} were executed");
     assert_eq!(Redis::to(member).await.call("incr n").await, format!(":{}", executed + 1));
+}
+
+/// Regression: entries took turns with long reads, so a client that kept reading made a follower fall behind and stall.
+#[tokio::test]
+async fn follower_keeps_up_during_long_reads() {
+    const WRITES: usize = 300;
+    const READERS: usize = 4;
+    const TEXT_BYTES: usize = if cfg!(debug_assertions) { 12_000 } else { 32_000 };
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
+    let leader = cluster.leader().await;
+    let follower = &cluster.members[(leader + 1) % 3];
+    let mut writer = Redis::to(&cluster.members[leader]).await;
+    assert_eq!(writer.call(&format!("set text {}", "x".repeat(TEXT_BYTES))).await, "+OK");
+    // Reads after READONLY do not wait for the follower to catch up.
+    let stale_client = async || {
+        let mut client = Redis::to(follower).await;
+        assert_eq!(client.call("strlen text").await, format!(":{TEXT_BYTES}"));
+        assert_eq!(client.call("readonly").await, "+OK");
+        client
+    };
+    let mut observer = stale_client().await;
+    let mut readers = join_all((0..READERS).map(|_| stale_client())).await;
+    let reads = Cell::new(0);
+    let read = join_all(readers.iter_mut().map(async |reader| {
+        loop {
+            assert_eq!(reader.call("lcs text text len").await, format!(":{TEXT_BYTES}"));
+            reads.set(reads.get() + 1);
+        }
+    }));
+    let write = async {
+        for _ in 0..WRITES {
+            writer.call("incr n").await;
+        }
+        let last = writer.call("get n").await;
+        reads.set(0);
+        while observer.call("get n").await != last {}
+    };
+    tokio::select! {
+        _ = read => unreachable!("the readers never stop"),
+        () = write => assert!(reads.get() <= 5 * READERS, "it caught up after {reads:?} reads"),
+    }
 }
