@@ -24,6 +24,13 @@ pub(super) struct ClockUpdates {
     zookeeper: Option<TermStart>,
 }
 
+impl ClockUpdates {
+    /// Whether the proposal's groups are unchanged.
+    pub(super) fn is_empty(&self) -> bool {
+        self.redis.is_none() && self.zookeeper.is_none()
+    }
+}
+
 impl ModelClocks {
     pub(super) fn new(redis: Arc<RedisClock>) -> ModelClocks {
         ModelClocks { redis, ..ModelClocks::default() }

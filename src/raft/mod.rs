@@ -26,6 +26,7 @@
 //! - `types`: the type parameters for openraft
 //! - `replica`: the state with its log, clock and peers, which most other files share
 //! - `proposal`: the payload of a log entry
+//! - `offload`: encodes and decodes large groups on another thread
 //! - `codec`: the encoding of entries, votes and memberships, on the network and on disk
 //! - `log/`: openraft's log storage
 //! - `state_machine`: applies committed entries
@@ -75,6 +76,7 @@ mod lost_writes;
 mod membership;
 mod network;
 mod node;
+pub(crate) mod offload;
 mod options;
 pub mod peers;
 pub mod proposal;

@@ -30,7 +30,7 @@ use super::types::{LogId, MemberNode, MemberRole, ProposalBytes, TypeConfig};
 use super::{Observer, StateDir, Store, WriteError, codec, proposal};
 use crate::clock;
 use crate::level::{Level, V0_3};
-use crate::pb::quorate::command::{Group, Proposal};
+use crate::pb::quorate::command::Proposal;
 use crate::pb::quorate::peer::{LeaseTimeToLiveReply, LeaseTimeToLiveRequest};
 use crate::tasks::{self, watch};
 
@@ -349,6 +349,19 @@ impl Node {
         self.write_at(self.peers.version().cluster_version().level, leader, proposal).await
     }
 
+    /// Like [`Node::write`], for a proposal whose groups may have been `encoded` in advance.
+    pub(crate) async fn write_encoded(
+        &self,
+        leader: LeaderTerm,
+        proposal: &Proposal,
+        encoded: Option<proposal::EncodedGroups>,
+    ) -> Result<(), WriteError> {
+        let level = self.peers.version().cluster_version().level;
+        let payload = encoded.and_then(|encoded| encoded.finish(level, proposal));
+        self.write_payload(leader, payload.unwrap_or_else(|| proposal::encode(level, proposal)))
+            .await
+    }
+
     /// Like [`Node::write`], encoding the entry for `level`.
     pub(super) async fn write_at(
         &self,
@@ -356,8 +369,12 @@ impl Node {
         leader: LeaderTerm,
         proposal: &Proposal,
     ) -> Result<(), WriteError> {
+        self.write_payload(leader, proposal::encode(level, proposal)).await
+    }
+
+    async fn write_payload(&self, leader: LeaderTerm, payload: Bytes) -> Result<(), WriteError> {
         let (responder, applied) = ProgressResponder::complete_only();
-        self.submit(proposal::encode(level, proposal), leader, responder).await?;
+        self.submit(payload, leader, responder).await?;
         self.wait_applied(applied).await
     }
 
@@ -399,11 +416,11 @@ impl Node {
         }
     }
 
-    /// Sends `group` to `to`, which proposes it if it still leads in that term. The caller notifies `applied` when
-    /// this member has applied the group.
+    /// Sends the encoded `group` to `to`, which proposes it if it still leads in that term. The caller notifies
+    /// `applied` when this member has applied the group.
     pub async fn forward(
         &self,
-        group: Group,
+        group: Bytes,
         to: LeaderTerm,
         applied: &Notify,
         deadline: Instant,

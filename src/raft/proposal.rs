@@ -30,16 +30,44 @@ pub enum ProposalError {
 
 /// Encodes `proposal` for a cluster at `level`.
 pub fn encode(level: Level, proposal: &Proposal) -> Bytes {
-    if level == Level(0) {
-        return proposal.encode_to_vec().into();
-    }
+    encode_with_room(level, proposal, 0).freeze()
+}
+
+/// Like [`encode`], into a buffer with `room` more bytes.
+fn encode_with_room(level: Level, proposal: &Proposal, room: usize) -> BytesMut {
     let level = u64::from(level.0);
     let bytes = 1 + encoded_len_varint(level) + proposal.encoded_len();
-    let mut payload = BytesMut::with_capacity(bytes);
-    payload.put_u8(LEVEL_MARKER);
-    encode_varint(level, &mut payload);
+    let mut payload = BytesMut::with_capacity(bytes + room);
+    if level > 0 {
+        payload.put_u8(LEVEL_MARKER);
+        encode_varint(level, &mut payload);
+    }
     proposal.encode_raw(&mut payload);
-    payload.freeze()
+    payload
+}
+
+/// A payload that still lacks its times, so that they can be taken right before it is appended.
+pub(crate) struct EncodedGroups {
+    level: Level,
+    payload: BytesMut,
+}
+
+impl EncodedGroups {
+    /// Encodes the groups of `proposal` for a cluster at `level`, and clears its times.
+    pub(super) fn new(level: Level, proposal: &mut Proposal) -> EncodedGroups {
+        /// Two varints with their tags.
+        const TIMES_BYTES_MAX: usize = 22;
+        (proposal.time_unix_ms, proposal.time_of_day_ms) = (0, 0);
+        EncodedGroups { level, payload: encode_with_room(level, proposal, TIMES_BYTES_MAX) }
+    }
+
+    /// The payload of `proposal`, whose groups must not have changed. `None` if it was encoded for another level.
+    pub(super) fn finish(mut self, level: Level, proposal: &Proposal) -> Option<Bytes> {
+        let Proposal { time_unix_ms, time_of_day_ms, groups: _ } = *proposal;
+        // Protobuf allows fields in any order.
+        Proposal { time_unix_ms, time_of_day_ms, groups: Vec::new() }.encode_raw(&mut self.payload);
+        (level == self.level).then(|| self.payload.freeze())
+    }
 }
 
 /// Decodes the proposal of entry `index` for a release that supports levels up to `known`. `level_after` returns the
@@ -104,6 +132,18 @@ mod tests {
             let proposal = raise_to(level);
             let payload = encode(Level(level), &proposal);
             assert_eq!(decode(Level(level), 1, payload, |_| Level(level)).unwrap(), proposal);
+        }
+    }
+
+    #[test]
+    fn groups_that_are_encoded_in_advance_get_the_later_times() {
+        for level in [0, 1, 300].map(Level) {
+            let mut proposal = Proposal { time_of_day_ms: 9, ..raise_to(0) };
+            let encoded = EncodedGroups::new(level, &mut proposal);
+            proposal.time_unix_ms = u64::MAX;
+            let payload = encoded.finish(level, &proposal).unwrap();
+            assert_eq!(decode(level, 1, payload, |_| level).unwrap(), proposal);
+            assert_eq!(EncodedGroups::new(level, &mut proposal).finish(Level(2), &proposal), None);
         }
     }
 

@@ -22,7 +22,7 @@ use super::recovery::crashing_entry::EntryStatus;
 use super::recovery::rejoin::rejoin_reply;
 use super::snapshot::receive_snapshot;
 use super::types::TypeConfig;
-use super::{WriteError, codec};
+use super::{WriteError, codec, offload};
 use crate::config::SkipEntry;
 use crate::level::V0_3;
 use crate::limits;
@@ -428,7 +428,7 @@ impl Peer for PeerService {
     ) -> Result<Response<ProposeReply>, Status> {
         let (_, running) = self.check(&request)?;
         let ProposeRequest { group, term } = request.into_inner();
-        let group = group.ok_or_else(|| Status::invalid_argument("no group"))?;
+        let group = offload::decode_group(group).await?;
         match running.handler.propose(group, term).await {
             Ok(()) => Ok(Response::new(ProposeReply {})),
             Err(WriteError::NotAppended) => {
@@ -460,11 +460,13 @@ impl Peer for PeerService {
             async move {
                 let ForwardRequest { sequence, group, term, timeout_ms } = request?;
                 let timeout = Duration::from_millis(timeout_ms.into());
-                let result = match group.filter(|_| is_accepted) {
-                    Some(group) => tokio::time::timeout(timeout, handler.propose(group, term))
+                let result = if is_accepted && !group.is_empty() {
+                    let proposed = handler.propose(offload::decode_group(group).await?, term);
+                    tokio::time::timeout(timeout, proposed)
                         .await
-                        .unwrap_or(Err(WriteError::Unknown)),
-                    None => Err(WriteError::NotAppended),
+                        .unwrap_or(Err(WriteError::Unknown))
+                } else {
+                    Err(WriteError::NotAppended)
                 };
                 let outcome = match result {
                     Ok(()) => ForwardOutcome::Applied,

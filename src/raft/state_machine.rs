@@ -24,7 +24,7 @@ use super::recovery::replay_marker::ReplayMarker;
 use super::replica::{Replica, to_io_error};
 use super::snapshot::{self, Snapshot, SnapshotData};
 use super::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use super::{GroupId, Store, codec, proposal};
+use super::{GroupId, Store, codec, offload, proposal};
 use crate::config::SkipEntry;
 use crate::pb::quorate::command::{Command, Group, Proposal, RaiseLevel};
 use crate::state::{Api, Event, Position};
@@ -32,9 +32,6 @@ use crate::{clock, limits, tasks};
 
 /// How long an expensive entry waits for worker threads that may be about to read the state.
 const WORKERS_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// Larger entries are decoded on another thread. One with millions of arguments would delay heartbeats.
-const DECODED_INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// openraft's state machine.
 pub(crate) struct StateMachine {
@@ -98,7 +95,7 @@ impl StateMachine {
     }
 
     async fn decode(&self, at: Position, encoded: Bytes) -> io::Result<Proposal> {
-        if encoded.len() <= DECODED_INLINE_BYTES_MAX {
+        if encoded.len() <= offload::INLINE_BYTES_MAX {
             return decode(&self.replica, at, encoded);
         }
         let replica = Arc::clone(&self.replica);

@@ -10,7 +10,7 @@ use super::share::Share;
 use super::{Attempt, Proposer};
 use crate::limits;
 use crate::pb::quorate::command::Group;
-use crate::raft::{LeaderTerm, Node, SentWrite, WriteError};
+use crate::raft::{LeaderTerm, Node, SentWrite, WriteError, offload};
 
 /// Our group, after an attempt whose outcome is unknown.
 pub(super) struct UnsettledGroup {
@@ -70,6 +70,11 @@ impl Proposer {
         leader: LeaderTerm,
         attempt: &mut Attempt,
     ) -> Result<(), WriteError> {
+        let mut encoded = None;
+        if node.is_leader() {
+            let level = node.peers().version().cluster_version().level;
+            encoded = offload::encode_if_large(level, &mut attempt.proposal, attempt.bytes).await?;
+        }
         let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         if timestamp_ms.is_some() && !node.has_leader() {
             // Refuse the write here: openraft would refuse it too, but a timeout before its response would leave the
@@ -86,7 +91,9 @@ impl Proposer {
         attempt.proposal.time_of_day_ms = node.time_of_day_ms();
         let updates = self.clocks.before_write(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
-        let written = node.write(leader, &attempt.proposal).await;
+        // Updates of the clocks change the groups. That is rare.
+        let encoded = encoded.filter(|_| updates.is_empty());
+        let written = node.write_encoded(leader, &attempt.proposal, encoded).await;
         drop(revoking);
         self.clocks.after_write(updates, written.is_ok(), &mut attempt.proposal);
         written
@@ -139,10 +146,8 @@ impl Proposer {
         attempt: &mut Attempt,
     ) -> Result<(), WriteError> {
         complete_forwarded(attempt, Err(WriteError::NotAppended));
-        match attempt.proposal.groups.first() {
-            Some(group) => {
-                node.forward(group.clone(), leader, &attempt.applied, attempt.deadline).await
-            }
+        match offload::encode_first_group(&mut attempt.proposal, attempt.bytes).await? {
+            Some(group) => node.forward(group, leader, &attempt.applied, attempt.deadline).await,
             None => Err(WriteError::NotAppended),
         }
     }

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tonic::Code;
 
 use super::super::WriteError;
@@ -11,7 +12,6 @@ use super::super::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use super::{NOT_APPENDED, Peers, unavailable, wire};
 use crate::config::SkipEntry;
 use crate::limits;
-use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::pb::quorate::peer::{
@@ -248,7 +248,7 @@ impl Peers {
     pub(crate) async fn propose(
         &self,
         leader: LeaderTerm,
-        group: Group,
+        group: Bytes,
         timeout: Duration,
     ) -> Result<(), WriteError> {
         let LeaderTerm { term, member: leader } = leader;
@@ -256,8 +256,7 @@ impl Peers {
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-        let request =
-            self.request_within(timeout, leader, ProposeRequest { group: Some(group), term });
+        let request = self.request_within(timeout, leader, ProposeRequest { group, term });
         match client.propose(request).await {
             Ok(_) => Ok(()),
             Err(status)

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::stream;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -17,7 +18,6 @@ use tonic::Status;
 
 use super::{Peers, unavailable};
 use crate::level::V0_3;
-use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::pb::quorate::peer::{ForwardOutcome, ForwardReply, ForwardRequest};
 use crate::raft::WriteError;
@@ -76,7 +76,7 @@ impl Forwarder {
     pub(crate) async fn forward(
         &self,
         leader: LeaderTerm,
-        group: Group,
+        group: Bytes,
         applied: &Notify,
         timeout: Duration,
     ) -> Result<(), WriteError> {
@@ -104,9 +104,9 @@ impl Forwarder {
     fn send(
         &self,
         leader: LeaderTerm,
-        mut group: Group,
+        mut group: Bytes,
         timeout: Duration,
-    ) -> Result<(Arc<ForwardStream>, oneshot::Receiver<ForwardOutcome>), Group> {
+    ) -> Result<(Arc<ForwardStream>, oneshot::Receiver<ForwardOutcome>), Bytes> {
         let mut state = self.state.lock();
         if let Some(stream) = state.stream.as_ref().filter(|stream| stream.leader == leader) {
             match stream.send(group, timeout) {
@@ -189,16 +189,15 @@ impl ForwardStream {
     /// Returns `group` if the stream is not open.
     fn send(
         &self,
-        group: Group,
+        group: Bytes,
         timeout: Duration,
-    ) -> Result<oneshot::Receiver<ForwardOutcome>, Group> {
+    ) -> Result<oneshot::Receiver<ForwardOutcome>, Bytes> {
         let mut pending = self.pending.lock();
         let Some(requests) = &pending.requests else { return Err(group) };
         let sequence = pending.last_sequence + 1;
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let request =
-            ForwardRequest { sequence, group: Some(group), term: self.leader.term, timeout_ms };
-        requests.send(request).map_err(|unsent| unsent.0.group.unwrap_or_default())?;
+        let request = ForwardRequest { sequence, group, term: self.leader.term, timeout_ms };
+        requests.send(request).map_err(|unsent| unsent.0.group)?;
         let (sender, reply) = oneshot::channel();
         pending.last_sequence = sequence;
         pending.replies.insert(sequence, sender);

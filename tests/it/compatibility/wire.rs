@@ -203,8 +203,11 @@ fn member_messages(lines: &mut Lines) {
     }
     let proposal = Proposal { time_unix_ms: 1 << 41, groups: vec![group()], time_of_day_ms: 0 };
     lines.message("proposal", &proposal);
-    lines.message("propose_request", &ProposeRequest { group: Some(group()), term: 0 });
-    let in_term = ProposeRequest { group: Some(group()), term: 5 };
+    lines.message(
+        "propose_request",
+        &ProposeRequest { group: group().encode_to_vec().into(), term: 0 },
+    );
+    let in_term = ProposeRequest { group: group().encode_to_vec().into(), term: 5 };
     lines.message("propose_request_in_term", &in_term);
     lines.message("lease_renew_request", &LeaseRenewRequest { ids: vec![-7, 7] });
     lines.message("lease_renew_reply", &LeaseRenewReply { ttls: vec![60, 0, -1] });
@@ -288,7 +291,12 @@ fn messages_of_redis(lines: &mut Lines) {
 
 /// Messages added in feature level 2 for forwarded proposals, and for snapshots that consist of files.
 fn messages_of_streams(lines: &mut Lines) {
-    let request = ForwardRequest { sequence: 300, group: Some(group()), term: 5, timeout_ms: 7000 };
+    let request = ForwardRequest {
+        sequence: 300,
+        group: group().encode_to_vec().into(),
+        term: 5,
+        timeout_ms: 7000,
+    };
     lines.message("forward_request", &request);
     for (name, outcome) in
         [("applied", ForwardOutcome::Applied), ("not_appended", ForwardOutcome::NotAppended)]

@@ -15,7 +15,6 @@ use quorate::pb::etcdserverpb::{
 };
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, Group, Proposal};
-use quorate::pb::quorate::peer::ProposeRequest;
 use quorate::pb::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest};
 use quorate::pb::v3lockpb::{LockRequest, UnlockRequest};
 use quorate::state::check;
@@ -332,13 +331,7 @@ fn deepest_txn_can_be_decoded_everywhere() {
     txn.compare.push(compare);
     let command = Command::from(Body::Txn(txn));
     let group = Group { commands: vec![command], ..Default::default() };
-    let forwarded = ProposeRequest { group: Some(group), term: 1 };
-    assert_eq!(ProposeRequest::decode(&forwarded.encode_to_vec()[..]).unwrap(), forwarded);
-    let proposal = Proposal {
-        time_unix_ms: 0,
-        groups: forwarded.group.into_iter().collect(),
-        time_of_day_ms: 0,
-    };
+    let proposal = Proposal { groups: vec![group], ..Proposal::default() };
     assert_eq!(Proposal::decode(&proposal.encode_to_vec()[..]).unwrap(), proposal);
 }
 

@@ -201,8 +201,12 @@ impl Cluster {
             to: self.ids[0],
             last_log_id: self.log_id(5, 3),
         };
-        let forwarded =
-            ForwardRequest { sequence: 1, group: Some(self.group()), term: 1, timeout_ms: 1000 };
+        let forwarded = ForwardRequest {
+            sequence: 1,
+            group: self.group().encode_to_vec().into(),
+            term: 1,
+            timeout_ms: 1000,
+        };
         vec![
             ("Append", vec![self.append(), self.append()]),
             ("Vote", vec![vote.encode_to_vec()]),
@@ -216,7 +220,10 @@ impl Cluster {
             ),
             (
                 "Propose",
-                vec![ProposeRequest { group: Some(self.group()), term: 1 }.encode_to_vec()],
+                vec![
+                    ProposeRequest { group: self.group().encode_to_vec().into(), term: 1 }
+                        .encode_to_vec(),
+                ],
             ),
             ("Forward", vec![forwarded.encode_to_vec(); 2]),
             ("LeaseRenew", vec![LeaseRenewRequest { ids: vec![5, 6] }.encode_to_vec()]),

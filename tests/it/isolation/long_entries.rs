@@ -163,3 +163,21 @@ async fn follower_keeps_up_during_long_reads() {
         () = write => assert!(reads.get() <= 5 * READERS, "it caught up after {reads:?} reads"),
     }
 }
+
+/// Commands of this size are encoded, forwarded and decoded on other threads.
+#[tokio::test]
+async fn large_commands_arrive_unchanged_through_every_member() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
+    let leader = cluster.leader().await;
+    // The first Redis command of a term sets the clocks, so it is not encoded in advance.
+    for (at, letter) in [leader, 0, 1, 2].into_iter().zip(b'a'..) {
+        let value = vec![letter; 5 << 20];
+        let mut writer = Redis::to(&cluster.members[at]).await;
+        assert_eq!(writer.call_bytes(&[b"setex", b"k", b"1000", &value]).await.unwrap(), "+OK");
+        let mut reader = Redis::to(&cluster.members[(at + 1) % 3]).await;
+        assert!(reader.call_for_bytes("get k").await == value, "through member {at}");
+        let ttl: u32 = reader.call("ttl k").await[1..].parse().unwrap();
+        assert!((900..=1000).contains(&ttl), "{ttl}");
+    }
+}

@@ -19,6 +19,7 @@ use quorate::pb::etcdserverpb::{
     WatchResponse,
 };
 use quorate::pb::mvccpb::event::EventType;
+use quorate::pb::quorate::command::Group;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::peer::append_response::Outcome;
 use quorate::pb::quorate::peer::change_request::Change;
@@ -154,9 +155,10 @@ fn description(
         }
         ("Propose" | "Forward", true) => {
             let group = match name {
-                "Propose" => ProposeRequest::decode(message).ok()?.group?,
-                _ => ForwardRequest::decode(message).ok()?.group?,
+                "Propose" => ProposeRequest::decode(message).ok()?.group,
+                _ => ForwardRequest::decode(message).ok()?.group,
             };
+            let group = Group::decode(group).ok()?;
             let commands = group.commands.iter().filter_map(|command| command.body.as_ref());
             format!("{name}: {}", commands.map(command).collect::<Vec<_>>().join(", "))
         }

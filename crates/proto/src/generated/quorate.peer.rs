@@ -213,10 +213,11 @@ pub struct ConfirmReply {
     #[prost(uint64, optional, tag = "3")]
     pub read_index: ::core::option::Option<u64>,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeRequest {
-    #[prost(message, optional, tag = "1")]
-    pub group: ::core::option::Option<super::command::Group>,
+    /// An encoded quorate.command.Group. It is decoded separately, because a large one must not delay heartbeats.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub group: ::prost::bytes::Bytes,
     /// The receiver proposes the group only while it leads in this term. So the sender can tell when the group is lost.
     /// Missing before 0.3.0.
     #[prost(uint64, tag = "2")]
@@ -224,13 +225,14 @@ pub struct ProposeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeReply {}
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardRequest {
     /// Identifies the reply.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    #[prost(message, optional, tag = "2")]
-    pub group: ::core::option::Option<super::command::Group>,
+    /// As in ProposeRequest.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub group: ::prost::bytes::Bytes,
     /// As in ProposeRequest.
     #[prost(uint64, tag = "3")]
     pub term: u64,
