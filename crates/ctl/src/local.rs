@@ -1,13 +1,18 @@
-//! Refuses URLs where a file or a directory is expected.
-//!
-//! To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. A backup to it would succeed,
-//! but stay on the local disk.
+//! Local files that commands write, and standard output in their place.
 
 use std::ffi::OsStr;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 
-use crate::error::Error;
+use crate::error::{Error, at};
 
 /// Fails if `path` begins with a scheme, as in `s3://`. Tools that normalise paths turn that into `s3:/`.
+///
+/// To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. A backup to it would succeed,
+/// but stay on the local disk.
 pub(crate) fn check(path: impl AsRef<OsStr>) -> Result<(), Error> {
     let path = path.as_ref().to_string_lossy();
     let is_scheme = |text: &str| {
@@ -21,6 +26,37 @@ pub(crate) fn check(path: impl AsRef<OsStr>) -> Result<(), Error> {
              directory named {scheme}:, begin the path with ./"
         ))),
         _ => Ok(()),
+    }
+}
+
+/// Standard output, for binary data, if `path` is `-`. Fails if it is a terminal.
+pub(crate) fn standard_output(path: &Path) -> Result<Option<File>, Error> {
+    if path.as_os_str() != "-" {
+        return Ok(None);
+    }
+    if io::stdout().is_terminal() {
+        let text = "standard output is a terminal: redirect it, or name a file";
+        return Err(Error::BadArgs(text.to_owned()));
+    }
+    Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()))
+}
+
+/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let created = match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
+    };
+    created.map_err(at(path))
+}
+
+/// The path of an incomplete file, which is removed unless it has been renamed.
+pub(crate) struct Part(pub(crate) PathBuf);
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        // Ignore errors: the file may have been renamed, or never created.
+        fs::remove_file(&self.0).ok();
     }
 }
 

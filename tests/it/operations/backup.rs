@@ -83,6 +83,27 @@ async fn all_ready(members: &mut [Server]) {
 }
 
 #[tokio::test]
+async fn snapshot_on_standard_output_is_complete() {
+    let scratch = TempDir::new().unwrap();
+    let (source, file) = saved(scratch.path()).await;
+    // Several pieces of output.
+    let mut client = kv(channel(source.endpoint(), DEADLINE));
+    for number in 0..3 {
+        client.put(put(format!("large/{number}"), "v".repeat(1 << 20))).await.expect("a write");
+    }
+    let run = |words: &[&str]| {
+        let mut command = Command::new(quoratectl());
+        command.current_dir(scratch.path()).args(["--endpoints", source.endpoint()]);
+        output(command.args(words)).stdout
+    };
+    std::fs::write(&file, run(&["snapshot", "save", "-"])).unwrap();
+    assert!(!scratch.path().join("-").exists());
+    let printed = String::from_utf8(run(&["hashkv", "snapshot.db"])).unwrap();
+    let (hash, revision) = hash(&source).await;
+    assert!(printed.starts_with(&format!("{hash}, {revision},")), "{printed}");
+}
+
+#[tokio::test]
 async fn backup_is_restored_to_three_members() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;

@@ -4,9 +4,8 @@
 //! that a file contains the data of a member.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{Read, Seek, Write};
 use std::path::Path;
 
 use prost::Message;
@@ -270,17 +269,10 @@ fn revision_of(key: &[u8]) -> Option<i64> {
     key.first_chunk::<8>().map(|main| i64::from_be_bytes(*main))
 }
 
-/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
-pub(super) fn create_private(path: &Path) -> io::Result<File> {
-    let created = match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
-    };
-    created.map_err(at(path))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use quorate_etcd_files::Pair;
     use quorate_etcd_files::write::whole;

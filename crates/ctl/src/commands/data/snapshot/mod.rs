@@ -17,6 +17,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -26,12 +27,13 @@ use quorate_proto::etcdserverpb::{
 };
 use sha2::{Digest, Sha256};
 
-use self::file::{SUM_BYTES, create_private};
+use self::file::{PIECE_BYTES, SUM_BYTES};
 use crate::client::{Client, Repeat, Session, now};
 use crate::commands::cluster::endpoint;
 use crate::commands::data::offline;
 use crate::error::{Error, at};
 use crate::flags::{GlobalFlags, parse_int};
+use crate::local::{Part, create_private};
 use crate::print::Format;
 use crate::terminal::progress::byte_bar;
 use crate::{go, local};
@@ -47,7 +49,7 @@ pub(crate) struct SnapshotArgs {
 enum SnapshotVerb {
     /// Save all keys and their history to a file, which etcd's tools can restore, too
     Save {
-        /// The snapshot file
+        /// The snapshot file, or - for standard output
         #[arg(value_name = "FILE")]
         arguments: Vec<OsString>,
     },
@@ -108,8 +110,14 @@ pub(crate) async fn run(
         let text = "snapshot must be requested to one selected node, not multiple";
         return Err(Error::BadArgs(format!("{text} [{}]", flags.endpoints.join(" "))));
     }
+    if let Some(output) = local::standard_output(&path)? {
+        return save(&Client::new(flags)?, &Arc::new(output)).await.map(drop);
+    }
+    let client = Client::new(flags)?;
     let part = Part(path.with_added_extension("part"));
-    let version = save(flags, &part.0).await?;
+    let file = Arc::new(create_private(&part.0)?);
+    let version = save(&client, &file).await?;
+    file.sync_all()?;
     fs::rename(&part.0, &path).map_err(at(&path))?;
     writeln!(out, "Snapshot saved at {}", path.display())?;
     if !version.is_empty() {
@@ -159,7 +167,7 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
 /// Saves a snapshot of the only member that `client` connects to. Fails if that member's state is stale.
 async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let part = Part(path.with_added_extension("part"));
-    let mut file = create_private(&part.0)?;
+    let file = Arc::new(create_private(&part.0)?);
     // Get the revision that the snapshot must include with a linearizable read. Members serve `Snapshot` from their own
     // state, even if they are partitioned or learners.
     let read = RangeRequest { key: "health".into(), ..RangeRequest::default() };
@@ -167,7 +175,8 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
         KvClient::new(session.channel).range(request).await
     });
     let revision = read.await?.header.map_or(0, |header| header.revision);
-    receive(client, &mut file).await?;
+    receive(client, &file).await?;
+    file.sync_all()?;
     let saved = part.0.clone();
     // Verify on another thread, so that signals are handled meanwhile.
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
@@ -186,31 +195,19 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     Ok(status)
 }
 
-/// The path of an incomplete file, which is removed unless it has been renamed.
-struct Part(PathBuf);
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        // Ignore errors: the file may have been renamed, or never created.
-        fs::remove_file(&self.0).ok();
-    }
-}
-
-/// Saves a snapshot of the selected member to `path`, and returns the version of the server.
-async fn save(flags: &GlobalFlags, path: &Path) -> Result<String, Error> {
-    let client = Client::new(flags)?;
-    let mut file = create_private(path)?;
+/// Saves a snapshot of the selected member to `file`, and returns the version of the server.
+async fn save(client: &Client, file: &Arc<File>) -> Result<String, Error> {
     // Check first that the member responds within the command timeout. The snapshot itself may take much longer, even
     // to begin.
     let status = |session: Session, request| async move {
         MaintenanceClient::new(session.channel).status(request).await
     };
     client.call(Repeat::Safe, &StatusRequest {}, status).await?;
-    receive(&client, &mut file).await
+    receive(client, file).await
 }
 
 /// Writes a snapshot to `file`, and returns the version of the server. Uses the connection of the last call.
-async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
+async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
     let session = client.session(None).await?;
     let request = session.request(SnapshotRequest {});
     let mut maintenance = MaintenanceClient::new(session.channel)
@@ -218,27 +215,38 @@ async fn receive(client: &Client, file: &mut File) -> Result<String, Error> {
     let mut parts = maintenance.snapshot(request).await?.into_inner();
     let mut version = String::new();
     let mut sum = Sha256::new();
-    let mut last = Vec::new();
+    let mut unwritten = Vec::new();
     let progress = byte_bar();
     while let Some(part) = parts.message().await? {
         if version.is_empty() {
             version = part.version;
             progress.set_length(part.remaining_bytes + part.blob.len() as u64);
         }
-        file.write_all(&part.blob)?;
         progress.inc(part.blob.len() as u64);
-        // Keep the last `SUM_BYTES` out of the hash: the stream ends with the checksum of everything before.
-        last.extend_from_slice(&part.blob);
-        let sure = last.len().saturating_sub(SUM_BYTES);
-        sum.update(last.drain(..sure).as_slice());
+        unwritten.extend_from_slice(&part.blob);
+        if unwritten.len() >= PIECE_BYTES + SUM_BYTES {
+            // Keep the last `SUM_BYTES` back: the stream ends with the checksum of everything before.
+            let last = unwritten.split_off(unwritten.len() - SUM_BYTES);
+            sum.update(&unwritten);
+            write(file, std::mem::replace(&mut unwritten, last)).await?;
+        }
     }
     progress.finish_and_clear();
-    if sum.finalize().as_slice() != last {
+    let (content, expected) = unwritten.split_at(unwritten.len().saturating_sub(SUM_BYTES));
+    if sum.chain_update(content).finalize().as_slice() != expected {
         let text = "the checksum of the snapshot does not match: it was damaged in transit";
         return Err(Error::General(text.to_owned()));
     }
-    file.sync_all()?;
+    write(file, unwritten).await?;
     Ok(version)
+}
+
+/// Writes on another thread. A pipe may block for long, and the connection would time out meanwhile.
+async fn write(file: &Arc<File>, bytes: Vec<u8>) -> io::Result<()> {
+    let file = Arc::clone(file);
+    #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
+    let written = tokio::task::spawn_blocking(move || file.as_ref().write_all(&bytes));
+    written.await.map_err(io::Error::other)?
 }
 
 /// Runs `defrag`. Quorate responds immediately, because it has nothing to defragment.

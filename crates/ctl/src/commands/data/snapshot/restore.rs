@@ -15,9 +15,10 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::advertised;
-use super::file::{self, PIECE_BYTES, SUM_BYTES, create_private};
+use super::file::{self, PIECE_BYTES, SUM_BYTES};
 use crate::error::Error;
 use crate::flags::{parse_int, parse_uint};
+use crate::local::create_private;
 use crate::terminal::progress::byte_bar;
 
 /// The directory of an incomplete copy. The server checks for the same name.
