@@ -20,6 +20,14 @@ use crate::logging::LogLevel;
 /// `ETCD_*` for this, because they conflict with the user's flags.
 pub(super) const PACKAGED_FLAGS: &str = "QUORATE_DEFAULT_FLAGS";
 
+/// Flags whose values are never shown. A cluster's id, by which members recognise each other, follows from its token.
+const SECRET_FLAGS: [&str; 4] = [
+    "discovery-password",
+    "discovery-token",
+    "initial-cluster-token",
+    "quorate-zookeeper-settings",
+];
+
 /// The values of all flags. Flags that are not set have the default from the table.
 #[derive(Debug, Default)]
 pub(super) struct Values {
@@ -247,6 +255,16 @@ impl Values {
         self.warnings.push(format!("--{name} is deprecated; use --{new_name}"));
     }
 
+    /// The flags that are set, as `--name=value`. Masks secrets, and values that may contain a URL with a login.
+    pub(super) fn shown(&self) -> Vec<String> {
+        let show = |(name, value): (&&str, &Value)| {
+            let text = value.to_string();
+            let is_secret = SECRET_FLAGS.contains(name) || text.contains('@');
+            format!("--{name}={}", if is_secret { "***" } else { &text })
+        };
+        self.given.iter().map(show).collect()
+    }
+
     pub(super) fn into_warnings(self) -> Vec<String> {
         self.warnings
     }
@@ -337,6 +355,20 @@ mod tests {
         for flag in table::all() {
             assert!(values::parse(flag.kind, flag.default).is_ok(), "{flag:?}");
         }
+    }
+
+    #[test]
+    fn flags_are_shown_without_secrets() {
+        let line = "--pre-vote --log-level=warn --grpc-keepalive-timeout=1m30s --max-learners=2 \
+                    --listen-peer-urls=http://127.0.0.1:2,http://127.0.0.1:1 --discovery-endpoints=u:p@host:1";
+        let mut values = Values::from_args(line.split(' ').map(OsString::from)).unwrap();
+        let secrets = SECRET_FLAGS.map(|name| (env_name(name).into(), "secret".into()));
+        values.fill_from_env(secrets.to_vec()).unwrap();
+        let expected = "--discovery-endpoints=*** --discovery-password=*** --discovery-token=*** \
+                        --grpc-keepalive-timeout=90s --initial-cluster-token=*** \
+                        --listen-peer-urls=http://127.0.0.1:1,http://127.0.0.1:2 --log-level=warn \
+                        --max-learners=2 --pre-vote=true --quorate-zookeeper-settings=***";
+        assert_eq!(values.shown().join(" "), expected);
     }
 
     #[test]

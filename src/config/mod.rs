@@ -193,6 +193,8 @@ pub struct Config {
     pub client_memory_bytes: u64,
     /// `--quorate-serving-threads`: the number of worker threads; `None` means one per core.
     pub worker_threads: Option<usize>,
+    /// The flags that are set, from any source, as `--name=value`. Secrets are masked.
+    pub shown_flags: Vec<String>,
 }
 
 /// `--initial-cluster-state`: what a member without data does.
@@ -364,6 +366,7 @@ impl Config {
             wal_segment_bytes: values.uint("quorate-wal-segment-bytes"),
             client_memory_bytes: values.uint("quorate-client-memory-bytes"),
             worker_threads: Some(size(values.uint("quorate-serving-threads"))).filter(|n| *n > 0),
+            shown_flags: values.shown(),
         })
     }
 }

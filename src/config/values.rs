@@ -1,5 +1,6 @@
 //! The types of flag values, parsed like in Go's `flag` package and with its error texts.
 
+use std::fmt;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -55,6 +56,21 @@ pub(super) enum Value {
     Urls(Vec<Url>),
     Level(LogLevel),
     Valueless,
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Value::Text(text) => out.write_str(text),
+            Value::Bool(is_on) => write!(out, "{is_on}"),
+            Value::Uint(number) => write!(out, "{number}"),
+            Value::Int(number) => write!(out, "{number}"),
+            Value::Duration(duration) => write!(out, "{duration:?}"),
+            Value::Urls(urls) => out.write_str(&super::joined(urls)),
+            Value::Level(level) => out.write_str(&format!("{level:?}").to_lowercase()),
+            Value::Valueless => out.write_str("true"),
+        }
+    }
 }
 
 /// The reason why a value is invalid.

@@ -156,6 +156,8 @@ const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 pub struct MemberOptions {
     /// `--name`.
     pub name: String,
+    /// The flags that are set, without secrets, for operators.
+    pub flags: Vec<String>,
     /// `--advertise-client-urls`.
     pub client_urls: Vec<String>,
     /// `--max-request-bytes`.

@@ -351,6 +351,7 @@ fn member_options(config: &Config, metrics: &Metrics) -> Result<MemberOptions, S
     let open_audit_log = |path| AuditLog::open(path, &config.name, Arc::clone(&metrics.audit));
     Ok(MemberOptions {
         name: config.name.clone(),
+        flags: config.shown_flags.clone(),
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
         request_bytes_max: config.max_request_bytes,
         response_bytes_max: crate::state::range::RESPONSE_BYTES_MAX,

@@ -15,7 +15,10 @@ pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
     ("Cluster", &["endpoint", "top", "member", "move-leader", "alarm", "defrag", "downgrade"]),
     ("Access", &["auth", "user", "role", "cert", "dynamodb"]),
     ("Backup", &["snapshot", "backup", "migrate", "make-mirror", "hashkv"]),
-    ("Other", &["zookeeper", "check", "bench", "completion", "options", "version", "help"]),
+    (
+        "Other",
+        &["zookeeper", "debug", "check", "bench", "completion", "options", "version", "help"],
+    ),
 ];
 
 /// Commands of other tools (redis-cli, consul, kubectl, git, zkCli, etcd's v2 API), and ours for the same purpose.

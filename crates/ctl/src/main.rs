@@ -14,7 +14,7 @@
 //! - [`terminal`]: prompts, colours, progress, signals and child processes
 //! - [`go`]: strings, numbers, durations and sizes in Go's formats
 //! - [`calendar`]: timestamps as text
-//! - [`local`]: refuses URLs where a path is expected
+//! - [`local`]: files that commands write
 
 mod calendar;
 mod client;
@@ -39,7 +39,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::discovery;
 use crate::commands::access::{auth, cert, role, user};
-use crate::commands::cluster::{alarm, downgrade, endpoint, member, move_leader, top};
+use crate::commands::cluster::{alarm, debug, downgrade, endpoint, member, move_leader, top};
 use crate::commands::coordination::{elect, lease, lock, locks, supervisor};
 use crate::commands::data::{backup, migrate, mirror, snapshot};
 use crate::commands::keys::history::{self, rollback};
@@ -126,6 +126,9 @@ enum Verb {
     /// Show load, latency and problems of all members, live
     #[command(long_about = top::HELP)]
     Top(top::TopArgs),
+    /// Save status, metrics and flags of all members to an archive
+    #[command(long_about = debug::HELP)]
+    Debug(debug::DebugArgs),
     /// List, add, remove, promote and replace members
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Member(member::MemberArgs),
@@ -326,6 +329,7 @@ async fn run_verb(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         Verb::Compaction(args) => kv::compaction(&args, flags, out).await,
         Verb::Endpoint(args) => endpoint::run(&args, flags, out).await,
         Verb::Top(args) => top::run(&args, flags, out).await,
+        Verb::Debug(args) => debug::run(&args, flags, out).await,
         Verb::Member(args) => member::run(&args, flags, out).await,
         Verb::MoveLeader(args) => move_leader::move_leader(&args, flags, out).await,
         Verb::Alarm(args) => alarm::run(&args, flags, out).await,

@@ -11,7 +11,9 @@ use crate::pb::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
-use crate::pb::quorate::operate::{MemberOutlook, OutlookRequest, OutlookResponse, ReplaceRequest};
+use crate::pb::quorate::operate::{
+    FlagsRequest, FlagsResponse, MemberOutlook, OutlookRequest, OutlookResponse, ReplaceRequest,
+};
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::{AddMember, ChangeRefusal, MoveMember};
 
@@ -64,6 +66,12 @@ impl Api {
             failures_tolerated: fault_tolerance.failures_tolerated as u64,
             members: members.collect(),
         }))
+    }
+
+    pub(super) fn flags(&self, message: Bytes) -> Result<Bytes, Status> {
+        let FlagsRequest {} = grpc::decode(message)?;
+        let flags = self.member.options().flags.clone();
+        Ok(grpc::encode(&FlagsResponse { header: Some(self.member.latest_header()), flags }))
     }
 
     async fn add(&self, add: AddMember) -> Result<Bytes, Status> {

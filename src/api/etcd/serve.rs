@@ -145,9 +145,11 @@ impl Api {
             return Ok(());
         }
         let is_served = match method {
-            Method::Status | Method::Snapshot | Method::Reflection | Method::ReflectionAlpha => {
-                true
-            }
+            Method::Status
+            | Method::Flags
+            | Method::Snapshot
+            | Method::Reflection
+            | Method::ReflectionAlpha => true,
             Method::Range => grpc::decode::<RangeRequest>(message.clone())?.serializable,
             _ => false,
         };

@@ -4,6 +4,7 @@ mod audit;
 pub(crate) mod backup;
 mod console;
 mod ctl;
+mod debug;
 mod deploy;
 mod history;
 mod migrate;

@@ -202,6 +202,16 @@ pub struct UserRateLimit {
     pub writes_per_second: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlagsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlagsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// Each as `--name=value`, ordered by name.
+    #[prost(string, repeated, tag = "2")]
+    pub flags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutlookRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OutlookResponse {
@@ -394,6 +404,28 @@ pub mod operate_client {
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Outlook"));
             self.inner.unary(req, path, codec).await
         }
+        /// The flags that are set for this member, by its command line, environment or configuration file. Secrets are masked.
+        pub async fn flags(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FlagsRequest>,
+        ) -> std::result::Result<tonic::Response<super::FlagsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/Flags",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "Flags"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Limits the writes of a user through each member.
         pub async fn set_rate_limit(
             &mut self,
@@ -581,6 +613,11 @@ pub mod operate_server {
             &self,
             request: tonic::Request<super::OutlookRequest>,
         ) -> std::result::Result<tonic::Response<super::OutlookResponse>, tonic::Status>;
+        /// The flags that are set for this member, by its command line, environment or configuration file. Secrets are masked.
+        async fn flags(
+            &self,
+            request: tonic::Request<super::FlagsRequest>,
+        ) -> std::result::Result<tonic::Response<super::FlagsResponse>, tonic::Status>;
         /// Limits the writes of a user through each member.
         async fn set_rate_limit(
             &self,
@@ -822,6 +859,49 @@ pub mod operate_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = OutlookSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/Flags" => {
+                    #[allow(non_camel_case_types)]
+                    struct FlagsSvc<T: Operate>(pub Arc<T>);
+                    impl<T: Operate> tonic::server::UnaryService<super::FlagsRequest>
+                    for FlagsSvc<T> {
+                        type Response = super::FlagsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FlagsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::flags(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FlagsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

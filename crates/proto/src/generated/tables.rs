@@ -591,6 +591,12 @@ static QUORATE_OPERATE_USERRATELIMIT: Message = Message { name: "quorate.operate
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
     Field { number: 2, name: "writes_per_second", json_name: "writesPerSecond", kind: Kind::Uint64, is_repeated: false, oneof: "" },
 ] };
+static QUORATE_OPERATE_FLAGSREQUEST: Message = Message { name: "quorate.operate.FlagsRequest", fields: &[
+] };
+static QUORATE_OPERATE_FLAGSRESPONSE: Message = Message { name: "quorate.operate.FlagsResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "flags", json_name: "flags", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
 static QUORATE_OPERATE_OUTLOOKREQUEST: Message = Message { name: "quorate.operate.OutlookRequest", fields: &[
 ] };
 static QUORATE_OPERATE_OUTLOOKRESPONSE: Message = Message { name: "quorate.operate.OutlookResponse", fields: &[
@@ -708,6 +714,7 @@ impl Described for crate::quorate::operate::CallTablesRequest { const TABLE: Opt
 impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::FeaturesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FEATURESREQUEST); }
+impl Described for crate::quorate::operate::FlagsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_FLAGSREQUEST); }
 impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTACCESSKEYSREQUEST); }
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
 impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }

@@ -28,7 +28,7 @@ const EXEMPT: &str =
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
-                     ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features RevisionAt";
+                     ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt";
 
 /// RPCs whose first field is a name or a key. They get one of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \

@@ -768,6 +768,7 @@ fn check_together(log: &LogStore, applied: Option<u64>) -> Result<(), String> {
 fn member_options(plan: &Plan, number: usize) -> MemberOptions {
     MemberOptions {
         audit_log: None,
+        flags: Vec::new(),
         name: format!("m{number}"),
         client_urls: vec![format!("http://member-{number}:2379")],
         request_bytes_max: limits::REQUEST_BYTES_MAX_DEFAULT,

@@ -59,7 +59,7 @@ pub(crate) async fn run(
     printer(format, flags, out).print(&Output::Alarm(&response))
 }
 
-async fn list(client: &Client) -> Result<AlarmResponse, Error> {
+pub(super) async fn list(client: &Client) -> Result<AlarmResponse, Error> {
     send(client, Repeat::Safe, AlarmRequest::default()).await
 }
 

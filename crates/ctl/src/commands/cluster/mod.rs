@@ -2,12 +2,14 @@
 //!
 //! - [`endpoint`]: status, health and checksum of each member
 //! - [`top`]: a live view of all members
+//! - [`debug`]: an archive of diagnostics
 //! - [`member`]: membership changes
 //! - [`move_leader`]: leadership transfer
 //! - [`alarm`]: lists and disarms alarms
 //! - [`downgrade`]: prepares the cluster for an older release
 
 pub(crate) mod alarm;
+pub(crate) mod debug;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
 pub(crate) mod member;
