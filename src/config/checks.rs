@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::flags::Values;
+use super::url::joined;
 use super::{
     ClusterState, Config, ConfigError, InitialCluster, Resolve, Scheme, Url, advertised_urls,
-    joined,
 };
 use crate::limits::{
     ELECTION_MILLISECONDS_MAX, REQUEST_BYTES_MAX, REQUEST_BYTES_RECOMMENDED_MAX,
@@ -151,42 +150,4 @@ fn check_peer_scheme<'u>(
         Some(url) => Err(ConfigError::UnixUrl { name, url: url.clone() }),
         None => Ok(()),
     }
-}
-
-/// Checks values that etcd validates only after all flags are parsed.
-pub(super) fn check_values(values: &Values) -> Result<(), ConfigError> {
-    let has_advertised_urls = values.is_from_file() || values.is_given("advertise-client-urls");
-    if values.is_given("listen-client-urls") && !has_advertised_urls {
-        return Err(ConfigError::NoAdvertisedClientUrls);
-    }
-    if values.text("discovery-fallback") == "proxy" {
-        return Err(ConfigError::DiscoveryFallbackToProxy);
-    }
-    let mode = values.text("auto-compaction-mode");
-    match mode.as_str() {
-        "periodic" | "revision" => {}
-        "" => return Err(ConfigError::NoCompactionMode),
-        _ => return Err(ConfigError::CompactionMode(mode)),
-    }
-    if values.bool("enable-distributed-tracing") {
-        match values.int("distributed-tracing-sampling-rate") {
-            ..0 => return Err(ConfigError::SamplingRate("positive")),
-            1_000_001.. => return Err(ConfigError::SamplingRate("less than 1000000")),
-            _ => {}
-        }
-    }
-    if values.gate("LeaseCheckpointPersist") && !values.gate("LeaseCheckpoint") {
-        return Err(ConfigError::PersistWithoutCheckpoint);
-    }
-    if values.duration("compact-hash-check-time").is_zero() {
-        return Err(ConfigError::ZeroHashCheck);
-    }
-    let logger = values.text("logger");
-    if logger == "capnslog" {
-        return Err(ConfigError::RemovedLogger);
-    }
-    if logger != "zap" {
-        return Err(ConfigError::Logger(logger));
-    }
-    Ok(())
 }

@@ -300,14 +300,13 @@ impl Config {
 
     fn from_values(values: &Values) -> Result<Self, ConfigError> {
         let name = values.text("name");
-        let folder = |flag| Some(values.text(flag)).filter(|dir| !dir.is_empty());
         let initial_advertise_peer_urls = values.urls("initial-advertise-peer-urls");
         let initial_cluster = initial_cluster(values, &name, &initial_advertise_peer_urls)?;
-        checks::check_values(values)?;
+        check_values(values)?;
         Ok(Self {
-            data_dir: folder("data-dir").unwrap_or_else(|| format!("{name}.etcd")).into(),
+            data_dir: directory(values, "data-dir").unwrap_or(format!("{name}.etcd").into()),
             name,
-            wal_dir: folder("wal-dir").map(PathBuf::from),
+            wal_dir: directory(values, "wal-dir"),
             listen_client_urls: values.urls("listen-client-urls"),
             listen_client_http_urls: values.urls("listen-client-http-urls"),
             enable_grpc_gateway: values.bool("enable-grpc-gateway"),
@@ -402,6 +401,44 @@ fn initial_cluster(
     Ok(InitialCluster::single_member(name, advertised))
 }
 
+/// Checks values that etcd validates only after all flags are parsed.
+fn check_values(values: &Values) -> Result<(), ConfigError> {
+    let has_advertised_urls = values.is_from_file() || values.is_given("advertise-client-urls");
+    if values.is_given("listen-client-urls") && !has_advertised_urls {
+        return Err(ConfigError::NoAdvertisedClientUrls);
+    }
+    if values.text("discovery-fallback") == "proxy" {
+        return Err(ConfigError::DiscoveryFallbackToProxy);
+    }
+    let mode = values.text("auto-compaction-mode");
+    match mode.as_str() {
+        "periodic" | "revision" => {}
+        "" => return Err(ConfigError::NoCompactionMode),
+        _ => return Err(ConfigError::CompactionMode(mode)),
+    }
+    if values.bool("enable-distributed-tracing") {
+        match values.int("distributed-tracing-sampling-rate") {
+            ..0 => return Err(ConfigError::SamplingRate("positive")),
+            1_000_001.. => return Err(ConfigError::SamplingRate("less than 1000000")),
+            _ => {}
+        }
+    }
+    if values.gate("LeaseCheckpointPersist") && !values.gate("LeaseCheckpoint") {
+        return Err(ConfigError::PersistWithoutCheckpoint);
+    }
+    if values.duration("compact-hash-check-time").is_zero() {
+        return Err(ConfigError::ZeroHashCheck);
+    }
+    let logger = values.text("logger");
+    if logger == "capnslog" {
+        return Err(ConfigError::RemovedLogger);
+    }
+    if logger != "zap" {
+        return Err(ConfigError::Logger(logger));
+    }
+    Ok(())
+}
+
 /// The maximum size of the storage. 0 means the default, and a negative number means no limit.
 fn quota_bytes(flag: i64) -> Option<u64> {
     if flag == 0 { Some(QUOTA_BYTES_DEFAULT) } else { u64::try_from(flag).ok() }
@@ -419,8 +456,9 @@ fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-fn joined(urls: &[Url]) -> String {
-    urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
+/// The value of a flag for a directory; `None` if it is empty.
+fn directory(values: &Values, flag: &str) -> Option<PathBuf> {
+    Some(values.text(flag)).filter(|text| !text.is_empty()).map(PathBuf::from)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::feature_gates::GATES;
+use super::url::joined;
 use super::*;
 use crate::logging::{LogFormat, LogOutput};
 

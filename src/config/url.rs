@@ -234,6 +234,11 @@ pub(super) fn list_with(text: &str, plain: &str, secure: &str) -> Result<Vec<Url
     text.split(',').filter(|url| !url.trim().is_empty()).map(parse).collect()
 }
 
+/// The inverse of [`Url::parse_list`].
+pub(super) fn joined(urls: &[Url]) -> String {
+    urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::feature_gates;
-use super::url::{Url, UrlError};
+use super::url::{Url, UrlError, joined};
 use crate::logging::LogLevel;
 
 /// The type of a flag.
@@ -66,7 +66,7 @@ impl fmt::Display for Value {
             Value::Uint(number) => write!(out, "{number}"),
             Value::Int(number) => write!(out, "{number}"),
             Value::Duration(duration) => write!(out, "{duration:?}"),
-            Value::Urls(urls) => out.write_str(&super::joined(urls)),
+            Value::Urls(urls) => out.write_str(&joined(urls)),
             Value::Level(level) => out.write_str(&format!("{level:?}").to_lowercase()),
             Value::Valueless => out.write_str("true"),
         }

@@ -156,6 +156,23 @@ impl Method {
     }
 }
 
+/// A pattern for the methods that change users, roles or the state of authentication.
+macro_rules! auth_change {
+    () => {
+        Method::AuthEnable
+            | Method::AuthDisable
+            | Method::UserAdd
+            | Method::UserDelete
+            | Method::UserChangePassword
+            | Method::UserGrantRole
+            | Method::UserRevokeRole
+            | Method::RoleAdd
+            | Method::RoleDelete
+            | Method::RoleGrantPermission
+            | Method::RoleRevokePermission
+    };
+}
+
 impl Api {
     /// Handles a unary call. Returns the response message with its prefix.
     ///
@@ -205,17 +222,7 @@ impl Api {
             Method::UserList => self.user_list(message).await,
             Method::RoleGet => self.role_get(message).await,
             Method::RoleList => self.role_list(message).await,
-            Method::AuthEnable
-            | Method::AuthDisable
-            | Method::UserAdd
-            | Method::UserDelete
-            | Method::UserChangePassword
-            | Method::UserGrantRole
-            | Method::UserRevokeRole
-            | Method::RoleAdd
-            | Method::RoleDelete
-            | Method::RoleGrantPermission
-            | Method::RoleRevokePermission => Box::pin(self.change_auth(method, message)).await,
+            auth_change!() => Box::pin(self.change_auth(method, message)).await,
             Method::LeaseGrant => self.lease_grant(message).await,
             Method::LeaseRevoke => self.lease_revoke(message).await,
             Method::LeaseTimeToLive => Box::pin(self.lease_time_to_live(message)).await,

@@ -77,7 +77,7 @@ async fn archive_describes_all_members_without_secrets() {
     let refusal = format!("{}: etcdserver: permission denied", path(first, "flags.txt"));
     assert!(files["problems.txt"].contains(&refusal), "{}", files["problems.txt"]);
 
-    // Without a majority, nobody can log in.
+    // Without a majority, no client can log in.
     cluster.members[1].kill().await;
     cluster.members[2].kill().await;
     let [first, down, _] = &cluster.members[..] else { unreachable!("there are three members") };
