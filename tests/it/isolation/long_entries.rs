@@ -127,7 +127,7 @@ async fn pipelined_scripts_when_the_client_has_gone_are_given_up() {
 async fn follower_keeps_up_during_long_reads() {
     const WRITES: usize = 300;
     const READERS: usize = 4;
-    const TEXT_BYTES: usize = if cfg!(debug_assertions) { 12_000 } else { 32_000 };
+    const TEXT_BYTES: usize = 32_000;
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
     let leader = cluster.leader().await;
