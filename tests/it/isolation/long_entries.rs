@@ -146,7 +146,9 @@ async fn follower_keeps_up_during_long_reads() {
     let reads = Cell::new(0);
     let read = join_all(readers.iter_mut().map(async |reader| {
         loop {
-            assert_eq!(reader.call("lcs text text len").await, format!(":{TEXT_BYTES}"));
+            // Without a timeout, because the readers wait for each other.
+            let length = reader.try_call("lcs text text len").await.unwrap();
+            assert_eq!(length, format!(":{TEXT_BYTES}"));
             reads.set(reads.get() + 1);
         }
     }));
