@@ -14,7 +14,7 @@ pub fn integer(text: &[u8]) -> Result<i64, Error> {
         [first, ..] => first.is_ascii_digit() && *first != b'0' && digits.len() < 20,
         [] => false,
     };
-    // Check the encoding last: a stored value may have megabytes.
+    // Validate the UTF-8 last, because a stored value may be megabytes long.
     let text = is_plain.then(|| std::str::from_utf8(text).ok()).flatten();
     text.and_then(|text| text.parse().ok()).ok_or(Error::NOT_AN_INTEGER)
 }
@@ -54,8 +54,8 @@ pub(crate) fn bound(rules: Rules, text: &[u8]) -> Option<f64> {
     (len == text.len() && !number.is_nan()).then_some(number)
 }
 
-/// Parses a part of a stream id from feature level 2 on. Anything but a plain integer is parsed like `strtoull` in C,
-/// which accepts leading whitespace, a sign and leading zeros.
+/// Parses one half of a stream id, from feature level 2 on. Text that is not a plain integer is parsed like `strtoull`
+/// in C, which accepts leading whitespace, a sign and leading zeros.
 pub(crate) fn c_unsigned(text: &[u8]) -> Option<u64> {
     if let Ok(number) = integer(text) {
         return u64::try_from(number).ok();
@@ -182,7 +182,7 @@ fn decimal(text: &[u8]) -> Option<(f64, usize)> {
 
 /// Parses a number that starts with `0x`.
 fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
-    /// Further digits only decide how the number is rounded.
+    /// Once the mantissa has reached this value, further digits only affect its rounding.
     const MANTISSA_MAX: u64 = 1 << 59;
     let mut mantissa = 0_u64;
     let mut exponent = 0_i32;
@@ -221,7 +221,7 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
 /// The maximum number of decimal places that Redis writes.
 const PLACES: u32 = 17;
 
-/// The limit of a summand's length, as in Redis. It is needed because parsing takes quadratic time.
+/// The maximum length of a summand, as in Redis. The limit is needed because parsing takes quadratic time.
 const DIGITS_MAX: usize = 5 * 1024;
 
 /// The approximate time that [`sum`] takes for a summand.
@@ -231,8 +231,8 @@ pub(crate) fn sum_nanos(summand: &[u8]) -> usize {
 
 /// The sum of two numbers, formatted as INCRBYFLOAT does; `None` if it is infinite.
 ///
-/// Redis computes such sums with 80 bits, which gives the expected decimal results. With 64 bits, 0.1 plus 0.2 would be
-/// 0.30000000000000004.
+/// Redis computes such sums with 80-bit floats, which give the expected decimal results. With 64-bit floats, 0.1 plus
+/// 0.2 would be 0.30000000000000004.
 ///
 /// # Errors
 /// If one of the arguments is not a number.
@@ -271,7 +271,7 @@ fn written_out(number: X87DoubleExtended) -> String {
         let mut shifts = exponent;
         digits.reverse();
         while shifts > 0 {
-            // Ten times the largest factor still fits into 64 bits.
+            // Shift by at most 60 bits at a time, because 10 * 2^60 still fits into 64 bits.
             let shift = shifts.min(60);
             let mut carry = 0;
             for digit in &mut digits {

@@ -112,19 +112,21 @@ pub struct RecordedCall {
     pub is_in_script: bool,
 }
 
-/// The replies to commands that are executed together. Once they exceed a size, the remaining commands are refused.
+/// The replies to commands that are executed together. Once the replies exceed a size limit, the remaining commands are
+/// refused.
 #[derive(Debug, Default)]
 pub struct Replies {
     all: Vec<Reply>,
-    /// The size of the replies, which determines which commands are refused. All members must refuse the same commands
-    /// of a log entry, so the text of statuses and errors does not count, as in release 0.2.0.
+    /// The size of the replies, which determines which commands are refused. It excludes the text of statuses and
+    /// errors. Release 0.2.0 does not count that text, and all members must refuse the same commands of a log entry.
     bytes: usize,
     /// The size of the text of statuses and errors, which determines which replies are omitted.
     message_bytes: usize,
 }
 
 impl Replies {
-    /// The maximum size of the replies to commands that are executed together. The remaining commands are refused.
+    /// The maximum total size of the replies to commands that are executed together. Once it is exceeded, the remaining
+    /// commands are refused.
     pub const BYTES_MAX: usize = 256 * 1024 * 1024;
     /// The maximum size of a reply, which is encoded as a whole.
     pub(crate) const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -145,8 +147,8 @@ impl Replies {
         self.push(if is_full { Reply::Error(Self::REFUSAL) } else { call() });
     }
 
-    /// Executes a command of a transaction. It is never refused, because a transaction must run to completion. Its
-    /// reply is omitted if the replies have reached their maximum size.
+    /// Executes a command of a transaction. The command is never refused, because a transaction must run to completion.
+    /// Its reply is omitted if the replies have reached their maximum size.
     pub fn add_atomic(&mut self, call: impl FnOnce() -> Reply) {
         let is_full = self.bytes > Self::BYTES_MAX;
         let reply = call();
@@ -174,15 +176,16 @@ impl Replies {
     }
 }
 
-/// Builds the elements of a reply that may repeat large data, as long as the reply can still be sent.
+/// Builds the elements of a reply that may contain the same large data many times. Stops building once the reply is too
+/// large to be sent.
 #[derive(Default)]
 pub(crate) struct Elements {
     bytes: usize,
 }
 
 impl Elements {
-    /// The element that `build` returns, or a placeholder if the earlier ones exceed the limit of a reply. Such a
-    /// reply is replaced by an error in any case.
+    /// Returns the element that `build` creates, or a placeholder if the earlier elements already exceed the size limit
+    /// of a reply. The client never sees the placeholder, because an oversized reply is replaced by an error.
     pub(crate) fn next(&mut self, build: impl FnOnce() -> Reply) -> Reply {
         if self.bytes > Replies::REPLY_BYTES_MAX {
             return Reply::Error(Error::new("ERR too large"));
@@ -337,7 +340,8 @@ mod tests {
         assert_eq!((calls, &replies.into_vec()[2]), (3, &Reply::Error(Replies::OMITTED)));
     }
 
-    /// Regression: the text of statuses and errors did not count, so a pipeline of scripts could take all memory.
+    /// Regression: the text of statuses and errors did not count towards any limit, so a pipeline of scripts could
+    /// exhaust the memory.
     #[test]
     fn long_messages_are_omitted_but_refuse_no_command() {
         let large = Data::from(vec![0; 8 << 20]);

@@ -9,10 +9,10 @@ use crate::reply::{Error, Reply};
 
 /// The maximum number of arguments of a command, as in Redis. [`Bounds::command_bytes`] limits their size.
 const ARGUMENTS_MAX: i64 = i32::MAX as i64;
-/// The maximum length of an argument, as in Redis. A longer one closes the connection; one that only exceeds
-/// [`Bounds::bytes`] is skipped.
+/// The maximum length of an argument, as in Redis. A longer argument closes the connection. An argument that only
+/// exceeds [`Bounds::bytes`] is skipped instead.
 const ARGUMENT_BYTES_MAX: i64 = 512 * 1024 * 1024;
-/// The memory of an argument besides its bytes.
+/// The memory overhead of an argument, in addition to its bytes.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 
 /// The size of a command, as limited by [`Bounds::command_bytes`]: the bytes of all arguments, plus 32 for each.
@@ -67,8 +67,8 @@ pub struct Reader {
     length: Option<usize>,
     /// Why the command is skipped.
     refusal: Option<Error>,
-    /// The number of bytes of an incomplete line that were already searched for a line end. They are not searched
-    /// again, so a line that arrives in many small pieces costs no more than one that arrives whole.
+    /// The number of bytes of an incomplete line that were already searched for a line end. These bytes are not
+    /// searched again, so a line that arrives in many small pieces is as cheap to parse as a line that arrives whole.
     searched: usize,
 }
 
@@ -188,10 +188,11 @@ impl Reader {
         self.arguments = Vec::new();
     }
 
-    /// Discards the received part of an argument. `left` is the number of its bytes that remain to be discarded,
-    /// without the line end. Returns false if more data has to arrive.
+    /// Discards as much of an argument as has arrived. `left` is the number of bytes of the argument that remain to be
+    /// discarded, without the line end. Returns false if more data has to arrive.
     fn pass_over(&mut self, left: usize, buffer: &mut BytesMut) -> bool {
-        // The line end is only discarded once both of its bytes are here: `length` counts the argument's bytes only.
+        // Discard the line end only once both of its bytes have arrived. `length` counts only the argument's bytes, so
+        // it cannot record that half of a line end is left.
         let there = left.min(buffer.len());
         buffer.advance(there);
         self.length = Some(left - there);
@@ -226,8 +227,8 @@ fn number(text: &[u8], max: i64) -> Option<i64> {
     crate::number::integer(text).ok().filter(|number| *number <= max)
 }
 
-/// The arguments of an inline command, which are separated by whitespace as defined by C's `isspace`; `None` if a quote
-/// is not terminated. As in Redis, the line ends at the first NUL.
+/// Splits an inline command into its arguments, which are separated by whitespace as defined by C's `isspace`. Returns
+/// `None` if a quote is not terminated. As in Redis, the line ends at the first NUL.
 fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     let end = line.iter().position(|byte| *byte == 0).unwrap_or(line.len());
     let mut words = Vec::new();
@@ -240,8 +241,8 @@ fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     Some(words)
 }
 
-/// The first argument of `text`, which does not begin with a space, and the text after it. Always consumes at least one
-/// byte.
+/// Splits `text` into its first argument and the remaining text. `text` must not begin with a space. Always consumes at
+/// least one byte.
 fn first_word(text: &[u8]) -> Option<(Bytes, &[u8])> {
     let mut word = Vec::new();
     let mut quote = None;
@@ -395,7 +396,7 @@ mod tests {
     const ALL: Bounds = Bounds::of(1 << 29);
 
     fn read(text: &[u8], bounds: Bounds) -> Result<Vec<Vec<String>>, Error> {
-        // As a whole, and byte by byte.
+        // Parse the input once as a whole, and once byte by byte.
         let mut whole = Vec::new();
         let mut pieces = Vec::new();
         let mut reader = Reader::default();
@@ -488,7 +489,8 @@ mod tests {
         assert_eq!(read(&[b'a'; LINE_BYTES_MAX], ALL), Err(broken("too big inline request")));
     }
 
-    /// Closing the connection while the client is still writing would hide the error from it.
+    /// The connection must stay open: closing it while the client is still writing would hide the error from the
+    /// client.
     #[test]
     fn oversized_command_is_skipped() {
         let bounds = Bounds { command_bytes: 200, ..Bounds::of(20) };

@@ -1,7 +1,8 @@
 //! The behaviour of commands at the cluster's feature level.
 
-/// The rules of a feature level. All members apply an entry by the same rules. So wherever a command computes or stores
-/// something differently from an earlier release, it must check these rules.
+/// The rules of a feature level. All members must apply a log entry by the same rules, whichever release they run. So
+/// wherever a command computes or stores something differently from an earlier release, the code must check which rules
+/// are in effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rules {
     /// The behaviour of release 0.2.0.

@@ -1,7 +1,8 @@
 //! CONFIG: settings that all members share, and parameters that Redis tools expect.
 //!
-//! Clients set some of Redis's parameters out of habit. Those that apply to Quorate take effect. The others are stored
-//! and returned, because the behaviour that they control is always on or has no counterpart.
+//! Clients set some of Redis's parameters out of habit. The parameters that apply to Quorate take effect. All other
+//! parameters are only stored and returned, because the behaviour that they control is always on or does not exist in
+//! Quorate.
 
 use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! What the table says about a command: its name, arguments and properties.
 //!
-//! A read-only command is a function of a [`View`], a writing command a function of a [`Work`]. Commands that concern
-//! the connection are executed by the connection, which uses the same table.
+//! A read-only command is implemented as a function that takes a [`View`], and a writing command as a function that
+//! takes a [`Work`]. Commands that concern the connection are executed by the connection, which uses the same table.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -221,8 +221,8 @@ impl Hasher for NameHasher {
     }
 }
 
-/// Splits the keys of a command that stores a result into those that it only reads and those that it writes. `None` for
-/// other commands.
+/// For a command that stores a result, splits `keys` into the sources, which it only reads, and the targets, which it
+/// writes. Returns `None` for other commands.
 pub fn sources_and_targets<'k, K>(command: &str, keys: &'k [K]) -> Option<[&'k [K]; 2]> {
     let (first, others) = keys.split_at(keys.len().min(1));
     match command {

@@ -1,7 +1,8 @@
 //! Splits a command that removes or returns many elements into several short ones.
 //!
-//! Members apply a log entry as a whole. With one entry for each part, other clients are served in between. They may
-//! change the key meanwhile, so a part never removes an element that the whole command would keep at that time.
+//! Members apply a log entry as a whole. Each part of a split command gets its own entry, so that other clients are
+//! served between the parts. Those clients may change the key in the meantime. The parts are therefore built so that a
+//! part never removes an element that the whole command would keep if it ran at that moment.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,7 @@ use crate::reply::{Replies, Reply};
 use crate::rules::Rules;
 use crate::spec::{Args, Spec};
 
-/// The number of elements that one part removes or returns. That many take a few milliseconds.
+/// The number of elements that one part removes or returns. Such a part takes a few milliseconds.
 const PART_ELEMENTS: usize = 5000;
 
 /// What a command does with its elements.
@@ -32,7 +33,7 @@ enum Effect {
     Removes,
 }
 
-/// A command in parts, and the combined reply to those that were executed.
+/// A command that is split into parts, and the combined reply of the parts executed so far.
 #[derive(Debug)]
 pub struct Split {
     parts: VecDeque<Vec<Bytes>>,
@@ -93,8 +94,8 @@ impl View<'_> {
                 match effect {
                     Effect::PopsFromFirst => {
                         let timeout = &args[..if name.starts_with('b') { 2 } else { 1 }];
-                        // Split only if the arguments are exactly the number of keys, the keys, the end to pop from,
-                        // COUNT and its value. Anything else, even a number like 01, makes the command fail.
+                        // Split only if the arguments are exactly `numkeys key... direction COUNT count`. Anything else
+                        // makes the command fail, even a `numkeys` written as 01.
                         let key_count = integer(&args[timeout.len()]).ok();
                         if args.len() != timeout.len() + keys.len() + 4
                             || key_count != Some(keys.len() as i64)
@@ -116,8 +117,9 @@ impl View<'_> {
     }
 }
 
-/// Splits a command whose argument at `count_at` requests `count` elements. The last part requests the whole remainder,
-/// because there may be more than `existing` elements by then.
+/// Splits a command whose argument at `count_at` requests `count` elements. `existing` is the number of elements that
+/// exist when the command is split. The last part requests all that remains of `count`, because more elements may have
+/// been added by the time it runs.
 fn counted_parts(
     args: Args<'_>,
     count_at: usize,
@@ -173,7 +175,8 @@ impl Split {
         self.reply
     }
 
-    /// The reply if a part has failed: the elements that were already popped, because they would be lost otherwise.
+    /// The reply to send if a part has failed. It contains the elements that were already popped, which would otherwise
+    /// be lost.
     pub fn into_popped(self) -> Option<Reply> {
         let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);
         self.reply.filter(|_| is_popping)
@@ -201,7 +204,7 @@ fn elements(reply: Reply) -> Vec<Reply> {
     if let Reply::Array(elements) = reply { elements } else { Vec::new() }
 }
 
-/// Appends the entries of each stream to those that were read before.
+/// Appends the entries of each stream in `more` to the entries of the same stream in `all`.
 fn merge_streams(all: &mut Vec<Reply>, more: Vec<Reply>) {
     let mut more = more.into_iter();
     while let (Some(name), Some(entries)) = (more.next(), more.next()) {

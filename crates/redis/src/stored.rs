@@ -1,8 +1,8 @@
 //! Upper bounds of what commands store, so that a member can refuse a command for which its disk has no room.
 //!
-//! A bound is for the growth of the records: the bytes that a command adds, minus those of the records that they
-//! replace. A change of one element rewrites the record that contains it, and the old record stays on the disk for a
-//! while. That is not included, and commands that only remove data count as 0.
+//! A bound covers the net growth of the records: the bytes that a command adds, minus the size of the records that it
+//! replaces. A change of one element rewrites the record that contains the element, and the old record stays on the
+//! disk for a while. The bounds do not include this temporary space. Commands that only remove data have a bound of 0.
 
 use bytes::Bytes;
 
@@ -19,7 +19,8 @@ use crate::{Rules, commands, rdb};
 /// The allowance per record for the key and the header that the storage adds.
 pub const RECORD_OVERHEAD_BYTES: u64 = 32;
 
-/// The growth for each argument or element besides its bytes: a length, and its share of a record's overhead.
+/// The overhead of each argument or element, in addition to its bytes: its length, and its share of a record's
+/// overhead.
 const ELEMENT_BYTES: u64 = 64;
 /// The growth when a small collection is divided into parts.
 const DIVISION_BYTES: u64 = 2048;
@@ -33,25 +34,25 @@ const SKETCH_BYTES: u64 = 13 * 1024;
 /// What the growth of a command depends on.
 #[derive(Debug, Clone, Copy)]
 enum Growth {
-    /// It stores nothing.
+    /// The command stores nothing.
     None,
-    /// Its arguments, and this many further bytes.
+    /// The command's arguments, plus this many bytes.
     Arguments(u64),
-    /// The offset at which it writes into a string.
+    /// The offset at which the command writes into a string.
     Offset,
-    /// The element that it takes from a list, because the source's record may keep a copy.
+    /// The element that the command moves from a list. It counts because the record of the source list may keep a copy.
     Moved,
-    /// The keys that it reads.
+    /// The keys that the command reads.
     Sources,
-    /// The longest string that it reads.
+    /// The longest string that the command reads.
     Longest,
-    /// The keys that its patterns name.
+    /// The keys that the command's patterns name.
     Patterns,
-    /// The value in its payload.
+    /// The value in the command's payload.
     Payload,
     /// The entries that become pending.
     Delivered,
-    /// The pending entries that it claims.
+    /// The pending entries that the command claims.
     Claimed,
     /// The commands that the script calls.
     Script,
@@ -95,7 +96,8 @@ fn classified(args: Args<'_>) -> Option<(&'static Spec, Growth)> {
     Some((spec, growth(spec, group, args)))
 }
 
-/// The growth for the arguments and `more` bytes. Long values are stored in records of about 4 KiB.
+/// The growth for storing the arguments and `more` further bytes. It includes the overhead of long values, which are
+/// split into records of about 4 KiB.
 fn with_arguments(args: Args<'_>, more: u64) -> u64 {
     let arguments: u64 = args.iter().map(|argument| argument.len() as u64 + ELEMENT_BYTES).sum();
     let bytes = arguments.saturating_add(more);
@@ -120,8 +122,8 @@ pub fn is_open_ended(args: &[Bytes]) -> bool {
 /// The disk space that a member reserves for a command in database `number`. `None` if it depends on the keys and there
 /// is no `view`.
 ///
-/// Commands that Redis accepts at its memory limit need none, so that locks can be renewed on a full disk. For
-/// [open-ended](is_open_ended) commands, only the arguments count.
+/// No space is reserved for the commands that Redis accepts at its memory limit, so that locks can be renewed on a full
+/// disk. For [open-ended](is_open_ended) commands, only the arguments count.
 pub fn reserved_bytes(view: Option<&View<'_>>, number: usize, args: &[Bytes]) -> Option<u64> {
     match classified(args) {
         Some((_, Growth::Script | Growth::Patterns)) => Some(with_arguments(args, 0)),
@@ -133,11 +135,11 @@ pub fn reserved_bytes(view: Option<&View<'_>>, number: usize, args: &[Bytes]) ->
 }
 
 impl View<'_> {
-    /// An upper bound of the bytes by which a command in database `number` makes the records grow, with the current
-    /// keys.
+    /// An upper bound for how many bytes the records grow if the command is executed on the current keys of database
+    /// `number`.
     ///
     /// Scripts, and SORT with GET and STORE, are limited only by `maxmemory`. Their bounds are therefore gigabytes by
-    /// default, or `u64::MAX`: far too much to require of the disk for each call.
+    /// default, or `u64::MAX`. That is far too much disk space to reserve for each call.
     pub fn stored_bytes_max(&self, number: usize, args: &[Bytes]) -> u64 {
         let Some((spec, growth)) = classified(args) else { return 0 };
         let view = self.of(number);
@@ -177,7 +179,8 @@ impl View<'_> {
                 let count = counts.max().map_or(100, i64::unsigned_abs);
                 count.saturating_mul(ELEMENT_BYTES).min(view.entry(&args[1]).map_or(0, memory))
             }
-            // Double the room: a script's last command may begin just below the limit, and store as much again.
+            // Double the memory limit: a script's last command may begin just below the limit, and then store the same
+            // amount again.
             Growth::Script => {
                 room().saturating_mul(2).saturating_add(self.space.script_limits().memory as u64)
             }
@@ -188,7 +191,8 @@ impl View<'_> {
     /// The zeros that SETRANGE, SETBIT or BITFIELD stores around what it writes.
     fn filled_bytes_max(&self, spec: &Spec, args: Args<'_>) -> u64 {
         if self.space.rules >= Rules::Level2 {
-            // Each write takes at least two arguments, and fills at most two chunks. Other chunks have no records.
+            // Each write takes at least two arguments and fills at most two chunks, so there is at most one chunk per
+            // argument. Chunks that are not written have no records.
             let chunks = args.len().min(STRING_BYTES_MAX / 4096) as u64;
             return WHOLE_BYTES_MAX as u64 + chunks * CHUNK_BYTES;
         }

@@ -79,7 +79,8 @@ impl Argument {
         Argument { kind, name, token: None, parts, ..Argument::of("") }
     }
 
-    /// Combines consecutive arguments into one. A literal word at the beginning becomes the token of the others.
+    /// Combines consecutive arguments into a single argument. If the first is a literal word, it becomes the `token` of
+    /// the combined argument.
     fn sequence(mut parts: Vec<Argument>) -> Argument {
         let begins_with_token =
             parts.first().is_some_and(|it| it.kind == Kind::Token && !it.is_optional);
@@ -161,7 +162,7 @@ impl Parser {
         found
     }
 
-    /// One sequence, or several that exclude each other.
+    /// Parses one sequence of arguments, or several alternative sequences separated by `|`.
     fn alternatives(&mut self) -> Argument {
         let mut all = vec![Argument::sequence(self.sequence())];
         while self.words.next_if_eq(&"|").is_some() {

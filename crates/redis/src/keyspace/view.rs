@@ -19,9 +19,10 @@ pub struct View<'a> {
     pub(crate) space: &'a Keyspace,
     /// The database number that clients use.
     pub(crate) number: usize,
-    /// The keys' clock, in milliseconds. A key is gone once this has passed its expiry.
+    /// The time on the clock by which keys expire, in milliseconds. A key has expired once this time is past its
+    /// deadline.
     pub(crate) now_ms: u64,
-    /// The reader's clock; at least `now_ms`.
+    /// The time on the reader's clock; at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
     /// Whether the reader found a key that has expired on the reader's clock, but not yet on all members.
@@ -30,15 +31,16 @@ pub struct View<'a> {
     pub(crate) is_replicated: bool,
     /// For OBJECT FREQ: how often this member has recently read the key; 0 for replicated commands.
     pub(crate) reads: Cell<u32>,
-    /// Shared by all commands that use this view.
+    /// The remaining budget for metered work, shared by all commands that use this view.
     pub(crate) meter: Cell<Meter>,
 }
 
-/// The budget for metered work, besides what each element adds to it: about 150 ms.
+/// The initial budget for metered work: about 150 ms. Each element that a command processes adds to the budget.
 const METER: Meter = Meter::new(1 << 26);
 
 impl Keyspace {
-    /// Database `number`, read-only, for a reader whose copy of the cluster's clock shows `clock_ms`.
+    /// Returns a read-only view of database `number`. `clock_ms` is the time on the reader's copy of the cluster's
+    /// clock.
     pub fn view(&self, number: usize, state_ms: u64, clock_ms: u64, random: u64) -> View<'_> {
         let ahead_ms = self.metadata.ahead_ms;
         View {
@@ -54,7 +56,7 @@ impl Keyspace {
         }
     }
 
-    /// Database `number`, read-only, as the commands of the current log entry see it.
+    /// Returns a read-only view of database `number`, as the commands of the current log entry see it.
     pub(crate) fn view_at_entry(&self, number: usize) -> View<'_> {
         View {
             space: self,
@@ -71,8 +73,9 @@ impl Keyspace {
 }
 
 impl<'a> View<'a> {
-    /// Whether the read has to be repeated once the cluster's clock has advanced. Otherwise, a client could see a key
-    /// as expired here, and then find it on another member.
+    /// Whether the read has to be retried once the cluster's clock has advanced, because it found a key that has
+    /// expired only on the reader's clock. Treating that key as expired is not safe: a client could see the key missing
+    /// here, and then find it on another member.
     pub fn is_late(&self) -> bool {
         self.is_late.get()
     }
@@ -97,7 +100,8 @@ impl<'a> View<'a> {
         self.is_there(entry).then_some(entry)
     }
 
-    /// False in log entries below level 3, whose results must be those of release 0.3.0.
+    /// Whether work counts against the budget. False for log entries below feature level 3, because their results must
+    /// match those of release 0.3.0.
     fn is_metered(&self) -> bool {
         !self.is_replicated || self.space.rules >= Rules::Level3
     }
@@ -191,7 +195,8 @@ impl<'a> View<'a> {
         self.space.hash(name)
     }
 
-    /// A version above those of all existing keys. Future changes have this version or a higher one.
+    /// A version that is higher than the version of every existing key. Future changes get this version or a higher
+    /// one.
     pub fn newest(&self) -> u64 {
         self.space.metadata.next_slot
     }
@@ -201,8 +206,8 @@ impl<'a> View<'a> {
         self.entry(name).map_or(0, |entry| self.space.version_of(entry))
     }
 
-    /// Whether `name` may have existed with `version` or a higher one, even if it is missing again. The result differs
-    /// between members.
+    /// Whether the key `name` may have existed with `version` or a higher version, even if it has since been removed.
+    /// The result differs between members.
     pub fn has_existed_since(&self, name: &[u8], version: u64) -> bool {
         let hash = self.space.hash(name);
         let last = self.database().table.get(hash, name).map_or(0, |entry| entry.version);
@@ -315,8 +320,8 @@ mod tests {
         assert_eq!(existed(&again, again.view(0, 1400, 1400, 0).newest()), [false, false]);
     }
 
-    /// Regression: once the clock had been a day ahead, it stayed ahead. `TIME` was wrong, and `EXAT` expired keys
-    /// immediately.
+    /// Regression: after the clock had been a day ahead, it was never corrected. `TIME` was wrong, and `EXAT` expired
+    /// keys immediately.
     #[test]
     fn correcting_the_time_of_day_keeps_ttls() {
         const DAY_MS: u64 = 86_400_000;
@@ -328,7 +333,7 @@ mod tests {
             let _ = space.finish();
             reply
         };
-        // The state that release 0.2.0 leaves.
+        // Reproduce the state that release 0.2.0 leaves behind.
         space.set_ahead(DAY_MS);
         assert_eq!(say(&mut space, 1000, 0, "set lock x px 5000"), Reply::OK);
         let unix_ms = 50 * DAY_MS;

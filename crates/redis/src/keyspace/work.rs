@@ -1,6 +1,6 @@
 //! Changing the keyspace: the interface for writing commands.
 //!
-//! **Invariant:** the first change of a key in a log entry marks the key's record as outdated, before the old state is
+//! **Invariant:** when a log entry first changes a key, the key's record is marked as outdated before the old state is
 //! lost (see [`Work::release`]). The new record is written no later than the end of the log entry. Every change of a
 //! key is also reported to the undo log.
 
@@ -20,8 +20,8 @@ use super::view::{View, next_random};
 use crate::Rules;
 use crate::reply::Error;
 
-/// The maximum number of keys for which a flush records each removal. A larger flush records a single removal that
-/// covers all names.
+/// When a database with at most this many keys is flushed, the removal of each key is recorded separately. For a larger
+/// database, a single removal that covers all keys is recorded.
 const NOTED_AT_ONCE: usize = 1000;
 
 /// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as
@@ -41,10 +41,10 @@ pub struct Work<'a> {
     pub(crate) number: usize,
 }
 
-/// A unique timestamp for `now_us`, given the previous one, `last_us`. The result is later than `last_us`, unless the
-/// clock has been corrected.
+/// Returns a unique timestamp for the current time `now_us`. The result is later than the previous timestamp,
+/// `last_us`, unless the clock has been corrected.
 pub fn unique_time_us(now_us: u64, last_us: u64) -> u64 {
-    /// A larger difference means that the clock was wrong and has been corrected.
+    /// If the previous timestamp is this far ahead of the current time, the clock was wrong and has been corrected.
     const AHEAD_MAX_US: u64 = 10_000_000;
     let next_us = last_us + 1;
     let is_ahead = next_us > now_us && next_us < now_us + AHEAD_MAX_US;
@@ -52,12 +52,12 @@ pub fn unique_time_us(now_us: u64, last_us: u64) -> u64 {
 }
 
 impl Keyspace {
-    /// Database `number`, for changes.
+    /// Returns write access to database `number`.
     pub fn work(&mut self, number: usize) -> Work<'_> {
         Work { space: self, number, guard: None }
     }
 
-    /// As [`Keyspace::work`], with a check of the permissions of scripts.
+    /// Like [`Keyspace::work`], but `guard` checks the permissions for each command that a script calls.
     pub fn guarded_work<'a>(&'a mut self, number: usize, guard: Guard<'a>) -> Work<'a> {
         Work { space: self, number, guard: Some(guard) }
     }
@@ -69,12 +69,12 @@ impl Work<'_> {
         self.space.view_at_entry(self.number)
     }
 
-    /// Another database, for changes by the same command.
+    /// Returns write access to another database, for the same command.
     pub(crate) fn of(&mut self, number: usize) -> Work<'_> {
         Work { space: self.space, number, guard: self.guard }
     }
 
-    /// The time on the keys' clock.
+    /// The time on the clock by which keys expire.
     pub(crate) fn now_ms(&self) -> u64 {
         self.space.now_ms
     }
@@ -84,7 +84,8 @@ impl Work<'_> {
         self.space.day_of(self.space.now_ms)
     }
 
-    /// The time in microseconds, which increases with every call, so that scripts can use it as a unique id.
+    /// Returns the time in microseconds. The result increases with every call, so that scripts can use it as a unique
+    /// id.
     pub(crate) fn time_us(&mut self) -> u64 {
         let now_us = self.unix_ms() * 1000;
         if self.space.rules < Rules::Level2 {
@@ -201,8 +202,8 @@ impl Work<'_> {
         self.replace(entry);
     }
 
-    /// Writes each of `pieces` at its offset into the string at `name`, which then has at least `len` bytes. Gaps are
-    /// filled with zeros. The expiry is kept. Returns the length.
+    /// Writes each of `pieces` at its offset into the string at `name`, and extends the string to at least `len` bytes.
+    /// Gaps are filled with zeros. The expiry is kept. Returns the new length.
     pub(crate) fn write_into(
         &mut self,
         name: &[u8],
@@ -235,7 +236,7 @@ impl Work<'_> {
         })
     }
 
-    /// Adds an entry whose name does not exist, and which has no record yet.
+    /// Adds an entry that has no record yet. No key with the same name may exist.
     fn add(&mut self, entry: Entry) {
         let is_for_all = matches!(entry.value(), Some(Value::Stream(_)));
         let is_waited_for =
@@ -256,7 +257,7 @@ impl Work<'_> {
             && let Value::String(text) = value
             && is_long(text, self.number)
         {
-            // The string was written at level 1. From now on, it is stored in chunks and changed in place.
+            // The string was written at feature level 1. Convert it to chunks, so that it can be changed in place.
             *value = Value::chunked(self.space.journal.reserve(), Chunked::new(text));
         }
         entry.version = self.space.journal.reserve();
@@ -276,7 +277,8 @@ impl Work<'_> {
         assert!(before.is_none(), "the previous entry was removed");
     }
 
-    /// Removes `name` and returns its value, whose parts keep their records.
+    /// Removes the key `name` and returns its entry. If the value is stored in parts, the records of the parts are
+    /// kept.
     fn take(&mut self, name: &[u8]) -> Option<Entry> {
         let hash = self.space.hash(name);
         let database_index = self.database_index();
@@ -309,7 +311,7 @@ impl Work<'_> {
     }
 
     /// Wakes the clients that are blocked on a consumer group of `entry`, because the stream is no longer at `name`.
-    /// They receive an error.
+    /// These clients receive an error.
     fn wake_consumers(&mut self, name: &[u8], entry: &Entry) {
         if let Some(Value::Stream(stream)) = entry.value()
             && stream.it.groups.len() > 0
@@ -348,8 +350,8 @@ impl Work<'_> {
         is_gone
     }
 
-    /// Changes the collection at `name`, which is empty if the key does not exist. `change` returns whether it changed
-    /// anything.
+    /// Calls `change` on the collection at `name`, or on an empty collection if the key does not exist. `change`
+    /// returns whether it changed anything.
     ///
     /// A collection without elements is deleted; see [`Work::notify_removal`].
     pub(crate) fn change<T: Typed, R>(
@@ -437,8 +439,8 @@ impl Work<'_> {
         self.space.notices.push(Notice::Swapped);
     }
 
-    /// Publishes the event of a command that has removed elements from the collection at `name`, and `del` if none are
-    /// left.
+    /// Publishes `event` for a command that has removed elements from the collection at `name`. Also publishes `del` if
+    /// no elements are left.
     pub(crate) fn notify_removal(&mut self, class: u32, event: &str, name: &[u8]) {
         self.notify(class, event, name);
         if self.space.events & class::GENERIC != 0 && self.view().entry(name).is_none() {

@@ -2,7 +2,7 @@
 
 use super::take_byte;
 
-/// The `len` bytes that `from` encodes; `None` if it is damaged.
+/// Decompresses `from` into `len` bytes. Returns `None` if the data is corrupt.
 pub(super) fn unpacked(mut from: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
     while let Some(control) = take_byte(&mut from) {

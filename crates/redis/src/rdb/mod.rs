@@ -41,7 +41,8 @@ mod kind {
     pub(super) const STREAM_3: u8 = 21;
 }
 
-/// The value in `payload`, without its version and checksum; `None` if either is wrong.
+/// Returns the value in `payload` without the trailing version and checksum, or `None` if the version or the checksum
+/// is invalid.
 pub(crate) fn checked(payload: &[u8]) -> Option<&[u8]> {
     let (value, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_BYTES)?)?;
     let (version, checksum) = footer.split_first_chunk::<2>()?;

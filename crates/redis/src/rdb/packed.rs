@@ -62,7 +62,8 @@ pub(super) fn listpack(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
     }
 }
 
-/// The length of the field after an element of `len` bytes. Redis uses it to read a listpack from its end.
+/// The size of the length field that follows an element of `len` bytes. Redis uses that field to traverse a listpack
+/// backwards.
 fn back_length_bytes(len: usize) -> usize {
     match len {
         0..=127 => 1,

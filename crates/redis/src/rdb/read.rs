@@ -14,8 +14,8 @@ use crate::keyspace::stream_id::Id;
 use crate::keyspace::value::{Hash, Set, Typed, Value};
 use crate::reply::Data;
 
-/// The maximum memory of a decoded stream. Its entries may share the names of their fields, so a megabyte could expand
-/// to more memory than any member has.
+/// The maximum memory of a decoded stream. In the encoded form, entries may share their field names, so one megabyte
+/// could expand to more memory than any member has.
 const STREAM_BYTES_MAX: usize = 1 << 30;
 
 /// A decoded value.
@@ -82,7 +82,7 @@ fn read_value<'a>(reader: &mut Reader<'a, '_>, owner: u64) -> Option<Loaded<'a>>
 pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     let Some((kind, rest)) = from.split_first() else { return 0 };
     let mut reader = Reader { rest, unpacked: 0, space };
-    // Ignore errors: a damaged value counts up to the damage, and RESTORE refuses it.
+    // Ignore errors. A damaged value is counted up to the point of the damage, and RESTORE refuses it anyway.
     reader.skip_packed(*kind);
     from.len().saturating_add(reader.unpacked)
 }
@@ -91,7 +91,8 @@ pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
 pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
     /// The highest compression ratio of LZF.
     const COMPRESSION_MAX: usize = 88;
-    /// The worst case: a number of two bytes is stored as text, with its length and its share of a record's header.
+    /// The highest factor by which decoded data grows when it is stored. In the worst case, a two-byte number is stored
+    /// as text, together with its length and its share of a record's header.
     const EXPANSION_MAX: usize = 8;
     let strings = from.len().saturating_mul(COMPRESSION_MAX).min(STRING_BYTES_MAX);
     let unpacked = unpacked_bytes(from, space).min(from.len() + STRING_BYTES_MAX);
@@ -180,7 +181,7 @@ impl<'a> Reader<'a, '_> {
             | kind::SORTED
             | kind::SORTED_TEXT => 0,
             kind::QUICKLIST | kind::QUICKLIST_2 => self.number()?,
-            // Two strings per listpack: each is preceded by the id of its first entry.
+            // There are two strings per listpack, because each listpack is preceded by the id of its first entry.
             kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.number()?.checked_mul(2)?,
             _ => 1,
         };

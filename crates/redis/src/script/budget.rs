@@ -1,17 +1,18 @@
 //! The budget of a script: execution steps and memory.
 //!
 //! A script is written to the log before it is executed. A long-running script would therefore block every member, and
-//! block it again after each restart. If scripts were aborted based on time or free memory, members would diverge. So
-//! only quantities that are the same on every member are counted.
+//! would do so again when the log is replayed after a restart. If scripts were aborted based on time or free memory,
+//! members would diverge. So the budget counts only quantities that are the same on every member.
 //!
 //! At feature level 1:
 //! - [`Budget::tick`] is called after every hundredth instruction. A single instruction may process a long string, so
-//!   instructions cost more the longer the script's strings are.
-//! - There is no garbage collection while a script runs: its memory is everything that it ever allocated. A limit on
-//!   that also bounds how much is copied.
+//!   the cost of an instruction grows with the length of the script's strings.
+//! - There is no garbage collection while a script runs, so its memory usage is the sum of all its allocations. The
+//!   memory limit therefore also bounds how much data the script can copy.
 //!
-//! From level 2 on, Lua itself counts how much an instruction copies, compares and converts, and how much memory the
-//! script uses (`crates/redis/lua`), and garbage is collected. A script that reaches a limit has no effect.
+//! From level 2 on, our modified Lua (`crates/redis/lua`) counts how much data an instruction copies, compares and
+//! converts, and how much memory the script uses. Garbage is collected, and a script that reaches a limit has no
+//! effect.
 
 use std::cell::Cell;
 
@@ -19,7 +20,7 @@ use mlua::LuaString;
 
 use crate::Rules;
 
-/// The error of a script that exceeds its steps.
+/// The error of a script that exceeds its step limit.
 pub(super) const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 
 /// The limits of a script.
@@ -27,8 +28,8 @@ pub(super) const BUDGET_EXHAUSTED: &str = "the script takes too many steps";
 pub(crate) struct Limits {
     /// The number of steps, each of which takes a few nanoseconds.
     pub(crate) steps: u64,
-    /// At level 1, the bytes that the script may allocate, without its arguments. From level 2 on, the bytes that it
-    /// may use at the same time.
+    /// At level 1, the total bytes that the script may allocate, not counting its arguments. From level 2 on, the bytes
+    /// that it may have in use at any one time.
     pub(crate) memory: usize,
     /// The number of instructions between two checks.
     pub(crate) interval: u32,
@@ -51,23 +52,24 @@ impl Limits {
 pub(super) enum Reached {
     /// Too many steps.
     Steps,
-    /// Too much memory of its own.
+    /// The script itself uses too much memory.
     Memory,
-    /// Its writes exceed `maxmemory`.
+    /// The script's writes exceed `maxmemory`.
     Keys,
-    /// Its writes exceed the disk space or the memory of the members.
+    /// The script's writes exceed the disk space or the memory of the members.
     Room,
 }
 
 /// The maximum length of a result of `gsub`, as in release 0.2.0.
 pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
-/// The maximum size of what a function in Rust builds in one call, at every level: twice the memory of a script. The
-/// memory limit is checked only after such a call, and a few arguments can ask for terabytes.
+/// The maximum size of the data that a library function written in Rust may build in one call, at every feature level.
+/// It is twice the memory limit of a script. That limit alone is not enough: it is checked only after the call returns,
+/// and a few arguments can ask for terabytes.
 const BUILT_BYTES_MAX: usize = 512 << 20;
 /// If memory grows by more than this between two checks, the likely cause is a single string.
 const LONG_BYTES: usize = 256 * 1024;
-/// Smaller growth is often caused by a table. Each instruction is then charged one extra step per this many bytes of
-/// growth.
+/// Growth of up to `LONG_BYTES` is often caused by a table. In that case, each instruction is charged one extra step
+/// per this many bytes of growth.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -114,7 +116,7 @@ impl Budget {
         }
     }
 
-    /// From level 2 on: begins another script.
+    /// From level 2 on: resets the budget for the next script.
     pub(super) fn reset(&self, limits: Limits) {
         self.limits.set(limits);
         self.used.set(0);
@@ -128,7 +130,8 @@ impl Budget {
         self.limits.get()
     }
 
-    /// Feature level 1: starts the script with `memory` bytes that it did not allocate itself.
+    /// Feature level 1: sets the baseline for the script's memory growth to `memory` bytes, which the script did not
+    /// allocate itself.
     pub(super) fn begin(&self, memory: usize) {
         self.memory.set(memory);
     }
@@ -161,8 +164,8 @@ impl Budget {
         if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
-    /// From level 2 on: whether memory outside of Lua may grow to `bytes` in total, for example for a reply or for
-    /// text. A table that contains itself several times can make such output very large.
+    /// From level 2 on: whether a buffer outside of Lua, such as a reply or a text, may grow to `bytes` in total. A
+    /// table that contains itself several times can make such output very large.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         if self.is_exact && bytes > self.limits().memory {
             self.end(Reached::Memory);
@@ -179,8 +182,8 @@ impl Budget {
         Err(mlua::Error::runtime(BUDGET_EXHAUSTED))
     }
 
-    /// As [`Budget::builds`], for the captures of a match. From level 3 on, earlier matches count too: `gsub` may find
-    /// any number before the memory is checked again.
+    /// Like [`Budget::builds`], for the captures of a match. From level 3 on, the captures of earlier matches count
+    /// too, because `gsub` may find any number of matches before the memory is checked again.
     pub(super) fn captures(&self, bytes: usize) -> mlua::Result<()> {
         let earlier = if self.rules >= Rules::Level3 { self.captured.get() } else { 0 };
         self.captured.set(earlier.saturating_add(bytes));
@@ -198,7 +201,8 @@ impl Budget {
         self.answered.get()
     }
 
-    /// As [`Budget::has_room`], for a copied key of `bytes` bytes. The copy counts until [`Budget::drops_keys`].
+    /// Like [`Budget::has_room`], for a copied key of `bytes` bytes. The copy counts towards the limit until
+    /// [`Budget::drops_keys`] is called.
     pub(super) fn copies_key(&self, bytes: usize) -> bool {
         self.keys.set(self.keys.get() + bytes);
         self.has_room(self.keys.get())
@@ -208,8 +212,8 @@ impl Budget {
         self.keys.set(self.keys.get() - bytes);
     }
 
-    /// From level 2 on: charges for a Lua value with `elements` and `bytes` of text, and checks that there is room for
-    /// it. A single call may create millions.
+    /// From level 2 on: charges for a Lua value that has `elements` table elements and `bytes` of text, and checks that
+    /// there is room for it. A single call of a library function may create millions of values.
     pub(super) fn creates(&self, elements: usize, bytes: usize) -> mlua::Result<()> {
         const VALUE_BYTES: usize = 64;
         const VALUE_STEPS: u64 = 20;
@@ -249,8 +253,8 @@ impl Budget {
         self.reached.get().or(self.is_spent().then_some(Reached::Steps))
     }
 
-    /// The used steps plus `more`, capped at the limit plus one: work is charged in advance, so the excess was never
-    /// done.
+    /// The used steps plus `more`, capped at the limit plus one. Work is charged in advance, so steps beyond the limit
+    /// were charged but never executed.
     pub(super) fn used_with(&self, more: u64) -> u64 {
         self.used.get().saturating_add(more).min(self.limits().steps + 1)
     }

@@ -1,4 +1,4 @@
-//! The state that the functions in Rust keep during a script.
+//! The state that the library functions written in Rust keep while a script runs.
 
 use std::cell::Cell;
 use std::rc::Rc;

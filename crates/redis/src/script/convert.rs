@@ -114,7 +114,7 @@ fn copy(text: &[u8], budget: &Budget) -> Result<Data> {
     Ok(Data::from(text))
 }
 
-/// Converts as x86 processors do: a value that is out of range becomes the lowest integer.
+/// Converts a float to an integer as x86 processors do: a value that is out of range becomes `i64::MIN`.
 fn whole(number: f64) -> i64 {
     let fits = number > -9.3e18 && number < 9_223_372_036_854_775_807.0;
     if fits { number as i64 } else { i64::MIN }

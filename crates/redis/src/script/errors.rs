@@ -5,7 +5,7 @@ use mlua::{Lua, Value};
 use super::budget::Budget;
 
 /// The panic message if our own code fails to prepare an interpreter. Returning an error instead would make this member
-/// skip the writes of a script that the others execute.
+/// skip the writes of a script that the other members execute.
 pub(super) const SETUP_WORKS: &str = "the setup of an interpreter does not depend on the script";
 
 /// Removes memory addresses, which differ between members.

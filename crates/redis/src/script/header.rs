@@ -5,14 +5,15 @@
 pub(super) struct Flags {
     /// `no-writes`: commands that write are refused.
     pub(super) only_reads: bool,
-    /// `allow-oom`: the script is executed although memory is full.
+    /// `allow-oom`: the script is executed even if memory is full.
     pub(super) allows_oom: bool,
 }
 
 const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Splits a script into its flags, if it has a header, and the program, in which an empty line replaces the header.
+/// Splits a script into its flags and its program. The flags are `None` if there is no header. In the program, an empty
+/// line replaces the header.
 pub(super) fn split(source: &[u8]) -> mlua::Result<(Option<Flags>, &[u8])> {
     if !source.starts_with(b"#!") {
         return Ok((None, source));

@@ -40,8 +40,8 @@ pub(super) struct Host<'a, 'w> {
     context: Rc<Context>,
     find: Find,
     only_reads: bool,
-    /// Whether the first command that needs memory is refused, because the keys had reached the memory limit before the
-    /// script started.
+    /// Whether the keys had reached the memory limit before the script started. If so, the first command that needs
+    /// memory is refused.
     began_out_of_memory: bool,
     /// The result of [`Keyspace::changes`] before the script started.
     ///
@@ -170,7 +170,8 @@ impl<'a, 'w> Host<'a, 'w> {
         // Take the line from stack level 2: the prelude's function lies between this function and the script.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
-        // Check the memory first: Lua shares strings, but the arguments of a command are copies.
+        // Check the memory before converting the arguments. Lua stores a repeated string only once, but each argument
+        // of a command is a separate copy.
         let text_bytes = text_bytes(&args);
         if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
@@ -233,8 +234,8 @@ impl<'a, 'w> Host<'a, 'w> {
         })
     }
 
-    /// An error with the text of Redis 7.2. Level 1 uses `before`, the text of release 0.2.0, because scripts can store
-    /// the text.
+    /// Returns an error with `text`, the wording of Redis 7.2. Level 1 uses `before`, the wording of release 0.2.0. All
+    /// members must use the same wording, because a script can store the error text in a key.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
@@ -352,7 +353,7 @@ impl<'a, 'w> Host<'a, 'w> {
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
         let reply = work.call_within(spec, arguments, is_out_of_memory);
-        // Charge the metered steps, which are known only now.
+        // Charge the steps that the command metered while it ran. They were not known in advance.
         let metered = work.space.command_steps() - counted;
         if metered > 0 && !self.context.budget.take(metered) {
             return Err(Error::new("ERR the script takes too many steps"));
@@ -377,8 +378,8 @@ impl<'a, 'w> Host<'a, 'w> {
         if !self.context.budget.is_exact {
             return work.space.is_out_of_memory || work.space.is_overfull();
         }
-        // As in Redis, the usual memory limit applies only before the first change. Otherwise, a script that moves an
-        // element could fail after removing it, and lose it.
+        // As in Redis, the usual memory limit applies only before the script's first change. Otherwise, a script that
+        // moves an element could fail between removing and inserting it, and the element would be lost.
         if has_changes {
             work.space.bytes() as u64 > self.bytes_max
         } else {
@@ -428,8 +429,8 @@ fn text_bytes(args: &MultiValue) -> usize {
     args.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
 }
 
-/// Panics if a setup step at level 1 has failed, unless it ran out of memory. That happens on all members alike if the
-/// arguments are too large.
+/// Panics if a setup step at level 1 has failed, unless the step ran out of memory. Running out of memory is
+/// deterministic: it happens on every member if the script's arguments are too large.
 fn limited_setup(result: mlua::Result<()>) -> mlua::Result<()> {
     if !result.as_ref().is_err_and(is_memory_error) {
         result.expect(SETUP_WORKS);

@@ -1,16 +1,17 @@
 //! Interpreters that execute a script many times, from level 2 on.
 //!
-//! Creating an interpreter and loading a long script take much longer than most scripts. So each thread keeps the
-//! interpreters of recent scripts. A script must nevertheless be aborted at the same step on a member that has just
-//! started as on one that has executed it a thousand times. Three rules ensure that:
+//! Creating an interpreter and loading a long script take much longer than running most scripts. So each thread caches
+//! the interpreters of recent scripts. The cache must not affect results: a script must be aborted at the same step on
+//! a member that has just started as on a member that has executed the script a thousand times. Three rules ensure
+//! this:
 //!
-//! - The objects that exist before the first execution are *old*. An interpreter is not used again once a script has
-//!   changed one of them: a global variable, a library, a metatable, an environment.
-//! - Steps and memory are counted by what the script does, and not by the state of the interpreter. For example, a
-//!   string that is left over from an earlier execution is charged like a new one.
-//! - The state of the functions in Rust is in [`Context`], which is reset.
+//! - The objects that exist before the first execution are called *old*: global variables, libraries, metatables and
+//!   environments. An interpreter is not reused once a script has changed an old object.
+//! - The counts of steps and memory depend only on what the script does, not on the state of the interpreter. For
+//!   example, a string that is left over from an earlier execution is charged like a new string.
+//! - The library functions written in Rust keep their state in [`Context`], which is reset for each execution.
 //!
-//! `crates/redis/lua` implements the first two.
+//! `crates/redis/lua` implements the first two rules.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,8 +26,8 @@ use super::program::Program;
 use super::{machine, order};
 use crate::Rules;
 
-/// Functions that count their own work, by library. At level 1, the prelude charges for them by the length of a table
-/// or of a text.
+/// The functions that count their own work, grouped by library. At level 1, the prelude charges for these functions
+/// instead, based on the length of a table or a string.
 const COUNTED: [(&str, &[&str]); 4] = [
     ("_G", &["tonumber"]),
     ("redis", &["sha1hex"]),
@@ -34,10 +35,10 @@ const COUNTED: [(&str, &[&str]); 4] = [
     ("table", &["concat", "insert", "maxn", "remove", "sort"]),
 ];
 
-/// Garbage is collected when there is this much, so that the interpreter stays in the CPU cache. The threshold is
-/// higher in a large interpreter, where a collection takes longer.
+/// Garbage is collected once this many bytes have accumulated, so that the interpreter stays in the CPU cache. The
+/// threshold is higher in a large interpreter, where a collection takes longer.
 const GARBAGE_BYTES_MIN: usize = 128 << 10;
-/// An interpreter is dropped if it has grown by more than this even without garbage.
+/// An interpreter is dropped if, after a garbage collection, it has still grown by more than this many bytes.
 const GROWTH_BYTES_MAX: usize = 512 << 10;
 /// The maximum memory of a thread's idle interpreters.
 const UNUSED_BYTES_MAX: usize = 32 << 20;
@@ -76,7 +77,8 @@ pub(super) struct Ended {
 }
 
 impl Interpreter {
-    /// An interpreter for the script with this checksum. An error is caused by the script, and the same on all members.
+    /// Returns an interpreter for the script with this checksum. Any error is caused by the script, and is the same on
+    /// all members.
     pub(super) fn of(checksum: &str, program: &Program, rules: Rules) -> mlua::Result<Interpreter> {
         let fits = |it: &Interpreter| it.checksum == checksum && it.context.budget.rules == rules;
         let unused =
@@ -175,7 +177,8 @@ impl Interpreter {
     }
 }
 
-/// Whether this program was linked with our Lua. With any other, a member would diverge from the rest of its cluster.
+/// Whether this program was linked with our modified Lua. With any other Lua, a member would diverge from the rest of
+/// its cluster.
 pub fn has_patched_lua() -> bool {
     machine::interpreter().is_ok_and(|lua| {
         let control = lua.globals().raw_get::<Function>("collectgarbage");
@@ -184,7 +187,8 @@ pub fn has_patched_lua() -> bool {
     })
 }
 
-/// Loads the prelude, without its replacements for functions that count their own work.
+/// Loads the prelude, and then restores the functions in `COUNTED`, which the prelude has replaced. The original
+/// functions count their own work.
 fn load_prelude(lua: &Lua, host_table: &Table) -> mlua::Result<()> {
     let mut counted: Vec<(Table, &str, Function)> = Vec::new();
     for (library, names) in COUNTED {

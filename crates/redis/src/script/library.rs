@@ -1,5 +1,5 @@
-//! The libraries of scripts besides Lua's own: the functions of `redis` that access no keys, `bit`, and a deterministic
-//! `math`.
+//! The libraries that scripts get in addition to Lua's standard libraries: `bit`, a deterministic `math`, and the
+//! functions of `redis` that access no keys.
 
 use std::rc::Rc;
 

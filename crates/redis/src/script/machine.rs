@@ -130,7 +130,7 @@ fn add_host_functions(lua: &Lua, host_table: &Table, context: &Rc<Context>) -> m
     Ok(())
 }
 
-/// Replaces the pattern functions of `string` by ones that charge for their work.
+/// Replaces the pattern functions of `string` with versions that charge for their work.
 fn add_string_functions(lua: &Lua, strings: &Table, budget: &Rc<Budget>) -> mlua::Result<()> {
     let counted = Rc::clone(budget);
     strings.raw_set(
@@ -187,7 +187,7 @@ fn messages(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Table> {
 
 /// `struct`.
 fn structs(lua: &Lua, budget: Rc<Budget>) -> mlua::Result<Table> {
-    /// A character of a format is charged as much as this many characters of text.
+    /// One character of a format string costs as much as this many characters of text.
     const FORMAT_FACTOR: usize = 64;
     let library = lua.create_table()?;
     let counted = Rc::clone(&budget);

@@ -2,15 +2,15 @@
 //!
 //! A script is therefore atomic and needs no replication of its own. But it has to behave identically on all members.
 //! The time and the seed for random numbers come from the log entry. Results that depend on memory addresses are
-//! refused or hidden. Scripts are aborted after a number of steps (`budget`), never after a time. An interpreter is
-//! reused only as long as scripts leave nothing behind in it (`interpreter`), because what is left could differ between
-//! members.
+//! refused or hidden. Scripts are aborted after a number of steps (`budget`), never by a timeout. An interpreter is
+//! reused only as long as scripts leave no state behind in it (`interpreter`), because leftover state could differ
+//! between members.
 //!
 //! A script that reaches a limit has no effect: it fails with an error that it cannot catch, and its changes are
 //! undone (`keyspace/undo.rs`).
 //!
-//! **Limit:** the operator `^` uses the C library, and the last bit of its result may depend on the library's release.
-//! All members of a cluster should use the same release of it, as they do if they run the same image.
+//! **Limit:** the operator `^` uses the C library, and the last bit of its result may depend on the library's version.
+//! All members of a cluster should use the same version of the C library. They do if they run the same image.
 //!
 //! - `program`: compiled scripts. `machine`: the interpreter with its libraries. `interpreter`: interpreters for many
 //!   executions. `host`: an execution, with the commands that it calls. `header`: the flags of a script.
@@ -63,8 +63,8 @@ pub(crate) use budget::Limits;
 pub use interpreter::has_patched_lua;
 pub(crate) use program::Programs;
 
-/// The stack that a thread needs to execute scripts. Lua nests up to 225 calls from C, and a library may recurse on top
-/// of them. That takes a little over 2 MiB in an unoptimized build.
+/// The stack size that a thread needs to execute scripts. Lua nests up to 225 calls from C, and a library function may
+/// recurse further from the innermost call. Together, these calls take a little over 2 MiB in an unoptimized build.
 pub const SCRIPT_STACK_BYTES: usize = 8 << 20;
 
 /// The steps that a log entry is charged for starting a script, plus an eighth of a step for each byte of its source.
@@ -74,10 +74,11 @@ const SCRIPTS_MAX: usize = 10_000;
 /// The maximum memory of all stored scripts together.
 const STORE_BYTES_MAX: usize = 32 << 20;
 /// The name of a sorted set that lists the checksums of scripts stored by EVAL but not by SCRIPT LOAD, oldest first.
-/// The set is stored next to the scripts, whose checksums cannot equal this name.
+/// The set is stored in the same database as the scripts. No checksum can collide with this name.
 const EVALUATED: &[u8] = b"evaluated";
 
-/// Splits `args` into the keys, whose number comes first, and the rest.
+/// Splits the arguments of EVAL or EVALSHA into the script's keys and its other arguments. `args[2]` is the number of
+/// keys.
 fn split(args: Args<'_>) -> Result<(Args<'_>, Args<'_>), Error> {
     let count = integer(&args[2])?;
     let count =
@@ -94,7 +95,7 @@ pub(crate) fn eval(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer {
     // Do not store text that does not compile: it would only take memory.
     let is_script =
         work.space.rules < Rules::Level2 || work.space.programs.get(&checksum, &args[1]).is_ok();
-    // Without room, the script is executed but not stored. Its client then keeps using EVAL.
+    // If there is no room, the script is executed without being stored. The client then keeps using EVAL.
     if is_script && work.space.has_room_for(args[1].len()) {
         remember(work, &checksum, &args[1], Origin::Eval);
     }
@@ -112,8 +113,9 @@ pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer
     run(work, &Script { source: &source, checksum, keys, arguments, only_reads, find })
 }
 
-/// Charges the log entry for the worst case of compiling a script that is not stored yet. A stored script is not
-/// charged, because whether it has to be compiled depends on each member's cache.
+/// Charges the log entry for the worst-case cost of compiling a script that is not stored yet. Nothing is charged for a
+/// stored script: whether it has to be compiled depends on each member's cache, and the charge must be the same on all
+/// members.
 fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
     if work.view().script(checksum.as_bytes()).is_none() {
         let len = source.len().min(SOURCE_BYTES_MAX) as u64;

@@ -74,8 +74,8 @@ fn put_integer(number: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes[8 - (1 << width)..]);
 }
 
-/// Writes the header of a value of length `len`. `small` is the type whose length fits into the type byte, with its
-/// maximum length. `kinds` are the types with a 1-, 2- and 4-byte length.
+/// Writes the header of a value of length `len`. `small` holds the type that encodes the length within the type byte,
+/// and the maximum length for that type. `kinds` are the types with a 1-, 2- and 4-byte length.
 fn put_len(len: usize, small: (u8, usize), kinds: [Option<u8>; 3], out: &mut Vec<u8>) {
     let bytes = u32::try_from(len).expect("scripts have less memory").to_be_bytes();
     let widths = [(1, 0xff), (2, 0xffff), (4, u32::MAX as usize)];
@@ -111,7 +111,8 @@ fn put_table(
     })
 }
 
-/// Decodes up to `limit` values from `offset` on. Returns them with the offset after them, which is -1 at the end.
+/// Decodes up to `limit` values, starting at `offset`. Returns the values and the offset that follows them. That offset
+/// is -1 if the end of the input was reached.
 pub(super) fn unpack(
     lua: &Lua,
     budget: &Budget,

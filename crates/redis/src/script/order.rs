@@ -49,7 +49,7 @@ impl Objects<'_> {
         Ok(SortKey::Object(number))
     }
 
-    /// As [`Objects::sort_key`], and charges for the key.
+    /// Like [`Objects::sort_key`], but also charges for the key.
     fn charged(&mut self, key: &Value, budget: &Budget) -> Result<SortKey> {
         charge(key, budget)?;
         self.sort_key(key)
@@ -94,7 +94,7 @@ impl SortKey {
     }
 }
 
-/// The size of copied keys, which count towards the memory limit until this is dropped.
+/// The size of the copied keys. They count towards the memory limit until this guard is dropped.
 struct Copied<'a> {
     budget: &'a Budget,
     bytes: usize,
@@ -116,7 +116,7 @@ impl Drop for Copied<'_> {
 
 enum Keys<'a> {
     /// The keys with their values, at level 1. Lua has about 8000 slots for references from Rust, and each string or
-    /// object here takes one.
+    /// object in this list takes one slot.
     Pairs(Vec<(Value, Value)>),
     Copies(Vec<SortKey>, Objects<'a>, Copied<'a>),
 }
@@ -202,7 +202,7 @@ impl Sorted<'_> {
     }
 }
 
-/// The pair after `key`, or the first one if `key` is nil; nil at the end.
+/// Returns the pair after `key`, or the first pair if `key` is nil. Returns nil after the last pair.
 pub(super) fn next(
     lua: &Lua,
     table: &Table,
@@ -218,7 +218,7 @@ pub(super) fn next(
         }
         return Ok((Value::Nil, Value::Nil));
     }
-    // The key is copied, even if the table is empty.
+    // Charge for the key, because it is copied even if the table is empty.
     budget.scans(key.as_string().map_or(0, |key| key.as_bytes().len()))?;
     let mut objects = Objects { lua, all: None };
     let from = if key.is_nil() { None } else { Some(objects.sort_key(key)?) };

@@ -174,7 +174,7 @@ pub(super) fn size(shape: &LuaString) -> Result<usize> {
     Ok(at)
 }
 
-/// Unpacks values from the position `from` on, which starts at 1, and returns the position after them.
+/// Unpacks values, starting at the 1-based position `from`. Also returns the position after the last value.
 pub(super) fn unpack(
     lua: &Lua,
     budget: &Budget,

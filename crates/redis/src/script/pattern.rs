@@ -1,7 +1,7 @@
 //! Lua's patterns, with a matcher that counts its steps.
 //!
-//! The running time of Lua's own matcher depends on the pattern, and that matcher cannot be interrupted. This one stops
-//! at the same step on every member.
+//! The running time of Lua's own matcher depends on the pattern, and that matcher cannot be interrupted. The matcher in
+//! this file stops when the script runs out of steps, at the same step on every member.
 
 /// The maximum number of captures.
 const CAPTURES_MAX: usize = 32;
@@ -47,8 +47,8 @@ enum Len {
 #[derive(Debug)]
 pub(super) struct Steps {
     pub(super) left: u64,
-    /// Whether the rules of level 2 apply, where a step takes about as long as a Lua instruction. At level 1, all steps
-    /// count the same, and the length of a set does not count.
+    /// Whether the rules of level 2 apply, where a step takes about as long as a Lua instruction. At level 1, all
+    /// operations cost the same, and the length of a character set (`[...]`) is not charged.
     pub(super) is_exact: bool,
 }
 
@@ -242,7 +242,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// Greedy repetition: as many bytes as possible, and fewer while the rest does not match.
+    /// Greedy repetition: takes as many bytes as possible, then backtracks until the rest of the pattern matches.
     fn most(&mut self, at: usize, item: usize, end: usize) -> Result<Option<usize>, Failure> {
         let mut count = 0;
         while self.is_one(at + count, item, end) {
@@ -261,7 +261,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// Lazy repetition: as few bytes as possible, and more while the rest does not match.
+    /// Lazy repetition: takes as few bytes as possible, then adds bytes until the rest of the pattern matches.
     fn least(&mut self, mut at: usize, item: usize, end: usize) -> Result<Option<usize>, Failure> {
         loop {
             if let Some(found) = self.matches(at, end + 1)? {
@@ -310,7 +310,7 @@ impl Matcher<'_> {
         Ok(is_there.then_some(at + len))
     }
 
-    /// A balanced range (`%b`) that starts with one byte and ends with the other.
+    /// Matches `%bxy`: a balanced range that starts with the byte `x` and ends with the byte `y`.
     fn balanced(&mut self, at: usize, item: usize) -> Result<Option<usize>, Failure> {
         let [begin, end, ..] = self.pattern[item..] else {
             return Err(Failure::Malformed("unbalanced pattern"));

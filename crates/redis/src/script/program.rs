@@ -12,7 +12,7 @@ use super::header::{self, Flags};
 /// The maximum length of a script in bytes. Compiling may take quadratic time.
 pub(super) const SOURCE_BYTES_MAX: usize = 128 * 1024;
 
-/// The libraries that a script gets. Unused ones are left out, because creating their functions takes as long as
+/// The libraries that a script gets. Unused libraries are left out, because creating their functions takes as long as
 /// running a small script.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Libraries {

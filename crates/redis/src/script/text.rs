@@ -12,7 +12,7 @@ fn counted<T>(
     pattern: &[u8],
     look: impl FnOnce(&mut Steps) -> std::result::Result<T, Failure>,
 ) -> Result<T> {
-    /// The fixed cost of a match at level 1, and from level 2 on.
+    /// The fixed cost of a match: the first value at level 1, the second from level 2 on.
     const MATCH_STEPS: [u64; 2] = [50, 10];
     budget.take(MATCH_STEPS[usize::from(budget.is_exact)]);
     let before = budget.left();
@@ -20,7 +20,7 @@ fn counted<T>(
     let found = look(&mut steps);
     budget.take(before - steps.left);
     found.map_err(|failure| match failure {
-        // Finding the error may have taken a scan of the whole pattern.
+        // Charge for the whole pattern, because finding the error may have required scanning all of it.
         Failure::Malformed(text) => {
             budget.scans(pattern.len()).err().unwrap_or_else(|| Error::runtime(text))
         }
@@ -53,7 +53,8 @@ fn values(
     captures.iter().map(|capture| value(lua, subject, *capture)).collect()
 }
 
-/// Converts an optional argument into an offset from 0. At level 1, position 0 is mistaken for the end.
+/// Converts an optional 1-based position into a 0-based offset. Level 1 keeps a bug: it treats position 0 as the end of
+/// the string.
 fn begin(init: Option<i64>, len: usize, budget: &Budget) -> usize {
     match init.unwrap_or(1) {
         0 if budget.is_exact => 0,
@@ -110,8 +111,8 @@ pub(super) fn matches(
     Ok(found.into_iter().collect())
 }
 
-/// The next match at or after `from`, and where to search for the one after it. The prelude turns this into an
-/// iterator.
+/// Returns the next match at or after `from`, and the offset at which the following search starts. The prelude wraps
+/// this function in an iterator.
 pub(super) fn next_match(
     lua: &Lua,
     budget: &Budget,

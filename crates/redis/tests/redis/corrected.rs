@@ -1,5 +1,5 @@
-//! Results that release 0.2.0 computes wrongly, and that are corrected from level 2 on. At level 1, all members still
-//! compute the wrong results.
+//! Results that release 0.2.0 computes wrongly, and that are corrected from feature level 2 on. At level 1, all members
+//! still compute the wrong results.
 
 use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
@@ -19,7 +19,7 @@ fn last(rules: Rules, commands: &[&[&str]]) -> Reply {
     reply
 }
 
-/// Asserts the last reply at level 1 and from level 2 on.
+/// Asserts that the last reply is `before` at level 1, and `corrected` from level 2 on.
 #[track_caller]
 fn check(lines: &[&str], before: &Reply, corrected: &Reply) {
     let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
@@ -60,7 +60,8 @@ fn positions_at_the_edge_of_the_map_are_found() {
     }
 }
 
-/// Regression: rounding made the distance NaN. Storing it crashed every member, and again after each restart.
+/// Regression: rounding made the distance NaN. Storing the NaN crashed every member, and the crash recurred after each
+/// restart.
 #[test]
 fn antipodal_positions_have_a_distance() {
     let add = "geoadd places -102.46745198965073 57.945777559266901 there 1 1 other";
@@ -380,7 +381,7 @@ fn only_errors_of_commands_have_their_own_code() {
     assert!(begins(wrong).iter().all(|text| text.starts_with("WRONGTYPE ")));
 }
 
-/// Regression: entries that were trimmed before a group read them counted as its lag.
+/// Regression: entries that were trimmed before a group read them still counted towards the group's lag.
 #[test]
 fn lag_of_a_group_is_what_remains_to_be_read() {
     let create = "xgroup create s g 0 mkstream";

@@ -1,6 +1,7 @@
-//! The estimated cost of each command covers its work: a command that returns, writes or removes many elements is never
-//! free. Free commands are applied on the raft thread, share log entries, and are not refused in transactions.
-//! Likewise, the records that a command writes stay within its bound on stored bytes.
+//! Checks that the estimated cost of each command covers its work: a command that returns, writes or removes many
+//! elements must never have a cost of zero. Zero-cost commands are applied on the raft thread, share log entries, and
+//! are not refused in transactions. Also checks that the records that a command writes stay within its bound on stored
+//! bytes.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
@@ -16,7 +17,8 @@ const ELEMENTS: usize = 4000;
 const FREE_MAX: usize = 1000;
 
 /// For each command on keys, the most expensive call that is possible with a few arguments. `$sha` is the checksum of a
-/// stored script, `$dump` a dumped list. The keys `text`, `list`, `set`, `hash`, `sorted` and `stream` are large.
+/// stored script, and `$dump` is a dumped list. The keys `text`, `list`, `set`, `hash`, `sorted` and `stream` are
+/// large.
 const WIDEST: &str = "
     append text x
     bitcount text
@@ -380,7 +382,8 @@ fn bounds_cover_commands_that_store_more_than_they_contain() {
     }
 }
 
-/// Regression: a consumer that read its own few pending entries was refused once other consumers had many.
+/// Regression: a consumer that read its own few pending entries was refused once other consumers had many pending
+/// entries.
 #[test]
 fn pending_entries_of_other_consumers_cost_nothing() {
     let database = Database::new();

@@ -1,4 +1,4 @@
-//! Deleting elements all over a long list or stream writes little, and they stay deleted.
+//! Deleting scattered elements of a long list or stream writes few bytes, and the elements stay deleted.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use quorate_redis::{Keyspace, Loader, Rules};
 /// The number of elements: enough for about eighty rows, each with its own record.
 const MANY: usize = 10_000;
 
-/// A keyspace with its records. Outdated ones are kept, as while a snapshot is being read.
+/// A keyspace with its records. Outdated records are kept, as they are on a member while a snapshot is being read.
 #[derive(Default)]
 struct Disk {
     space: Keyspace,

@@ -4,8 +4,9 @@
 //! tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number of
 //! commands.
 //!
-//! The records of each command are stored as on a member. Now and then, the keyspace is reloaded from them. Without a
-//! server, a keyspace that is often reloaded is compared with one that is not.
+//! The records that each command writes are stored as they would be on a member, and the keyspace is occasionally
+//! reloaded from them. Without a Redis server, a keyspace that is often reloaded is compared with a keyspace that is
+//! never reloaded.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
 use std::collections::BTreeMap;
@@ -259,7 +260,7 @@ impl Shapes {
                 "0", "1", "2", "1.5", "-2.25", "3", "0.1", "100", "inf", "-inf", "nan", "x", "100",
                 "1e16",
             ]),
-            // Even as milliseconds, these outlast the test.
+            // These times to live outlast the test, even if a command interprets them as milliseconds.
             "R" => self.pick(&[
                 "4000000",
                 "5000000",
@@ -328,7 +329,8 @@ fn settled(name: &str, tree: Tree) -> Tree {
             }
             Tree::Many(kind, parts)
         }
-        // Unify the errors: the two sides' limits for LCS differ, but both are far below the longest strings here.
+        // Treat the errors as equal. Redis and Quorate have different limits for LCS, but both limits are far below the
+        // length of the longest strings in this test.
         Tree::Line('-', text) if name == "lcs" && text.contains("LCS") => {
             Tree::Line('-', "the strings are too long".to_owned())
         }
@@ -523,7 +525,7 @@ fn compare_random_commands(mut server: Server, seed: u64, count: u32) {
         let name =
             if is_unsorted { "keys".to_owned() } else { command[0].escape_ascii().to_string() };
         if name == "dbsize" {
-            // Make Redis remove its expired keys, which it would count otherwise.
+            // Make Redis remove its expired keys. Otherwise it would still count them.
             server.say("scan 0 count 100000");
         }
         let theirs = settled(&name, server.call(&command));

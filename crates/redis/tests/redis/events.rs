@@ -90,8 +90,9 @@ impl Server {
         lines.map(|line| line.unwrap()).collect()
     }
 
-    /// The events of a command: those that arrive before a marker message that is published after it. A SCAN in between
-    /// removes expired keys, which Redis would otherwise do a little later.
+    /// Returns the events of a command. A marker message is published after the command, and all events that arrive
+    /// before the marker belong to the command. A SCAN before the marker makes Redis remove expired keys, which it
+    /// would otherwise do a little later.
     fn events_of(&mut self, command: &str) -> Vec<String> {
         const END: &str = "__keyevent@end";
         let mut out = Vec::new();

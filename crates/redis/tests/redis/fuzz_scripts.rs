@@ -1,6 +1,6 @@
-//! Random scripts call every library with extreme arguments. None may crash the process, and each must give the same
-//! result and use the same number of steps in a new interpreter as in a used one. `tests/sanitizers.sh` runs this with
-//! ASan and UBSan.
+//! Random scripts call every library with extreme arguments. No script may crash the process. Each script must give the
+//! same result and use the same number of steps in a new interpreter as in a reused interpreter. `tests/sanitizers.sh`
+//! runs this test with ASan and UBSan.
 //!
 //! `QUORATE_FUZZ_SECONDS` sets the duration (default: two seconds), `QUORATE_SEED` the seed of the first script.
 

@@ -72,7 +72,7 @@ fn large_groups_are_stored_in_parts_and_reloaded() {
     assert!(disk.records.is_empty(), "{:?}", disk.records);
 }
 
-/// Regression: the stream's record, which every change rewrites, took up to 8 KB for each group.
+/// Regression: the stream's record, which is rewritten on every change, grew by up to 8 KB per consumer group.
 #[test]
 fn consumers_of_many_groups_have_their_own_records() {
     let mut disk = Disk::default();

@@ -103,7 +103,8 @@ fn text_that_a_reply_repeats_counts_each_time() {
     }
 }
 
-/// Tables as keys: an unmodified Lua hashes them by address, which would determine when a table grows.
+/// A script that uses tables as keys. An unmodified Lua hashes such keys by address, so memory addresses would
+/// determine when a table grows.
 const BY_IDENTITY: &str = "
     local p, t, long = {}, {}, {}  for i = 1, 8192 do p[i] = {} end
     for i = 1, 1e9 do
@@ -176,7 +177,8 @@ fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
     }
 }
 
-/// Regression: matching took the length of the pattern times that of the names, and none of it was charged.
+/// Regression: matching took time proportional to the length of the pattern times the length of the names, and this
+/// time was not charged.
 #[test]
 fn matching_patterns_is_bounded() {
     let mut space = space(Rules::Level3);
@@ -192,7 +194,7 @@ fn matching_patterns_is_bounded() {
     assert!(error.contains("the script takes too many steps"), "{error}");
 }
 
-/// Regression: SORT copied a long value for each element, and XREADGROUP the name of the consumer for each stream.
+/// Regression: SORT copied a long value for each element, and XREADGROUP copied the consumer's name for each stream.
 #[test]
 fn repeated_lookups_are_bounded() {
     const TOO_MANY: &str = "ERR the command looks up too many bytes";
@@ -297,7 +299,7 @@ fn work_on_large_streams_is_deferred_once_the_entry_is_full() {
     }
 }
 
-/// Regression: LSET could fill a row with gigabytes, which each later change of the row wrote again.
+/// Regression: LSET could fill one row of a list with gigabytes, and each later change of that row rewrote all of it.
 #[test]
 fn rows_of_large_elements_are_split() {
     let mut space = space(Rules::Level3);

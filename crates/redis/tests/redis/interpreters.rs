@@ -1,4 +1,4 @@
-//! A script behaves the same in an interpreter that has executed it before as in a new one.
+//! A script behaves the same in a new interpreter as in an interpreter that has executed it before.
 
 use std::time::Instant;
 
@@ -24,8 +24,8 @@ fn fresh<T: Send>(test: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(test).join()).expect("the test passes")
 }
 
-/// The results of `script` in a new interpreter, and in one that has executed it with each of `earlier` as its
-/// argument.
+/// Returns two results of `script`. The first comes from a new interpreter. The second comes from an interpreter that
+/// has already executed the script once for each argument in `earlier`.
 fn first_and_later(script: &str, earlier: &[&str], steps: u64) -> [String; 2] {
     let run = |earlier: &[&str]| {
         fresh(|| {

@@ -1,4 +1,4 @@
-//! The real Redis in `REDIS_SERVER`. Tests delete or replace its keys, so only one may use it at a time.
+//! The real Redis server at `REDIS_SERVER`. Tests delete or replace its keys, so only one test may use it at a time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

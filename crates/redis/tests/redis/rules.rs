@@ -1,5 +1,5 @@
-//! Corrected results that depend on earlier log entries or on the settings. At level 1, all members still compute those
-//! of release 0.2.0. `corrected.rs` covers results of single entries.
+//! Corrected results that depend on earlier log entries or on the settings. At feature level 1, all members still
+//! compute the results of release 0.2.0. `corrected.rs` covers results of single entries.
 
 use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};

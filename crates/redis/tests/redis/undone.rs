@@ -114,7 +114,7 @@ fn script_that_reaches_a_limit_is_undone_completely() {
             "ERR the script needs too much memory",
         ),
     ] {
-        // Allow more steps in the memory case, which needs them to fill the memory.
+        // Allow more steps when testing the memory limit, because the script needs them to fill the memory.
         member.space.set_script_steps(if message.contains("memory") {
             100_000_000
         } else {
@@ -125,7 +125,7 @@ fn script_that_reaches_a_limit_is_undone_completely() {
         let lists = ["waiting", "active"].map(|list| member.call(&words(&["llen", list])));
         assert_eq!(lists, [Reply::Integer(1), Reply::Integer(0)], "{end}");
     }
-    // An error in the script itself keeps its writes, as in Redis.
+    // If the script itself raises an error, its writes are kept, as in Redis.
     member.call(&eval(&format!("{WRITES} error('failed')")));
     assert_eq!(member.call(&words(&["llen", "active"])), Reply::Integer(1));
 }
@@ -177,7 +177,7 @@ const SHAPES: &str = "
     | del ?K | rename ?K ?K | copy ?K ?K replace | pexpire ?K N | persist ?K | move ?K 1
     | publish channel N";
 
-/// Commands that leave few keys, and are therefore rare.
+/// Commands that leave few keys behind. The test therefore picks them rarely.
 const RARE_SHAPES: &str = "flushdb | flushall | swapdb 0 1";
 
 fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
@@ -228,7 +228,7 @@ fn script_of(commands: &[Vec<Bytes>], is_undone: bool) -> Vec<Bytes> {
     script
 }
 
-/// Random commands and scripts. The second list lacks the scripts that are undone.
+/// Returns two lists of the same random commands and scripts. The second list omits the scripts that are undone.
 fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
     let [mut all, mut kept] = [Vec::new(), Vec::new()];
     for _ in 0..random.usize(1..4) {
@@ -247,8 +247,9 @@ fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
     [all, kept]
 }
 
-/// One member undoes scripts and transactions, also scripts within transactions. The other one never executes them,
-/// uses no transactions, and restarts now and then. Their replies, events and records have to be the same.
+/// Compares two members. The first undoes scripts and transactions, including scripts within transactions. The second
+/// never executes the commands that the first undoes, uses no transactions, and restarts occasionally. Both members
+/// must produce the same replies, events and records.
 #[test]
 fn undone_scripts_and_transactions_leave_no_trace() {
     let variable = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
@@ -291,7 +292,8 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     assert!(one.disk == other.disk && one.space.bytes() == other.space.bytes());
 }
 
-/// The versions of an undone script are reused, so WATCH must not mistake them for later changes.
+/// The key versions that an undone script assigned are reused. WATCH must not mistake the undone changes for later
+/// changes.
 #[test]
 fn undone_removal_does_not_disturb_watch() {
     let mut member = Member::new(100_000);
@@ -301,7 +303,7 @@ fn undone_removal_does_not_disturb_watch() {
     assert!(!view.has_existed_since(b"k", view.newest()));
 }
 
-/// Regression: each script of a transaction had the full limit, so that one entry could take hours.
+/// Regression: each script of a transaction got the full step limit, so one log entry could take hours.
 #[test]
 fn transaction_has_the_steps_of_one_script() {
     let mut member = Member::new(5_000_000);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, Rules, SCRIPT_STACK_BYTES};
 
-/// The reply to a script, on a thread with the stack that a member gives it.
+/// Returns the reply to a script. The script runs on a thread with the same stack size as on a member.
 fn eval(rules: Rules, steps: u64, script: &[u8]) -> String {
     let run = || {
         let mut space = Keyspace::default();
@@ -125,8 +125,8 @@ fn bytecode_is_refused() {
     check(100_000, &cases);
 }
 
-/// Regression: each of these asked for many gigabytes within a single call, where no limit was checked. Each is now
-/// aborted at 512 MiB.
+/// Regression: each of these scripts requested many gigabytes within a single call, where no limit was checked. Each
+/// must be aborted at 512 MiB.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn single_calls_cannot_take_all_memory() {

@@ -1,7 +1,7 @@
 //! `cjson.decode`, from level 2 on.
 //!
-//! Like lua-cjson, it accepts more than JSON: text that is not UTF-8, infinity, NaN, hexadecimal numbers and leading
-//! zeros. Its errors are the same, too.
+//! Like lua-cjson, the decoder accepts more than JSON: text that is not UTF-8, infinity, NaN, hexadecimal numbers and
+//! leading zeros. Its errors also match those of lua-cjson.
 
 use mlua::{Error, Lua, LuaString, Result, Value};
 
@@ -84,7 +84,8 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    /// The byte at an offset. As in C, there is a zero after the text, and a zero in the text ends it.
+    /// Returns the byte at an offset. As with a C string, the byte after the text is zero, and a zero byte within the
+    /// text ends the input.
     fn byte(&self, at: usize) -> u8 {
         self.text.get(at).copied().unwrap_or(0)
     }

@@ -7,7 +7,7 @@ use crate::number::general;
 use crate::script::budget::{BUDGET_EXHAUSTED, Budget};
 use crate::script::order;
 
-/// Text is written in pieces of this size, after each of which the budget is checked.
+/// Text is written in pieces of this size. The budget is checked after each piece.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Converts `value` to JSON.

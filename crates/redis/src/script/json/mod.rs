@@ -1,5 +1,5 @@
-//! `cjson`: converts tables to JSON and back. This file contains the library, `config` its settings, and `encode`,
-//! `decode` and `level_1` the conversions.
+//! `cjson`: converts tables to JSON and back. This file contains the library. Its settings are in `config`, and the
+//! conversions are in `encode`, `decode` and `level_1`.
 //!
 //! From level 2 on, all of lua-cjson 2.1.0 works as in Redis, except that the keys of objects are sorted.
 
@@ -82,7 +82,7 @@ fn decoder(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<
     })
 }
 
-/// Changes settings according to the arguments, and returns the current ones.
+/// Changes settings according to the arguments, and returns the resulting settings.
 type Choose = fn(&mut Config, &Arguments<'_>) -> Result<MultiValue>;
 
 /// The functions that change settings.
