@@ -1,7 +1,8 @@
-//! Accounts for a member's disk space, which commands, the log, the storage and incoming snapshots share.
+//! Accounts for a member's disk space, which is shared by commands, the log, the storage and incoming snapshots.
 //!
-//! The space of a command is accounted from its admission until it is on disk: first by a [`DiskReservation`]. Once
-//! the command is applied, the storage holds the space as a *promise*, and the flush that writes it as a *claim*.
+//! The space of a command is accounted for from its admission until it is on disk. At first, a [`DiskReservation`]
+//! holds the space. Once the command is applied, the storage holds the space as a *promise* (space for data that is
+//! still in memory). The flush that writes the data then holds it as a *claim* (space set aside for one writer).
 //!
 //! The last free bytes of a [`Volume`] are its *reserve*. The more urgent a write is, the more of the reserve it may
 //! use:
@@ -14,9 +15,9 @@
 //! | the storage: flushes, and merges that return space | 1/8 | a flush waits, a merge is postponed |
 //! | the log | 1/64 | it waits |
 //!
-//! So deletions can always be logged and stored, and they make room for the rest.
+//! Deletions can therefore always be logged and stored, and they free space for all other writes.
 //!
-//! **Invariant:** space is checked before it is written to. A write that fails anyway is never retried.
+//! **Invariant:** every write checks for free space first. A write that fails despite the check is never retried.
 
 mod volume;
 
@@ -28,15 +29,15 @@ use std::sync::Arc;
 
 pub use volume::{Claim, Pause, Promise, Volume, Writer};
 
-/// Commands that store at most this many bytes are still admitted for a while when larger ones are refused. So a client
-/// that fills the disk with data does not keep others from taking locks.
+/// When space runs low, commands that store at most this many bytes are still admitted for a while after larger
+/// commands are refused. So a client that fills the disk with data does not keep other clients from taking locks.
 pub const SMALL_COMMAND_BYTES: u64 = 4096;
 
 /// The maximum overhead that the log and the storage each add to a command: headers, keys and positions.
 const COMMAND_OVERHEAD_BYTES: u64 = 128;
 
-/// The disk space that the storage needs for `bytes` of pairs. The storage rounds the size of a leaf up by at most 50
-/// %.
+/// The disk space that the storage needs for `bytes` of key-value pairs. The storage rounds the size of a leaf up by at
+/// most 50%.
 pub fn stored_bytes(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 2)
 }
@@ -73,8 +74,8 @@ impl DiskAccount {
         DiskAccount { state: Arc::clone(&volume), log: volume }
     }
 
-    /// Reserves the space for a command that stores at most `bytes`, in the log and in the storage. `None` if it has to
-    /// be refused. Makes no system call.
+    /// Reserves space in the log and in the storage for a command that stores at most `bytes`. Returns `None` if the
+    /// command has to be refused. Makes no system call.
     pub fn reserve(&self, bytes: u64) -> Option<DiskReservation> {
         let is_small = bytes <= SMALL_COMMAND_BYTES;
         let logged = bytes.saturating_add(COMMAND_OVERHEAD_BYTES);
@@ -92,7 +93,7 @@ impl DiskAccount {
         self.state.available_bytes().saturating_sub(self.state.reserve_bytes()) / 3 * 2
     }
 
-    /// Whether a part of a reserve is in use, so that commands are refused. Makes no system call.
+    /// Whether any volume has started to use its reserve, in which case commands are refused. Makes no system call.
     pub fn is_low(&self) -> bool {
         self.state.is_low() || self.log.is_low()
     }

@@ -1,6 +1,8 @@
-//! The space of one file system: what was free at the last measurement, minus what is promised or being written.
+//! The available space of one file system: the free space at the last measurement, minus the space that is promised to
+//! data in memory or claimed by writes in progress.
 //!
-//! **Invariant:** a claim shrinks only after a measurement, so bytes that were written never count as free.
+//! **Invariant:** the free space is measured again before a claim shrinks, so bytes that were written never count as
+//! free.
 
 use std::fs::File;
 use std::path::Path;
@@ -18,7 +20,8 @@ type Measure = Box<dyn Fn() -> io::Result<u64> + Send>;
 
 /// The space of one file system.
 pub struct Volume {
-    /// Locked from a measurement until its result is used, so that an older result never replaces a newer one.
+    /// The lock is held from a measurement until its result is used, so that an older result never replaces a newer
+    /// one.
     measure: Mutex<Measure>,
     reserve_bytes: u64,
     upkeep_bytes: AtomicU64,
@@ -38,7 +41,7 @@ pub enum Writer {
     Optional,
     /// The storage, which may use promised space because it writes the promised data.
     Storage,
-    /// The log, while entries wait for a file.
+    /// The log, when entries are waiting for a file to be written to.
     Log,
 }
 
@@ -85,7 +88,7 @@ impl Volume {
     }
 
     fn record(&self, measure: &Measure) -> u64 {
-        // After an error, keep the last result. If it is too high, the writes themselves fail.
+        // If the measurement fails, keep the last result. If that result is too high, the writes themselves will fail.
         if let Ok(free_bytes) = measure() {
             self.free_bytes.store(free_bytes, SeqCst);
         }
@@ -146,7 +149,7 @@ impl Volume {
             self.has_refused.fetch_or(is_refused || self.is_low(), SeqCst);
             return None;
         }
-        // Check again, because other threads admit commands, too.
+        // Check again after making the promise, because other threads admit commands concurrently.
         let promise = self.promise(bytes);
         (self.available_bytes() >= floor).then_some(promise)
     }
@@ -178,7 +181,7 @@ impl Volume {
         self.pauses.load(SeqCst) > 0
     }
 
-    /// The member is stopping: the storage must no longer wait for space.
+    /// Tells the storage to stop waiting for space, because the member is shutting down.
     pub fn close(&self) {
         self.is_closed.store(true, SeqCst);
     }
@@ -219,7 +222,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Sets the claim to `bytes` if that much is free right now. Otherwise it stays as it is.
+    /// Sets the claim to `bytes` if that much space is free. Otherwise the claim is left unchanged.
     #[must_use = "the bytes must not be written if they do not fit"]
     pub fn try_resize(&mut self, bytes: u64) -> bool {
         let volume = &self.volume;
@@ -259,7 +262,7 @@ impl Drop for Claim {
     }
 }
 
-/// A guard that exists while the storage waits for space. Meanwhile commands are refused, and optional files are
+/// A guard that is held while the storage waits for space. While it exists, commands are refused and optional files are
 /// deleted.
 #[derive(Debug)]
 #[must_use = "dropping it ends the pause"]
