@@ -1,4 +1,4 @@
-//! Alarms: while one is active, the cluster refuses some commands until an operator has resolved the cause.
+//! Alarms. While an alarm is active, the cluster refuses some commands until an operator has resolved the cause.
 //!
 //! Alarms are part of the state, so that all members refuse the same commands. Reads are never refused.
 
@@ -12,7 +12,8 @@ use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Backend;
 
-/// Whether `command` only expires Redis keys. Reads wait for such commands.
+/// Whether `command` does nothing but expire Redis keys. Reads of expired keys wait for such commands, so an alarm must
+/// not refuse them.
 fn only_expires(command: &Body) -> bool {
     matches!(command, Body::Redis(it) if it.commands.is_empty() && it.evicted.is_empty())
 }
@@ -46,8 +47,8 @@ impl<B: Backend> State<B> {
         Ok(())
     }
 
-    /// Activates or deactivates an alarm. As in etcd, both are idempotent: an alarm is never listed twice, and
-    /// deactivating an inactive one is not an error.
+    /// Activates or deactivates an alarm. As in etcd, both operations are idempotent: an alarm is never listed twice,
+    /// and deactivating an inactive alarm is not an error.
     pub(super) fn change_alarm(
         &mut self,
         request: &AlarmRequest,

@@ -1,7 +1,8 @@
-//! The cluster's own data: its feature level, its incarnation, and what its members published about themselves.
+//! The cluster's own data: its feature level, its incarnation (the random id that it got when it was formed), and the
+//! information that its members have published about themselves.
 //!
 //! **Invariant:** the feature level never decreases, an incarnation never changes, and a removed member stays removed.
-//! All of this comes from the log, so that every member changes it at the same entry.
+//! All of this data comes from the log, so every member changes it at the same entry.
 
 use prost::Message;
 
@@ -34,7 +35,8 @@ impl<B: Backend> State<B> {
         Some(self.cluster.held_for.as_str()).filter(|target| !target.is_empty())
     }
 
-    /// The version after `raise`. The command has no effect if it is outdated, or during a downgrade.
+    /// The cluster version that results from applying `raise`. The command has no effect if it is outdated, or during a
+    /// downgrade.
     pub fn version_after_raise(&self, raise: &RaiseLevel) -> ClusterVersion {
         let ClusterVersion { level, incarnation } = self.cluster_version();
         let rises = Level(raise.level) > level && self.downgrade_target().is_none();

@@ -1,5 +1,5 @@
 //! The properties of each command, the permission that it needs, its cost, and its execution. All matches are
-//! exhaustive: a new command does not compile before these are decided.
+//! exhaustive, so a new command does not compile until each of these is defined for it.
 
 use std::io;
 
@@ -77,8 +77,8 @@ impl Api {
 pub struct CommandProperties {
     /// The feature level that introduced the command. It is not proposed before the cluster has reached that level.
     pub level: Level,
-    /// Whether the command can make the store grow. Such commands are refused while the NOSPACE alarm is active;
-    /// deletions and compactions are not.
+    /// Whether the command can make the store grow. Such commands are refused while the NOSPACE alarm is active.
+    /// Deletions and compactions are still accepted.
     pub adds_data: bool,
     /// Whether the command changes keys, history or leases for a client. Such commands are refused while the CORRUPT
     /// alarm is active.
@@ -101,11 +101,11 @@ pub fn properties(command: &Body) -> CommandProperties {
             CommandProperties { changes_data: true, ..first }
         }
         Body::LeaseRenew(_) | Body::LeaseExpire(_) | Body::PublishMember(_) => first,
-        // At level 0, because it is the command that raises the level.
+        // This command is allowed at level 0, because it is the command that raises the level.
         Body::RaiseLevel(_) => first,
         // Redis's keys have a memory limit of their own.
         Body::Redis(_) => CommandProperties { changes_data: true, ..since(V0_2) },
-        // As with leases, sessions continue and end while an alarm is active.
+        // As with leases, an active alarm does not keep sessions from continuing or ending.
         Body::Zookeeper(command) => CommandProperties {
             level: V0_3,
             adds_data: quorate_zookeeper::Command::adds_data(command),
@@ -136,7 +136,7 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         Body::Put(request) => Some(Access::Put(request)),
         Body::DeleteRange(request) => Some(Access::Delete(request)),
         Body::Txn(request) => Some(Access::Txn(request)),
-        // The keys that it writes are checked during its execution.
+        // The permissions for the keys that a rollback writes are checked during its execution.
         Body::Rollback(it) => Some(Access::Read(KeyRange::new(&it.key, &it.range_end))),
         Body::LeaseGrant(_) => Some(Access::Any),
         Body::LeaseRevoke(request) => Some(Access::Lease(request.id)),
@@ -145,7 +145,8 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         | Body::LeaseRenew(_)
         | Body::LeaseExpire(_)
         | Body::RaiseLevel(_)
-        // Each Redis command is checked separately, see `auth/redis.rs`, and so is each table of a DynamoDB command.
+        // Permissions are checked separately for each Redis command (see `auth/redis.rs`), and for each table of a
+        // DynamoDB command.
         | Body::Redis(_)
         | Body::Dynamodb(_)
         // ZooKeeper's nodes have access control lists of their own.
@@ -179,7 +180,8 @@ pub(crate) fn cost<'c, B: Backend>(kv: &mut KvEstimate<'_, 'c, B>, command: &'c 
     }
 }
 
-/// Executes `command`, whose [`required_access`] has been checked. `changes` receives its changes of etcd's keys.
+/// Executes `command`, whose [`required_access`] has been checked. The command's changes to etcd keys are stored in
+/// `changes`.
 pub(crate) fn execute<B: Backend>(
     state: &mut State<B>,
     command: &Command,
@@ -223,7 +225,8 @@ pub(crate) fn execute<B: Backend>(
         Some(Body::Zookeeper(encoded)) => Ok(state.apply_zookeeper(encoded)?),
         Some(Body::Dynamodb(encoded)) => Ok(state.apply_dynamodb(command, encoded)?),
         Some(Body::Auth(change)) => state.change_auth(change, pending),
-        // Skipping the command would make this member diverge from those that know it.
+        // Fail on an unknown command. Skipping it would make this member diverge from the members that know the
+        // command.
         None => return Err(unknown_command()),
     };
     Ok(outcome)

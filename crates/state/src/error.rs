@@ -1,7 +1,8 @@
 //! Refusals: the errors that are part of the replicated result.
 //!
 //! Every member refuses the same command with the same error, and a refused command changes nothing. Clients compare
-//! the texts, so they are etcd's where etcd has the error. The gRPC status codes are in `src/api/etcd/errors.rs`.
+//! error texts, so every error that also exists in etcd has etcd's text. The gRPC status codes are in
+//! `src/api/etcd/errors.rs`.
 
 use super::auth::AuthError;
 
@@ -47,12 +48,12 @@ pub enum RequestError {
     /// A TTL above nine billion seconds.
     #[error("etcdserver: too large lease TTL")]
     LeaseTtlTooLarge,
-    /// The NOSPACE alarm is active, or the disk is almost full: requests that add data are refused, deletions and
-    /// compactions are not.
+    /// The NOSPACE alarm is active, or the disk is almost full. Requests that add data are refused. Deletions and
+    /// compactions are still accepted.
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
-    /// The CORRUPT alarm is active, because the members' data differ: writes are refused until an operator has resolved
-    /// it.
+    /// The CORRUPT alarm is active, because the members' data differ. Writes are refused until an operator has resolved
+    /// the alarm.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
     /// An error about users, roles or permissions.
@@ -64,7 +65,7 @@ pub enum RequestError {
     /// The user has recently sent another request with this id.
     #[error("the request id was already used for another request")]
     RequestIdReused,
-    /// There is no room to keep the id. The request can be sent without one.
+    /// There is no room to keep the request id. The request can be sent again without an id.
     #[error("too many request ids; retry later, or without one")]
     TooManyRequestIds,
     /// The revision at the requested time is compacted, or has no timestamp.
@@ -72,7 +73,7 @@ pub enum RequestError {
         "the revision at that time is unknown: it was compacted, or written before times were recorded"
     )]
     TimeUnknown,
-    /// A rollback to a revision below 1, or above the one that the client has seen.
+    /// A rollback to a revision below 1, or above the revision that the client has seen.
     #[error("the revision to restore must be between 1 and the revision that was seen")]
     RollbackRevision,
     /// A key has changed since the client previewed the rollback.

@@ -1,10 +1,10 @@
 //! Feature levels: which log entries, snapshots and files the members of a cluster understand.
 //!
 //! The state is a function of the log. If two releases interpreted an entry differently, the members would diverge
-//! silently. So every change of meaning belongs to a *feature level*: a new command, a new field that `apply` reads,
-//! another result, another file format. A release supports all levels up to its latest. The leader raises the cluster's
-//! level, by a log entry, once **all** members support the next one. Until then no member proposes, sends or writes
-//! anything of that level, so each member can still be downgraded.
+//! silently. So every change of meaning belongs to a *feature level*: a new command, a new field that `apply` reads, a
+//! different result, or a different file format. A release supports all levels up to its latest. The leader raises the
+//! cluster's level with a log entry, once **all** members support the next level. Until then, no member proposes, sends
+//! or writes anything of that level, so each member can still be downgraded.
 //!
 //! **To add something:** add a row to [`LEVELS`], unless the newest row is not released yet. The feature level of a new
 //! command goes into [`properties`](crate::properties).
@@ -29,8 +29,8 @@ impl fmt::Display for Level {
 pub struct ClusterVersion {
     /// The current feature level.
     pub level: Level,
-    /// A random id, chosen when the cluster is formed, or when it first rises above level 0; 0 before. It distinguishes
-    /// clusters that were formed with the same flags and therefore have the same cluster and member ids.
+    /// A random id, chosen when the cluster is formed or when it first rises above level 0. Until then it is 0. It
+    /// distinguishes clusters that were formed with the same flags and therefore have the same cluster and member ids.
     pub incarnation: u64,
 }
 

@@ -2,8 +2,9 @@
 //!
 //! [`State::apply`] executes the commands of one log entry in order. A command either takes full effect or is refused,
 //! and every member computes the same result. The changes of an entry are committed to the storage in one batch
-//! together with the entry's position, so that after a crash the log continues exactly where the data ends. Only very
-//! large deletions take several batches, which are undone at startup unless the last one is stored.
+//! together with the entry's position, so that after a crash, log replay starts exactly where the stored data ends.
+//! Only very large deletions take several batches. These batches are undone at startup unless the last batch was
+//! stored.
 //!
 //! ```text
 //!            commands ──▶ apply ──▶ responses, events        the only writer
@@ -183,13 +184,14 @@ impl<B: Backend> State<B> {
         self.index.count(KeyRange::Span { start: b"", end: None })
     }
 
-    /// Limits the pairs in the results of each further entry. Those beyond the limit are omitted, which changes nothing
-    /// in the state.
+    /// Limits the total size of the pairs in the results of each later entry. Pairs beyond the limit are omitted from
+    /// the results. The state itself is not affected.
     pub fn limit_results(&mut self, bytes_max: usize) {
         self.result_bytes_max = bytes_max;
     }
 
-    /// Sets the time of day of the next entry, for the stamps of its revisions. If it is 0 or not set, they get none.
+    /// Sets the time of day of the next entry, which is recorded in the stamps of the entry's revisions. If the time is
+    /// 0 or not set, the revisions get no stamps.
     pub fn set_time_of_day(&mut self, unix_ms: u64) {
         self.time_of_day_ms = unix_ms;
     }
@@ -207,9 +209,9 @@ impl<B: Backend> State<B> {
         self.apply_awaited(at, time_unix_ms, all_awaited)
     }
 
-    /// Like [`State::apply`], but each command comes with a flag: whether a client awaits its result. Without a waiting
-    /// client, the result omits pairs and replies, because an entry has many commands, and each may read the whole
-    /// store.
+    /// Like [`State::apply`], but each command comes with a flag that says whether a client awaits its result. If no
+    /// client does, the result omits pairs and replies. This saves memory: an entry has many commands, and each may
+    /// read the whole store.
     pub fn apply_awaited<'c>(
         &mut self,
         at: Position,

@@ -1,8 +1,8 @@
 //! Opening a state: the index is rebuilt from the records.
 //!
 //! A single scan finds the versions of every key and the keys of every lease, and caches pairs until the memory limit
-//! is reached. After a crash, only a partly stored entry has to be undone; everything else is derived from what was
-//! committed.
+//! is reached. After a crash, the only recovery needed is to undo a partly stored log entry. Everything else is derived
+//! from the committed data.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -54,7 +54,7 @@ impl<B: Backend> State<B> {
         };
         let index = load_index(&*backend, options, revision, requested, &mut note_record)?;
         let cluster = read_cluster(&*backend)?;
-        // Data imported from etcd may contain keys whose lease no longer exists. They never expire.
+        // Data imported from etcd may contain keys whose lease no longer exists. Such keys never expire.
         leases.attach_keys(cluster.inherited)?;
         let models = Models::read(&*backend, Level(cluster.level))?;
         Ok(State {
@@ -117,8 +117,8 @@ fn read_members<B: Backend>(backend: &B) -> Result<BTreeMap<u64, PublishMember>,
     if is_malformed { Err(damaged("a published member is malformed")) } else { Ok(members) }
 }
 
-/// The number of records that are sorted by key and then indexed together, which is faster because neighbors are in the
-/// same leaf.
+/// The number of records that are sorted by key and then added to the index together. Adding them in key order is
+/// faster, because neighboring keys are in the same leaf.
 const SORTED_RECORDS: usize = 1 << 16;
 /// The maximum size of these records, so that large pairs do not take much more memory than the cache.
 const SORTED_BYTES: usize = 4 << 20;
@@ -166,8 +166,8 @@ fn load_index<B: Backend>(
     add_records(&mut index, &mut loaded);
     index.set_cached_bytes_max(options.value_cache_bytes);
     if error.is_none() && newest != revision && compact_revision < revision {
-        // A compaction retains the newest change, even if it is a tombstone. Only an imported store that was compacted
-        // at its current revision may lack it.
+        // The record of the newest change must exist, because a compaction retains it even if it is a tombstone. It may
+        // be missing only in an imported store that was compacted at its current revision.
         error = Some(damaged(format!(
             "the last record has revision {newest}, but the state has revision {revision}"
         )));

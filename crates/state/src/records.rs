@@ -1,8 +1,8 @@
-//! Records in the storage. Long ones are split into chunks.
+//! Records in the storage. Long records are split into chunks.
 //!
 //! The storage reads, compresses and writes about a hundred entries (a leaf) at a time, and keeps several hundred
 //! leaves in memory. With values of 64 KiB, a single read would load 8 MiB, and the leaves in memory would take
-//! gigabytes. So no entry is much longer than [`CHUNK_BYTES`], however long the values are.
+//! gigabytes. Long values are therefore split, so that no entry is much longer than [`CHUNK_BYTES`].
 //!
 //! ```text
 //! r <main> <sub>             →  <kind> <encoded pair>                                short
@@ -31,7 +31,7 @@ const IS_CHUNKED: u8 = 0x80;
 const RESERVED_BYTES_MAX: usize = 64 * 1024;
 /// The size of kind and length, before the first chunk.
 const LONG_HEAD_BYTES: usize = 5;
-/// A scan for several records seeks to the next wanted one after skipping this many bytes.
+/// When one scan reads several records, it seeks to the next wanted record after it has skipped this many bytes.
 const SKIPPED_BYTES_MAX: usize = 64 * 1024;
 /// The length of a chunk's key.
 const CHUNK_KEY_BYTES: usize = RECORD_KEY_BYTES + 4;
@@ -87,11 +87,11 @@ pub(super) fn remove(batch: &mut Batch, revision: Revision, len: u32) {
     remove_at(batch, schema::record_key(revision), len);
 }
 
-/// An estimate of the bytes that the storage rewrites to remove the record at `revision`, whose pair has `len` bytes,
-/// after the one at `previous`.
+/// An estimate of the bytes that the storage rewrites to remove the record at `revision`, whose pair has `len` bytes.
+/// `previous` is the revision of the record that was removed before it.
 ///
-/// The records between the two are kept and must be copied, at most one leaf of them. Removed bytes are only read, so
-/// they count half.
+/// The records between these two revisions are kept, so the storage must copy them. At most one leaf of them is copied.
+/// Removed bytes are only read and not written, so they count half.
 pub(super) fn removal_work_bytes(
     previous: Option<Revision>,
     revision: Revision,
@@ -103,7 +103,7 @@ pub(super) fn removal_work_bytes(
         Some(previous) if previous.main == revision.main => {
             u64::from(revision.sub.abs_diff(previous.sub).saturating_sub(1))
         }
-        // The revisions in between are assumed to change as many keys as the previous one.
+        // Assume that each revision in between changes as many keys as the revision `previous`.
         Some(previous) => (revision.main.abs_diff(previous.main) - 1)
             .saturating_mul(u64::from(previous.sub) + 1)
             .saturating_add(revision.sub.into()),
@@ -149,7 +149,7 @@ impl PartialRecord {
         }))
     }
 
-    /// Appends the next chunk. Returns false if it is not the next one.
+    /// Appends `chunk`. Returns false if it is not the expected next chunk of this record.
     fn take(&mut self, revision: Revision, number: u32, chunk: &[u8]) -> bool {
         let fits = self.value.len() + chunk.len() <= self.length;
         if self.revision != revision || self.chunks != number || !fits {
@@ -238,8 +238,8 @@ pub(super) fn get<B: Backend>(
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 
-/// The records at the storage keys `wanted`, which are in order; `None` for one that does not exist or is being
-/// removed. Records that are close to each other are read by one scan.
+/// Reads the records at the storage keys `wanted`, which must be sorted. A record that does not exist or is being
+/// removed is returned as `None`. Records that are close to each other are read by one scan.
 pub(super) fn get_all<B: Backend>(
     backend: &B,
     wanted: &[[u8; RECORD_KEY_BYTES]],

@@ -20,8 +20,8 @@ pub struct Applied {
     pub revision: i64,
     /// One event for each changed key, in revision order.
     pub events: Vec<Event>,
-    /// Whether there were too many events to keep them in memory. Then `events` is empty, and watchers read them from
-    /// the history.
+    /// Whether there were too many events to keep in memory. If so, `events` is empty, and watchers read the events
+    /// from the history.
     pub events_omitted: bool,
 }
 
@@ -50,8 +50,9 @@ pub enum Response {
     LeaseRenew(Vec<LeaseInfo>),
     /// The result of an attempt to revoke an expired lease.
     LeaseExpire(LeaseExpireResult),
-    /// One reply for each Redis command that was executed or refused; `None` if a watched key had changed. From level 3
-    /// on, the commands after the last reply were deferred because the entry had used its budget, and had no effect.
+    /// One reply for each Redis command that was executed or refused; `None` if a watched key had changed. From feature
+    /// level 3 on, there may be fewer replies than commands. The commands without a reply had no effect: they were
+    /// deferred because the entry had used its budget.
     Redis(Option<Vec<Reply>>),
     /// The result of a ZooKeeper command.
     ZooKeeper(quorate_zookeeper::Outcome),
@@ -62,7 +63,8 @@ pub enum Response {
 }
 
 impl Response {
-    /// The response to a command that no client awaits. Operations on keys have omitted their pairs already.
+    /// Returns the response to keep for a command that no client awaits. Results of operations on keys are unchanged,
+    /// because their pairs were already omitted.
     pub(super) fn without_reply(self) -> Response {
         match self {
             Response::Redis(_) | Response::ZooKeeper(_) | Response::DynamoDb(_) => Response::Unread,
@@ -154,8 +156,8 @@ pub struct RangeResult {
     pub count: i64,
     /// Whether the limit excluded pairs.
     pub more: bool,
-    /// The size of the pairs that were omitted because the response would exceed the maximum message size; 0 if the
-    /// result is complete. Otherwise the request must be refused.
+    /// The size of the pairs that were omitted because the response would exceed the maximum message size. It is 0 if
+    /// the result is complete. If it is not 0, the request must be refused.
     pub omitted_bytes: usize,
 }
 

@@ -20,8 +20,8 @@
 //! k <slot: 8 bytes BE> <sub: 4 bytes BE>  →  <kind: 1 byte> <a Redis key, or a part of a large one>
 //! d <slot> <sub>, l <slot> <sub>          →  a record of the DynamoDB tables or the ZooKeeper tree
 //! ```
-//! Records are in revision order, so that history is a scan. All changes of a log entry are committed in one batch
-//! together with `mposition`, except for the records of large deletions.
+//! Records are in revision order, so that history can be read with one scan. All changes of a log entry are committed
+//! in one batch together with `mposition`, except for the records of large deletions.
 
 use std::io;
 
@@ -74,7 +74,7 @@ pub(super) fn record_key(revision: Revision) -> [u8; RECORD_KEY_BYTES] {
     key
 }
 
-/// The first byte of the keys of a data model's records. It is smaller than that of the metadata.
+/// The first byte of the keys of a data model's records. It is smaller than the first byte of the metadata keys.
 pub(super) const fn model_prefix(kind: ModelKind) -> u8 {
     match kind {
         ModelKind::DynamoDb => MODEL_PREFIXES[0],
@@ -366,7 +366,8 @@ mod tests {
         assert_eq!(decode_compact(&encode_compact(-1, 5)).unwrap(), (-1, 5));
     }
 
-    /// These bytes are in existing data directories. Later releases may add keys, but must read these.
+    /// These bytes are in existing data directories. Later releases may add keys, but must still be able to read these
+    /// bytes.
     #[test]
     fn format_1_is_unchanged() {
         let text = |bytes: &[u8]| -> String {

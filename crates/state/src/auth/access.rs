@@ -1,7 +1,7 @@
 //! Access control for all APIs: [`State::permits`].
 //!
-//! A request is checked under the same lock under which it takes effect: a write when the state applies it, a read when
-//! the member executes it. So permissions cannot change between the check and the request.
+//! A request is checked under the same lock under which it takes effect. A write is checked when the state applies it,
+//! and a read when the member executes it. So permissions cannot change between the check and the execution.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub type AccessKeyId = [u8; 20];
 /// The permission that a request requires.
 #[derive(Debug, Clone, Copy)]
 pub enum Access<'a> {
-    /// None: every user may do it.
+    /// No permission is required: every user may send the request.
     Any,
     /// The role `root`.
     Root,
@@ -68,7 +68,7 @@ pub enum Access<'a> {
     Delete(&'a DeleteRangeRequest),
     /// To execute a Txn: the permissions for all operations in both branches, including nested Txns.
     Txn(&'a TxnRequest),
-    /// To renew or revoke a lease, which determines how long its keys exist.
+    /// To renew or revoke a lease. Both operations determine how long the lease's keys exist.
     Lease(i64),
     /// To list these keys.
     Keys(&'a [Bytes]),
@@ -89,7 +89,7 @@ impl<B: Backend> State<B> {
     /// Checks whether `caller` has the permission for `access`.
     ///
     /// # Errors
-    /// With etcd's error if it does not.
+    /// Returns etcd's error if the permission is missing.
     pub fn permits(&self, caller: &Caller, access: Access<'_>) -> Result<(), AuthError> {
         if !self.auth.is_enabled {
             return Ok(());
@@ -206,7 +206,7 @@ impl Auth {
     /// Checks whether `user` has the role `root`.
     ///
     /// # Errors
-    /// With etcd's error if not.
+    /// Returns etcd's error if the user does not have the role.
     pub(crate) fn permits_all(&self, user: Option<(&str, Credential)>) -> Result<(), AuthError> {
         let is_root = self.account_of(user)?.is_some_and(|account| account.is_root);
         if is_root { Ok(()) } else { Err(AuthError::PermissionDenied) }
@@ -215,7 +215,7 @@ impl Auth {
     /// Checks whether `user` may read `range` and, with `is_write`, also write it.
     ///
     /// # Errors
-    /// With etcd's error if it may not.
+    /// Returns etcd's error if the permission is missing.
     pub(crate) fn permits_range(
         &self,
         user: Option<(&str, Credential)>,
@@ -263,9 +263,9 @@ impl<B: Backend> Permissions<'_, B> {
         self.account.is_some_and(|account| account.writes.contains_range(self.corrected(range)))
     }
 
-    /// As in etcd, an empty range whose end equals its start requires the permission for that key. Before feature level
-    /// 2, or if the end is before the start, the decision is left to
-    /// [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range).
+    /// Returns the range whose permission is checked. As in etcd, an empty range whose end equals its start requires
+    /// the permission for the start key. Before feature level 2, or if the end is before the start, the range is
+    /// unchanged and the decision is left to [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range).
     fn corrected<'r>(&self, range: KeyRange<'r>) -> KeyRange<'r> {
         match range {
             KeyRange::Span { start, end: Some(end) }
@@ -316,8 +316,8 @@ impl<B: Backend> Permissions<'_, B> {
         }
     }
 
-    /// Whether the user may write all keys of `lease`. There may be many keys, so instead of checking each one, this
-    /// looks for any key in the gaps between the permitted ranges.
+    /// Whether the user may write all keys of `lease`. A lease may have many keys, so they are not checked one by one.
+    /// Instead, the function checks that none of them lies in a gap between the permitted ranges.
     fn write_all_of(&self, lease: i64) -> bool {
         let Some(lease) = self.state.lease(lease) else { return true };
         match self.account {

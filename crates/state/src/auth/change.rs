@@ -1,4 +1,4 @@
-//! The commands that change users and roles. The checks, their order and their errors are etcd's.
+//! The commands that change users and roles. The checks, their order and their errors are the same as in etcd.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -60,7 +60,8 @@ impl AuthChanges<'_> {
         }
         self.auth.is_enabled = true;
         if level >= level::V0_3 {
-            // Disabling auth increases the revision, so each activation gets a different revision.
+            // Record when auth was enabled. The value is different each time, because disabling auth increases the
+            // revision.
             self.auth.enabled_at = self.auth.revision;
             if let Some((key, value)) = self.auth.stored_enabled_at() {
                 self.batch.put(key, value);

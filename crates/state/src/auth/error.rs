@@ -33,7 +33,7 @@ pub enum AuthError {
     /// The user has no password, and can only authenticate with a certificate.
     #[error("auth: authentication failed, password was given for no password user")]
     NoPassword,
-    /// The request has no permission to grant.
+    /// The request does not specify a permission to grant.
     #[error("etcdserver: permission not given")]
     PermissionNotGiven,
     /// The user does not have the permission.
@@ -51,13 +51,14 @@ pub enum AuthError {
     /// The token is unknown or has expired.
     #[error("etcdserver: invalid auth token")]
     InvalidToken,
-    /// The user `root` must keep its role while auth is enabled; or a permission has an empty range.
+    /// The request would delete the user or role `root`, or revoke that role from that user, while auth is enabled.
+    /// Also returned for a permission with an empty range.
     #[error("etcdserver: invalid auth management")]
     InvalidManagement,
     /// Users or roles have changed since the token was issued.
     #[error("etcdserver: revision of auth store is old")]
     OldRevision,
-    /// This member has only the public key for tokens, and cannot sign any.
+    /// This member has only the public key for tokens, so it cannot sign tokens.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
 }

@@ -11,8 +11,8 @@
 //! - `range_set`: the keys that a user may read or write.
 //! - `change`: the commands that change users and roles.
 //!
-//! **Invariant:** passwords are stored as hashes only. They are never hashed here, because that takes too long for the
-//! thread that applies log entries.
+//! **Invariant:** passwords are stored only as hashes. This module never computes the hashes, because hashing takes too
+//! long for the thread that applies log entries.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -36,7 +36,8 @@ use quorate_proto::authpb::{Permission, Role, User, permission};
 use quorate_storage::{Backend, StorageError};
 use range_set::RangeSet;
 
-/// The role that may do everything, and the user that must have it while auth is enabled.
+/// The name of the role that may do everything. It is also the name of the user that must have this role while auth is
+/// enabled.
 const ROOT: &str = "root";
 
 /// The buckets of users and roles in etcd's files, in order.
@@ -59,7 +60,8 @@ pub struct Auth {
     is_enabled: bool,
     /// The number of changes of users and roles.
     revision: u64,
-    /// The revision at which auth was last enabled, from feature level 2 on; 0 before. Invalidates earlier logins.
+    /// The revision at which auth was last enabled; 0 below feature level 2. Logins from before this revision are
+    /// invalid.
     enabled_at: u64,
     users: BTreeMap<String, Account>,
     roles: BTreeMap<String, Role>,
@@ -113,7 +115,7 @@ impl Auth {
     }
 
     /// The key that signs the tokens of `user`. It changes when the password changes, and when auth is disabled and
-    /// enabled.
+    /// then enabled again.
     pub fn token_key(&self, user: &str) -> Option<Bytes> {
         let hash = self.login_hash(user)?;
         Some(match self.enabled_at {

@@ -1,7 +1,7 @@
 //! Permissions for Redis commands.
 //!
-//! Key K of database N corresponds to the etcd key `redis/N/K`, and a channel to `redis/channel/NAME`, so that the same
-//! roles work for both.
+//! The Redis key K of database N corresponds to the etcd key `redis/N/K`, and the channel NAME corresponds to
+//! `redis/channel/NAME`. So the same roles work for both etcd and Redis clients.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Spec, flag};
@@ -18,7 +18,7 @@ impl Auth {
     /// Checks whether `caller` may execute a Redis command in `database`.
     ///
     /// # Errors
-    /// With etcd's error if it may not.
+    /// Returns etcd's error if the permission is missing.
     pub fn permits_redis(
         &self,
         caller: &Caller,
@@ -107,8 +107,8 @@ fn has_option(arguments: &[Bytes], at: usize, word: &str) -> bool {
     arguments.iter().skip(at).any(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Whether an option makes a command of [`WRITE_ONLY`] return a value: GET of SET, INCR of ZADD. At level 1, elements
-/// with these names are mistaken for the options.
+/// Whether an option makes a command in [`WRITE_ONLY`] return a value. These options are GET for SET and INCR for ZADD.
+/// At feature level 1, a value or member with one of these names is mistaken for the option.
 fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     if rules < Rules::Level2 {
         return has_option(arguments, 2, "GET") || has_option(arguments, 2, "INCR");
@@ -124,7 +124,7 @@ fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     }
 }
 
-/// The pattern of KEYS, or the option MATCH of SCAN. Keys that do not match it are not returned.
+/// The pattern of KEYS, or the MATCH pattern of SCAN. Keys that do not match the pattern are not returned.
 fn pattern_of_keys<'a>(command: &str, arguments: &'a [Bytes]) -> Option<&'a [u8]> {
     if command == "keys" {
         return arguments.get(1).map(|pattern| &pattern[..]);
@@ -230,7 +230,8 @@ impl RequiredAccess {
                     ..RequiredAccess::default()
                 }
             }
-            // A script needs a permission, as it uses time and memory on all members. Its commands are checked, too.
+            // A script requires a permission for at least one key, because it uses time and memory on all members. The
+            // commands that it calls are checked separately.
             "eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "script" => RequiredAccess {
                 needs_any_key: rules >= Rules::Level2,
                 ..RequiredAccess::default()
@@ -269,7 +270,7 @@ impl RequiredAccess {
                 if !self.is_prefix {
                     return may(KeyRange::Key(key));
                 }
-                // The first key after those with the prefix.
+                // Compute the lowest key that sorts after all keys with the prefix.
                 let mut end = key.clone();
                 while end.pop_if(|last| *last == u8::MAX).is_some() {}
                 *end.last_mut().expect("a prefix begins with \"redis/\"") += 1;

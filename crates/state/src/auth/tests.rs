@@ -1,4 +1,4 @@
-//! Access control in terms of applied commands and their refusals.
+//! Tests access control by applying commands and checking which of them are refused.
 
 use std::sync::Arc;
 
@@ -74,7 +74,8 @@ impl Fixture {
         self.change(Change::UserGrantRole(AuthUserGrantRoleRequest { user: name, role })).unwrap();
     }
 
-    /// Auth is enabled. The users are root, a reader of `[a, c)`, a writer of the same keys, and one that may do both.
+    /// Creates a state with auth enabled and four users: root, a reader of `[a, c)`, a writer of the same keys, and a
+    /// user who may both read and write them.
     fn enabled() -> Fixture {
         use permission::Type::{Read, Readwrite, Write};
         let mut fixture = Fixture::new();
@@ -350,7 +351,7 @@ fn password(name: &str, hash: &[u8]) -> Change {
     })
 }
 
-/// etcd stores an empty hash for an empty password. Used as a key, it would let anyone sign tokens.
+/// etcd stores an empty hash for an empty password. If that hash were used as a signing key, anyone could sign tokens.
 #[test]
 fn empty_hash_allows_no_login_and_no_token() {
     let mut fixture = Fixture::new();
@@ -409,7 +410,7 @@ fn scripts_need_a_permission_for_redis() {
     }
 }
 
-/// Regression: a transaction took a job from one list, and was not permitted to add it to the other.
+/// Regression: a transaction took a job from one list, but was then denied permission to add it to a second list.
 #[test]
 fn redis_transactions_need_the_permissions_for_all_commands() {
     use permission::Type::Readwrite;

@@ -1,7 +1,8 @@
 //! Records that a compaction will delete, ordered by revision.
 //!
-//! The scan finds them in key order, and there may be one for each revision that was ever written. Most of them are
-//! short and the only record of their revision. A compressed bitmap stores those in one bit to two bytes each.
+//! The index scan finds these records in key order, and there may be one record for each revision that was ever
+//! written. Most records are short and are the only record of their revision. Such records are kept in a compressed
+//! bitmap, where each takes between one bit and two bytes.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -34,7 +35,8 @@ impl DeletionQueue {
         }
     }
 
-    /// Removes and returns the record with the lowest revision, and a length for [`records::remove`].
+    /// Removes and returns the record with the lowest revision, together with the length to pass to
+    /// [`records::remove`].
     pub(super) fn take_first(&mut self) -> Option<(Revision, u32)> {
         let short = self.short_firsts.min();
         let first = short.and_then(|main| i64::try_from(main).ok()).map(Revision::first);

@@ -1,13 +1,14 @@
 //! Compaction: history becomes unreadable at once, and is deleted in small steps.
 //!
-//! Applying a compaction only moves the compact revision; reads below it are refused from then on. Later,
-//! [`State::compact_step`] deletes the records that can no longer be read. This is local work: members may have
-//! progressed differently, but return the same results. After a restart it begins again at the first key, which costs a
-//! scan of the index but deletes nothing twice.
+//! Applying a compaction only moves the compact revision. From then on, reads below that revision are refused. Later,
+//! [`State::compact_step`] deletes the records that can no longer be read. Each member does this deletion at its own
+//! pace, which does not affect the results that it returns. After a restart, the deletion begins again at the first
+//! key. That costs a scan of the index, but nothing is deleted twice.
 //!
 //! The index is scanned in key order, but the records are deleted in revision order, which is their order in the
-//! storage. In key order, each deletion would hit another leaf of the storage, and every flush would rewrite all of
-//! them. So all records are collected before the first one is deleted (see [`deletion_queue`]).
+//! storage. If they were deleted in key order, each deletion would hit a different leaf of the storage, and every flush
+//! would rewrite all of those leaves. So all records are collected before the first one is deleted (see
+//! [`deletion_queue`]).
 
 mod deletion_queue;
 pub(crate) mod pins;
@@ -67,8 +68,8 @@ impl Sweep {
 }
 
 impl Compaction {
-    /// The progress of a store at `revision`: `requested` is the compact revision, `finished` the revision up to which
-    /// records were deleted.
+    /// Restores the compaction progress of a store at `revision`. `requested` is the compact revision, and `finished`
+    /// is the revision up to which records were deleted.
     pub(super) fn new(requested: i64, finished: i64, revision: i64) -> Result<Self, StorageError> {
         let is_sound =
             COMPACT_REVISION_NONE <= finished && finished <= requested && requested <= revision;
@@ -116,8 +117,8 @@ impl<B: Backend> State<B> {
         self.compaction.finished
     }
 
-    /// The lowest revision from which all events still exist. It is below the compact revision until the deletion
-    /// begins; see [`History::resume`](super::History::resume).
+    /// The lowest revision from which all events still exist. After a compaction, it stays below the compact revision
+    /// until the physical deletion begins; see [`History::resume`](super::History::resume).
     pub fn oldest_revision(&self) -> i64 {
         self.compaction.begun
     }
@@ -127,7 +128,7 @@ impl<B: Backend> State<B> {
         self.pins.pin(main)
     }
 
-    /// Whether [`State::compact_step`] can do something now. False while readers pin the remaining history.
+    /// Whether [`State::compact_step`] can make progress. False while readers pin the remaining history.
     pub fn compaction_pending(&self) -> bool {
         match &self.compaction.sweep {
             Some(sweep) => !self.is_pinned(sweep.main),
@@ -135,12 +136,13 @@ impl<B: Backend> State<B> {
         }
     }
 
-    /// Calls `wake` once when a deletion that was delayed by a reader can continue.
+    /// Registers `wake` to be called once, as soon as a deletion that a reader has delayed can continue.
     pub fn on_unpinned(&self, wake: Box<dyn FnOnce() + Send>) {
         self.pins.on_raised(wake);
     }
 
-    /// Scans for about `keys_max` unreadable records, or deletes about that many; fewer if they are long.
+    /// Does one step of the deletion: either finds about `keys_max` unreadable records in the index, or deletes about
+    /// that many from the storage. Fewer records are deleted if they are long.
     ///
     /// Call it from time to time while it returns [`CompactStep::More`].
     pub fn compact_step(&mut self, keys_max: usize) -> Result<CompactStep, StorageError> {
@@ -276,8 +278,8 @@ mod tests {
         assert_eq!(steps(&mut state), CompactStep::Done);
     }
 
-    /// Regression: a step deleted as many scattered records as adjacent ones, although each scattered record rewrites a
-    /// leaf.
+    /// Regression: a step deleted the same number of records whether they were adjacent or scattered, although deleting
+    /// a scattered record rewrites a whole leaf.
     #[test]
     fn steps_are_shorter_for_scattered_records() {
         let removed_by_first_step = |distance: usize| {

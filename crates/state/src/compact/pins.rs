@@ -1,8 +1,8 @@
 //! Pins: revisions that a reader still needs.
 //!
-//! A long read works in steps and releases the state's lock in between. Its pin delays the physical deletion of the
-//! records that it has yet to read. It does not delay the compaction itself: other reads below the compact revision are
-//! refused at once.
+//! A long read works in steps and releases the state's lock between them. Its pin delays the physical deletion of the
+//! records that it has yet to read. A pin does not delay the compaction itself: other reads below the compact revision
+//! are refused immediately.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +29,7 @@ struct Pinned {
 impl Pins {
     /// Keeps everything readable at revision `main` and later until the pin is dropped.
     ///
-    /// Call it while the state cannot change.
+    /// The caller must ensure that the state does not change during the call.
     pub(crate) fn pin(&self, main: i64) -> Pin {
         *self.pinned.lock().counts.entry(main).or_default() += 1;
         Pin { pins: self.clone(), main }
@@ -40,7 +40,7 @@ impl Pins {
         self.pinned.lock().counts.keys().next().copied()
     }
 
-    /// Calls `wake` once when the lowest pinned revision rises, or immediately if nothing is pinned.
+    /// Calls `wake` once, as soon as the lowest pinned revision rises. If nothing is pinned, calls it immediately.
     pub(crate) fn on_raised(&self, wake: Wake) {
         let mut pinned = self.pinned.lock();
         if pinned.counts.is_empty() {

@@ -1,4 +1,4 @@
-//! The part of history that a compaction retains, read in steps: for checksums and backups.
+//! Reads, in steps, the part of the history that a compaction retains. Used for checksums and backups.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -17,15 +17,16 @@ use quorate_storage::{Backend, StorageError};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetainedRecords {
     pub(crate) compact_revision: i64,
-    /// Of the history up to the compact revision, only the pairs that were the latest at this revision are retained.
+    /// A record at or below the compact revision is retained only if it was the latest version of its key at
+    /// `kept_revision`.
     pub(crate) kept_revision: i64,
 }
 
 /// The number of bytes of records to read at a time. Starting a scan costs as much as reading a thousand records.
 const READ_BYTES: usize = 4 << 20;
 
-/// The number of bytes to read at a time while the state is locked. Slightly less than a storage scan reads at once, so
-/// that one read is enough.
+/// The number of bytes to read at a time while the state is locked. It is slightly less than a storage scan fetches at
+/// once, so that a single fetch is enough.
 const LOCKED_READ_BYTES: usize = 224 << 10;
 
 /// Prefetches the records of a history.
@@ -39,12 +40,12 @@ pub(crate) struct RecordReader {
     records: Vec<(Revision, usize)>,
     /// The number of these records that were returned.
     returned: usize,
-    /// Above this revision, a compaction deletes nothing while a reader is active.
+    /// While a reader is active, a compaction deletes nothing above this revision.
     compact_revision: i64,
 }
 
 impl RecordReader {
-    /// Starts with the first record and ends after those of `last_revision`.
+    /// Creates a reader for all records from the first record through those of `last_revision`.
     pub(crate) fn new(compact_revision: i64, last_revision: i64) -> RecordReader {
         RecordReader {
             next: Some(schema::record_key(Revision::default()).to_vec()),
@@ -56,9 +57,10 @@ impl RecordReader {
         }
     }
 
-    /// Reads the next records without the state's lock, where this is safe.
+    /// Prefetches the next records without the state's lock, if they are safe to read without it.
     pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
-        // Prefetch only above the compact revision: up to it, a compaction may have partly deleted a long record.
+        // Prefetch only above the compact revision. At or below it, a compaction may have deleted part of a long
+        // record.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
         let is_settled = self.next.as_ref().is_some_and(|next| next[..] >= settled[..]);
         if is_settled { self.fill(backend, READ_BYTES) } else { Ok(()) }

@@ -1,4 +1,5 @@
-//! Estimates for Put, DeleteRange, Txn and Rollback, from the keys and pairs that they read or delete.
+//! Cost estimates for Put, DeleteRange, Txn and Rollback, based on the keys and key-value pairs that they read or
+//! delete.
 //!
 //! Keys are counted in O(log n). The sizes of pairs are looked up only if there are few keys, and only until the
 //! request is known to be expensive.
@@ -19,8 +20,8 @@ use crate::kv::rollback::KEY_OVERHEAD_BYTES;
 use crate::kv::txn::needs_pair;
 use crate::mvcc::index::Traversal;
 
-/// The number of keys that an entry may delete or read on the raft thread, where it delays heartbeats. This takes about
-/// ten milliseconds.
+/// The maximum number of keys that a log entry may delete or read on the raft thread, where applying it delays
+/// heartbeats. Deleting this many keys takes about ten milliseconds.
 pub(crate) const KEYS_MAX: u64 = 10_000;
 
 /// Reading a pair from the storage takes as long as deleting this number of keys.
@@ -35,7 +36,8 @@ const SCANNED_PER_KEY: u64 = 8;
 /// The number of earlier Puts that an estimate compares with a range in the time it takes to delete one key.
 const SEARCHED_PUTS_PER_KEY: u64 = 100;
 
-/// If no value that an entry writes is larger than this, estimates for single-key reads do not search the entry's Puts.
+/// As long as a log entry writes no value larger than this, the estimate for a single-key read skips the search through
+/// the entry's earlier Puts.
 const SMALL_VALUE_BYTES: usize = 16 * 1024;
 
 /// Estimates the requests of one log entry, in order.
@@ -44,7 +46,8 @@ pub(crate) struct KvEstimate<'s, 'c, B> {
     /// Whether a client awaits the result of the current command. If not, the command returns no pairs, and does not
     /// read them.
     pub(crate) is_awaited: bool,
-    /// The Puts of the entry so far: later requests see their keys, which are not in the index yet.
+    /// The Puts of the entry so far. Later requests of the entry will see their keys, but these keys are not in the
+    /// index yet.
     puts: Vec<&'c PutRequest>,
     /// The size of the largest value in `puts`.
     value_bytes_max: usize,
@@ -57,7 +60,7 @@ struct Pairs {
     backwards: bool,
     /// The scan ends after this number of live keys.
     scanned_max: usize,
-    /// The maximum number of pairs that are read, which may be any of those scanned.
+    /// The maximum number of pairs that are read. They may be any of the scanned pairs.
     read_max: usize,
 }
 
@@ -83,7 +86,7 @@ impl PairCosts {
         self.highest = self.highest.max(cost);
     }
 
-    /// The cost of reading any `read_max` of the pairs.
+    /// An upper bound for the cost of reading `read_max` of the scanned pairs.
     fn total(&self, read_max: usize) -> u64 {
         self.sum.min(self.highest.saturating_mul(read_max as u64))
     }
@@ -153,7 +156,8 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         }
         let query = Query::new(request);
         let range = KeyRange::new(&request.key, &request.range_end);
-        // A read at an earlier revision counts the keys by scanning them, including those that have been deleted since.
+        // A read at an earlier revision has to scan the keys to count them. The scan also visits keys that have been
+        // deleted since.
         let revision = Some(request.revision).filter(|&revision| revision != 0);
         let scanned = match revision {
             Some(_) => self.keys_with_history(range),
@@ -213,8 +217,9 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         puts.iter().copied().filter(move |put| range.contains(&put.key))
     }
 
-    /// The cost of [`KvEstimate::puts_in`]. It is added to the cost of the request itself, so an estimate that has to
-    /// search many Puts for many ranges stops early and reports the entry as expensive.
+    /// The cost of [`KvEstimate::puts_in`], which is work done by the estimate itself. It is added to the cost of the
+    /// request, so that an estimate that has to search many Puts for many ranges stops early and reports the entry as
+    /// expensive.
     fn search_cost(&self, range: KeyRange<'_>) -> u64 {
         if self.searches_puts(range) { self.puts.len() as u64 / SEARCHED_PUTS_PER_KEY } else { 0 }
     }
@@ -224,7 +229,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
     }
 }
 
-/// Adds up `cost` until the sum is expensive.
+/// Adds up the `cost` of each item, and stops early once the sum exceeds `KEYS_MAX`.
 fn sum<'c, T>(items: &'c [T], mut cost: impl FnMut(&'c T) -> u64) -> u64 {
     let mut sum = 0_u64;
     for item in items {
@@ -332,8 +337,8 @@ mod tests {
         assert!(!is_expensive(&state, [0, 1].map(keep)));
     }
 
-    /// Regression: keys that had been deleted since were not counted, and `count_only` was one key, so these reads
-    /// blocked the raft thread until the leader lost its leadership.
+    /// Regression: the estimate ignored keys that had been deleted since the revision, and counted a `count_only` read
+    /// as one key. So these reads blocked the raft thread until the leader lost its leadership.
     #[test]
     fn reads_at_an_earlier_revision_count_deleted_keys() {
         let mut state = state_with_keys();

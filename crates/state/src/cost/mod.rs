@@ -1,7 +1,8 @@
-//! The cost of a command. This file, `kv` and `scans` cover its time in `apply`; `space` covers disk space and memory.
+//! Estimates the cost of a command. This file, `kv` and `scans` estimate how long `apply` takes for it. `space`
+//! estimates its disk space and memory.
 //!
-//! `command::cost` selects the estimate of the time for each command. The estimate determines which commands share a
-//! log entry, and which thread applies that entry. It never influences the result.
+//! `command::cost` selects the time estimate for each command. The estimate determines which commands share a log
+//! entry, and which thread applies that entry. It never influences the result.
 
 pub(crate) mod kv;
 pub(crate) mod scans;
@@ -12,7 +13,8 @@ use super::{Backend, State};
 use crate::cost::kv::{KEYS_MAX, KvEstimate};
 use quorate_proto::quorate::command::{Command, RedisCommand, RedisCommands};
 
-/// Frequent Redis commands whose time does not depend on the size of their keys, so that the keys need no lookup.
+/// Frequent Redis commands whose running time does not depend on how much data their keys hold. Their cost is estimated
+/// without looking up the keys.
 const SHORT: [&[u8]; 12] = [
     b"get", b"set", b"del", b"incr", b"hset", b"hget", b"sadd", b"zadd", b"lpush", b"rpush",
     b"llen", b"expire",
@@ -25,7 +27,7 @@ const ARGUMENTS_PER_KEY: u64 = 2;
 /// one key.
 const ITEM_BYTES_PER_KEY: u64 = 1024;
 
-/// The size of a short ZooKeeper request, which takes as long as deleting one key.
+/// The size of a short ZooKeeper request. Applying such a request takes as long as deleting one key.
 const ZOOKEEPER_BYTES_PER_KEY: u64 = 64;
 
 /// The number of entries of a ZooKeeper ACL that are searched in the time it takes to delete one key.
@@ -44,7 +46,7 @@ impl<B: Backend> State<B> {
         let mut kv = KvEstimate::new(self);
         let mut keys = 0_u64;
         commands.into_iter().any(|(command, is_awaited)| {
-            // Every member computes the response to a request with an id.
+            // A request with an id always counts as awaited, because every member computes its response.
             kv.is_awaited = is_awaited || !command.request.is_empty();
             let cost = command.body.as_ref().map_or(0, |body| command::cost(&mut kv, body));
             keys = keys.saturating_add(cost);
@@ -52,8 +54,8 @@ impl<B: Backend> State<B> {
         })
     }
 
-    /// How many of `commands`, from the first on, fit into the budget of an entry. Scripts do not count: their time is
-    /// unknown, so `apply` limits it.
+    /// Returns how many of the leading `commands` fit into the time budget of a log entry. Scripts do not count: their
+    /// running time is unknown in advance, so `apply` limits it instead.
     pub fn affordable<'c>(&self, commands: impl IntoIterator<Item = &'c Command>) -> usize {
         let mut kv = KvEstimate::new(self);
         let mut keys = 0_u64;
@@ -86,7 +88,7 @@ impl<B: Backend> State<B> {
     pub(crate) fn dynamodb_cost(&self, encoded: &[u8]) -> u64 {
         let written = encoded.len() as u64;
         if written / ITEM_BYTES_PER_KEY > KEYS_MAX {
-            // Do not decode the command: that alone would delay heartbeats.
+            // Do not decode such a large command, because decoding alone would delay heartbeats.
             return written / ITEM_BYTES_PER_KEY;
         }
         let searched = self.models.dynamodb.model.searched_bytes(encoded);

@@ -1,7 +1,8 @@
 //! Limits how often a Txn that writes may scan the same keys.
 //!
-//! A Txn is applied as a whole, and each of its hundreds of compares and ranges may cover the whole store. That would
-//! keep all members busy for minutes. Txns that only read need no limit: they are executed in steps, outside the log.
+//! A Txn is applied as a whole, and each of its hundreds of compares and ranges may cover the whole store. Such a Txn
+//! would keep all members busy for minutes. Read-only Txns need no limit, because they are executed in steps, outside
+//! the log.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,23 +24,25 @@ use crate::mvcc::index::Traversal;
 /// A Txn may scan each key this many times, however large the store is.
 const SCANS_MAX: u64 = 8;
 
-/// The maximum cost of all further scans of a Txn, in keys: about a second.
+/// The maximum total cost of the scans beyond `SCANS_MAX` in one Txn, counted in keys. It corresponds to about a
+/// second.
 const EXCESS_KEYS_MAX: u64 = 100 * KEYS_MAX;
 
-/// A range whose limit ends it within this many keys does not count as a scan.
+/// A Range does not count as a scan if its limit stops it within this many keys.
 const SHORT_RANGE_KEYS: usize = 100;
 
 /// Calls `visit` with the scans in the compares and in both branches of `txn`. Deletions do not count, because a key is
 /// deleted only once.
 fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
-    // The compare of a single key counts if it copies the pair, which may be large.
+    // A compare of a single key counts as a scan if it copies the pair, because the pair may be large.
     for compare in txn.compare.iter().filter(|it| !it.range_end.is_empty() || needs_pair(it)) {
         visit(KeyRange::new(&compare.key, &compare.range_end));
     }
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.request {
             Some(Request::RequestRange(range)) if !range.range_end.is_empty() => {
-                // Sorting by value reads pairs that do not count towards the limit of the response.
+                // A Range that is sorted by value is never short: it reads pairs that do not count towards the limit of
+                // the response.
                 let is_short = range.count_only
                     || Query::new(range).scanned_max() <= SHORT_RANGE_KEYS
                         && range.sort_target != i32::from(SortTarget::Value);
@@ -68,7 +71,7 @@ impl<B: Backend> State<B> {
     /// and stops at the limit.
     pub fn scans_too_often(&self, command: &Body) -> bool {
         let Body::Txn(txn) = command else { return false };
-        // How the number of scans changes at each key.
+        // Maps each range boundary to the change in the number of scans that cover the keys from there on.
         let mut changes: BTreeMap<Cow<'_, [u8]>, i64> = BTreeMap::new();
         visit_scans(txn, &mut |range| match range {
             KeyRange::Span { start, end } if end.is_none_or(|end| start < end) => {

@@ -1,4 +1,5 @@
-//! The disk space and the memory that are reserved for a command before it is proposed. They never influence a result.
+//! The disk space and the memory that are reserved for a command before it is proposed. These estimates never influence
+//! the result of applying a command.
 
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, TxnRequest};
@@ -17,18 +18,19 @@ const REQUEST_ID_BYTES: u64 = 256;
 
 /// Upper bounds of the disk space and the memory that a command takes.
 ///
-/// Both are 0 for commands that must work on a full member: those that free space, and those that keep leases, sessions
-/// and the cluster alive.
+/// Both bounds are 0 for commands that must work even when a member is full. These are the commands that free space,
+/// and the commands that keep leases, sessions and the cluster alive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     /// The growth of the store, or the size of the command if that is larger.
     pub stored_bytes: u64,
     /// The growth of the memory while the command is replicated and applied.
     pub memory_bytes: u64,
-    /// Whether the command has scripts or patterns, which can store more than their bounds say. Its proposer has to give
-    /// it a limit, which `apply` enforces.
+    /// Whether the command contains Redis scripts or a SORT with patterns, which can store more than `stored_bytes`.
+    /// The proposer has to set a growth limit in such a command, and `apply` enforces that limit.
     pub is_open_ended: bool,
-    /// Whether that limit covers everything that the command stores.
+    /// Whether these scripts and SORTs are the only parts of the command that store data, so that the growth limit
+    /// covers the whole command.
     pub is_only_open_ended: bool,
 }
 
@@ -90,7 +92,8 @@ impl Space {
         })
     }
 
-    /// The space for `command` if it stores only what it contains. An estimate for callers that cannot wait for the state.
+    /// The space for `command`, assuming that it stores only the data that it contains. This is an estimate for callers
+    /// that cannot wait for access to the state.
     pub fn contained(command: &Body) -> Space {
         Space::for_storing(command, u64::from(properties(command).adds_data))
     }

@@ -48,7 +48,7 @@ struct Newest {
     before: Revision,
     compact_revision: i64,
     limit: usize,
-    /// Holds up to `limit + 1` changes; the extra one shows that there are more.
+    /// Holds up to `limit + 1` changes. The extra change shows that there are more than `limit`.
     heap: BinaryHeap<Reverse<Found>>,
 }
 
@@ -69,7 +69,8 @@ impl Newest {
         let mut next = entry.version_at(self.before.main.max(self.compact_revision));
         while let Some(version) = next.take() {
             visited += 1;
-            // Leave out what a compaction deletes, whether or not this member has done so yet.
+            // Leave out the versions that the compaction removes, whether or not this member has physically deleted
+            // them yet.
             if version.main > self.compact_revision {
                 next = entry.version_at(version.main - 1);
             } else if version.main < self.compact_revision && !version.is_live() {
@@ -89,7 +90,7 @@ impl Newest {
         visited
     }
 
-    /// Returns false if `found` is older than all changes that are wanted.
+    /// Adds `found` to the heap. Returns false if the heap is full and `found` is older than every change in it.
     fn push(&mut self, found: Found) -> bool {
         self.heap.push(Reverse(found));
         self.heap.len() <= self.limit + 1 || self.heap.pop() != Some(Reverse(found))

@@ -1,8 +1,9 @@
 //! Validation that needs only the request, not the state.
 //!
-//! APIs run these checks before they propose a command, to keep invalid ones out of the log. `apply` runs them again,
-//! because only its result counts. All members agree, because the checks depend on nothing but the request. The
-//! exception is the maximum number of operations in a Txn: it is a flag of each member, so only the API enforces it.
+//! The APIs run these checks before they propose a command, to keep invalid commands out of the log. `apply` runs the
+//! checks again, because its result is authoritative. All members agree, because the checks depend on nothing but the
+//! request. The exception is the maximum number of operations in a Txn. Each member sets that limit with a command-line
+//! flag, so only the API enforces it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -50,7 +51,8 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Accepts every Compaction: all errors that it can have depend on the current revision.
+/// Accepts every Compaction. Whether a Compaction is valid depends only on the current revision, which is not known
+/// here.
 pub fn compact(_request: &CompactionRequest) -> Result<(), RequestError> {
     Ok(())
 }
@@ -65,7 +67,8 @@ pub fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
 
 /// The nesting depth of a Txn; 1 without nested ones.
 ///
-/// Only the API limits it, to `limits::TXN_DEPTH_MAX`. `apply` accepts every entry that can be decoded.
+/// The API limits the depth to `limits::TXN_DEPTH_MAX`. `apply` does not limit it, and accepts every entry that can be
+/// decoded.
 pub fn txn_depth(request: &TxnRequest) -> usize {
     let inner = request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
         Some(Request::RequestTxn(inner)) => Some(txn_depth(inner)),
@@ -109,15 +112,16 @@ struct Changes<'a> {
 
 /// Collects the changes of a branch. Refuses the branch if two operations could change the same key.
 ///
-/// Two deletions may overlap, because the second one finds nothing. The two branches of a nested Txn may overlap too,
-/// because only one is executed.
+/// Two deletions may overlap, because the second deletion finds nothing to delete. The two branches of a nested Txn may
+/// overlap too, because only one branch is executed.
 ///
-/// As in etcd, two kinds of conflict go undetected, so a key can change twice in one revision. One is a put together
-/// with an open-ended deletion (`range_end` is a zero byte). The other is a put in a nested Txn followed by a deletion
-/// in a later nested Txn.
+/// As in etcd, two kinds of conflict go undetected, so a key can change twice in one revision. The first kind is a put
+/// together with an open-ended deletion (`range_end` is a zero byte). The second kind is a put in a nested Txn followed
+/// by a deletion in a later nested Txn.
 ///
-/// Unlike in etcd, such an open-ended deletion does conflict with a put that keeps the value or the lease of its key,
-/// because there might be nothing left to keep. etcd's members crash in that case.
+/// Unlike in etcd, an open-ended deletion does conflict with a put that keeps the value or the lease of its key
+/// (`ignore_value`, `ignore_lease`). The deletion might remove the key first and leave nothing to keep. etcd's members
+/// crash in that case.
 fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, RequestError> {
     let mut all = Changes::default();
     for (at, op) in ops.iter().enumerate() {

@@ -1,9 +1,10 @@
 //! A buffer of pairs, encoded as field 2 of `RangeResponse`.
 //!
-//! The index knows the length of every pair. So a pair that is not cached gets a placeholder that is filled in later,
-//! and the response is written once, into one buffer.
+//! The index knows the length of every pair. So a pair that is not cached gets a placeholder of the right size, which
+//! is filled in later. This way the response is written only once, into a single buffer.
 //!
-//! **Invariant:** once the pairs exceed the size limit, the buffer is empty and only their size is counted.
+//! **Invariant:** once the pairs exceed the size limit, the buffer is empty, and only the total size of the pairs is
+//! tracked.
 
 use bytes::Bytes;
 
@@ -144,7 +145,7 @@ impl EncodedKvs {
             pairs.sort_by_key(|pair| pair.value);
         }
         for pair in pairs.iter().take(limit) {
-            // As in etcd, a sort by value keeps the lease of a pair whose value is omitted.
+            // As in etcd, when pairs are sorted by value, `keys_only` omits the value but keeps the lease.
             let value = if keys_only { &[] } else { pair.value };
             self.push_pair(&Pair { value, ..*pair });
         }

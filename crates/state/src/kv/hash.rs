@@ -1,7 +1,8 @@
 //! Checksums of the history, with which members verify that their data is the same.
 //!
-//! The checksum covers only records that a compaction at the compact revision retains, whether or not this member has
-//! deleted the others yet. So members can be compared at any time. It takes one scan, in steps.
+//! The checksum covers only the records that a compaction at the compact revision retains, whether or not this member
+//! has already deleted the other records. So members can be compared at any time. Computing a checksum takes one scan,
+//! which runs in steps.
 
 use std::ops::ControlFlow;
 
@@ -51,7 +52,8 @@ impl HashJob {
         if (1..compact_revision).contains(&hash_revision) {
             return Err(RequestError::Compacted);
         }
-        // Use etcd's checksum only from level 1 on: all members must agree, and older releases compute another one.
+        // Use etcd's checksum only from level 1 on. All members must agree, and older releases compute a different
+        // checksum.
         let is_etcd_hash = state.level() >= V0_2;
         let hash = if is_etcd_hash { crc32c::crc32c(b"key") } else { 0 };
         Ok(HashJob {
@@ -69,7 +71,7 @@ impl HashJob {
         self.pin.belongs_to(&state.pins)
     }
 
-    /// Reads the next records, so that the next step does not have to while the state is locked.
+    /// Prefetches the next records, so that the next step does not have to read them while the state is locked.
     ///
     /// # Errors
     /// When the storage fails.
@@ -77,13 +79,14 @@ impl HashJob {
         self.reader.read_ahead(backend)
     }
 
-    /// Includes up to `records_max` more records. Returns the result after the last one.
+    /// Adds up to `records_max` more records to the checksum. Returns the result once the last record has been added.
     pub fn step<B: Backend>(
         &mut self,
         state: &State<B>,
         records_max: usize,
     ) -> Result<Option<HashResult>, StorageError> {
-        // As in etcd, exclude pairs that were already overwritten at the hash's revision, unless no key is live there.
+        // As in etcd, exclude pairs up to the compact revision that were already overwritten at the hash's revision.
+        // This rule does not apply if no key is live at the hash's revision, so first search for a live key.
         if let Some(from) = self.live_search_from.take() {
             let revision = self.result.hash_revision;
             match state.index.is_any_live_at(revision, &from, records_max) {

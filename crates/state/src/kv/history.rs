@@ -1,7 +1,8 @@
 //! The events of past revisions, for watchers that start in the past or have fallen behind.
 //!
-//! The storage is read without the state's lock. The revisions of previous pairs are only in the index. They are looked
-//! up in a second, short step, and only for watchers that want previous pairs.
+//! The events are read from the storage without the state's lock. Only the index knows the revision of each event's
+//! previous pair. These revisions are looked up in a second, short step, and only for watchers that want previous
+//! pairs.
 
 use std::ops::ControlFlow;
 
@@ -36,7 +37,8 @@ pub struct HistoryLimits {
 }
 
 impl History {
-    /// All events from revision `start` to the current one. Delays the deletion of this history while it is read.
+    /// Creates an iterator over all events from revision `start` to the current revision. The iterator delays the
+    /// deletion of this history while it is being read.
     pub fn new<B: Backend>(state: &State<B>, start: i64) -> Result<Self, RequestError> {
         if start < state.compact_revision() {
             return Err(RequestError::Compacted);
@@ -52,7 +54,7 @@ impl History {
         if start < oldest {
             return Err(RequestError::Compacted);
         }
-        // Pin one revision earlier, where the previous pairs of the first events are.
+        // Pin the revision before `start`, because the previous pairs of the first events are read at that revision.
         let pin = state.pins.pin((start - 1).clamp(oldest, state.compact_revision()));
         Ok(History { next: start, last: state.revision(), pin })
     }
@@ -67,8 +69,8 @@ impl History {
         self.next
     }
 
-    /// The next events, which may be none where history was compacted; `None` at the end. Their previous pairs are not
-    /// filled in, see [`History::find_prev`].
+    /// Returns the next events, or `None` at the end. The list may be empty where history was compacted. The previous
+    /// pairs of the events are not filled in; see [`History::find_prev`].
     ///
     /// `backend` is the state's storage; no lock is needed. May block on the storage.
     pub fn next_events<B: Backend>(
@@ -79,7 +81,7 @@ impl History {
         if self.next > self.last {
             return Ok(None);
         }
-        // Every revision has at least one event, so this number of revisions is enough.
+        // Every revision has at least one event, so reading `events_max` revisions yields enough events.
         let revisions = i64::try_from(step.events_max).unwrap_or(i64::MAX).max(1);
         let next = self.next.saturating_add(revisions).min(self.last + 1);
         let start = schema::record_key(Revision::first(self.next));
@@ -111,8 +113,8 @@ impl History {
 
     /// Reads the previous pairs of `events`, after [`History::find_prev`] has looked up their revisions.
     ///
-    /// A previous pair can be much larger than the new one. So if the events exceed `bytes_max`, the rest is removed
-    /// from `events` and returned again by the next step.
+    /// A previous pair can be much larger than the new pair. So once the events exceed `bytes_max`, the remaining
+    /// events are removed from `events`, and the next step returns them again.
     ///
     /// May block on the storage. The state does not have to be locked.
     pub fn read_prev<B: Backend>(

@@ -9,7 +9,7 @@ pub enum KeyRange<'a> {
     Span {
         /// The first key.
         start: &'a [u8],
-        /// The first key after the range. The range is empty if it is not above `start`.
+        /// The first key after the range. The range is empty if `end` is not above `start`.
         end: Option<&'a [u8]>,
     },
 }

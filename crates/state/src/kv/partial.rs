@@ -1,11 +1,11 @@
 //! Large deletions: log entries whose records are committed in several batches.
 //!
-//! The tombstones of millions of keys would take more memory than the keys if they were committed, or flushed, at once.
-//! So they are committed in parts, together with the marker `mpartial`. The entry's last batch, which contains its
-//! position and the new revision, removes the marker. If the marker exists at startup, the records above the stored
-//! revision are removed, and the entry is applied again from the log.
+//! If the tombstones of millions of keys were committed or flushed all at once, they would take more memory than the
+//! keys themselves. So they are committed in parts, together with the marker `mpartial`. The entry's last batch
+//! contains its log position and the new revision, and removes the marker. If the marker exists at startup, the records
+//! above the stored revision are removed, and the entry is applied again from the log.
 //!
-//! **Invariant:** the storage has records above its revision only while it has the marker.
+//! **Invariant:** the storage contains records above its stored revision only while the marker exists.
 
 use std::ops::ControlFlow;
 
@@ -18,8 +18,8 @@ use crate::schema;
 /// The number of records in a part. An entry that deletes this many keys is applied on a thread that may block.
 pub(crate) const PART_RECORDS: usize = 50_000;
 
-/// Commits `part`, some records of an entry whose last batch will be `last`. Waits for the previous part first, so that
-/// at most two are in memory.
+/// Commits `part`, which holds some of the records of a log entry. `last` is the batch that will complete the entry.
+/// Waits for the previous part first, so that at most two parts are in memory.
 pub(crate) fn commit<B: Backend>(
     backend: &B,
     mut part: Batch,
@@ -31,7 +31,8 @@ pub(crate) fn commit<B: Backend>(
     backend.commit(part)
 }
 
-/// Removes the records of a partly stored entry, if there is one. `revision` is that of the last complete entry.
+/// Removes the records of a partly stored entry, if there is one. `revision` is the revision of the last complete
+/// entry.
 pub(crate) fn roll_back<B: Backend>(backend: &B, revision: i64) -> Result<(), StorageError> {
     if backend.get(schema::PARTIAL)?.is_none() {
         return Ok(());
@@ -108,8 +109,8 @@ mod tests {
         }
     }
 
-    /// The commits of two log entries: one that writes [`KEYS`] keys, and one that overwrites the first with a long
-    /// value and deletes them all.
+    /// Returns the commits of two log entries. The first entry writes [`KEYS`] keys. The second overwrites the first
+    /// key with a long value and then deletes all keys.
     fn commits_at(level: Level) -> (Vec<Batch>, Vec<Batch>) {
         let (sender, commits) = mpsc::channel();
         let mut state = State::open(Arc::new(Recording(Memory::new(), sender)), OPTIONS).unwrap();

@@ -9,8 +9,8 @@
 //! The first call completes the plan if the range is small. Otherwise the plan pins its revision, so that no compaction
 //! deletes its records.
 //!
-//! A response above the maximum message size is replaced by an error that reports its size. So once a plan exceeds the
-//! limit, it drops the pairs it has collected and only adds up sizes.
+//! A response above the maximum message size is replaced by an error that reports the response's size. So once a plan
+//! exceeds the limit, it drops the pairs it has collected and only adds up their sizes.
 
 use std::ops::ControlFlow;
 
@@ -30,8 +30,8 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_storage::{Backend, StorageError};
 
-/// The maximum size of a response, as in etcd: gRPC clients that store message lengths as signed 32-bit integers accept
-/// no more. Calls with a larger response are refused, and watch streams are canceled.
+/// The maximum size of a response, as in etcd. gRPC clients that store message lengths as signed 32-bit integers cannot
+/// accept larger messages. If a response is larger, the call is refused or the watch stream is canceled.
 pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A Range briefly releases the state's lock after collecting this many bytes of pairs.
@@ -86,7 +86,7 @@ pub struct RangePlan {
 enum Stage {
     /// Scanning the keys of this range.
     Scan(Remaining),
-    /// The keys are sorted. Encoding their pairs, from this item on.
+    /// The keys are sorted, and their pairs are being encoded. Holds the position of the next item to encode.
     Encode(usize),
     /// Nothing more is needed from the index.
     Complete,
@@ -131,15 +131,16 @@ impl<B: Backend> State<B> {
         plan
     }
 
-    /// Whether `plan` was made by this state. False once a snapshot has replaced the state that made it.
+    /// Whether `plan` was created by this state. False if a snapshot has since replaced the state that created the
+    /// plan.
     pub fn owns_plan(&self, plan: &RangePlan) -> bool {
         plan.pin.as_ref().is_some_and(|pin| pin.belongs_to(&self.pins))
     }
 
     /// Continues an incomplete plan.
     ///
-    /// The plan must be this state's own (see [`State::owns_plan`]): another state may have compacted the keys that the
-    /// plan has yet to scan.
+    /// The plan must have been created by this state (see [`State::owns_plan`]), because a different state may have
+    /// compacted the keys that the plan has yet to scan.
     pub fn continue_plan(&self, plan: &mut RangePlan) {
         assert!(self.owns_plan(plan), "an incomplete plan is pinned");
         plan.step(self.view());
@@ -336,7 +337,8 @@ impl RangePlan {
         self.kvs.len() == self.query.limit || self.kvs.bytes_len() >= self.truncate_bytes
     }
 
-    /// Sorts the scanned keys and truncates them to the limit, unless that needs their values.
+    /// Sorts the scanned keys and truncates them to the limit. A sort by value is deferred until the values have been
+    /// read.
     fn sort(&mut self, view: View<'_>) {
         let Order::By { target, descending } = self.query.order else {
             return;
@@ -380,7 +382,8 @@ impl RangePlan {
 
     /// Appends a pair, or a placeholder if it is not cached.
     fn push(&mut self, key: &[u8], version: &KeyVersion, entry: Option<&Entry>) {
-        // As in etcd, a response without values has no leases: it is made from the index, which does not store them.
+        // As in etcd, a response without values has no leases either. Such a response is built from the index alone,
+        // and the index does not store leases.
         if self.query.keys_only && !self.query.is_by_value() {
             return self.kvs.push_key(key, version);
         }
@@ -454,8 +457,9 @@ impl Query {
             }
             (SortOrder::Descend, SortTarget::Key) => Order::Key { backwards: true },
             (SortOrder::None, target) => {
-                // As in etcd, if there is no sort order, the limit is applied in key order. Only the keys within the
-                // limit are sorted, plus the first key beyond it, which sets `more`.
+                // As in etcd, a request with a sort target but no sort order applies the limit in key order, before
+                // sorting. So only the keys within the limit are sorted, plus the first key beyond the limit, which
+                // sets `more`.
                 if filter.is_open() {
                     items_max = limit.saturating_add(1);
                 }
@@ -621,8 +625,8 @@ mod tests {
         }
     }
 
-    /// Regression: a plan that continued in a state installed from a later snapshot missed the keys that the new state
-    /// had compacted.
+    /// Regression: after a later snapshot had replaced the state, a plan continued in the new state and missed the keys
+    /// that this state had compacted.
     #[test]
     fn plan_belongs_to_one_state() {
         let state = state_of_one();

@@ -1,8 +1,10 @@
-//! Rollback: restores the keys of a range to what they were at an earlier revision, as one new revision.
+//! Rollback: restores the keys of a range to their state at an earlier revision. All changes are written as one new
+//! revision.
 //!
-//! The command names only the range and the revision; every member reads the old values from its own history. The
-//! proposer makes the same [`RollbackPlan`] beforehand, in steps, to learn its size or to show it to the client. The
-//! command is refused if a key of the range has changed since, so it does exactly what was planned.
+//! The command names only the range and the revision. Every member reads the old values from its own history. Before
+//! proposing, the proposer computes the same [`RollbackPlan`] in steps, to learn the rollback's size or to show a
+//! preview to the client. The command is refused if a key of the range has changed since then, so it does exactly what
+//! was planned.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
@@ -21,11 +23,13 @@ use crate::response::RollbackResult;
 use crate::revision::Revision;
 use crate::{Access, RequestError, State, records};
 
-/// The maximum size of a rollback: the old and the current pair of each key that was written since, plus
-/// 256 bytes for each. [`RequestError::RollbackTooLarge`] names both numbers.
+/// The maximum size of a rollback. Each key that was written after the target revision counts with its old pair, its
+/// current pair, and 256 bytes of overhead. The text of [`RequestError::RollbackTooLarge`] states both this limit and
+/// the overhead.
 pub const ROLLBACK_BYTES_MAX: u64 = 32 << 20;
 
-/// Limits a rollback of tiny keys to about 110,000, which take a few seconds to read and write.
+/// The overhead that is counted per key. It limits a rollback to about 110,000 keys even if they are tiny. Reading and
+/// writing that many keys takes a few seconds.
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 256;
 
 /// The keys that a rollback has to compare.
@@ -51,9 +55,10 @@ struct Selection {
 /// What a rollback changes, and what it leaves alone.
 #[derive(Debug, Default)]
 pub struct Difference {
-    /// In key order. `kv` is the old pair, or only the key if it is deleted; `prev_kv` is the current pair.
+    /// The changes, in key order. `kv` is the old pair, or only the key if the rollback deletes it. `prev_kv` is the
+    /// current pair.
     pub changes: Vec<Event>,
-    /// The keys that differ, but have or had a lease.
+    /// The keys that differ but are left alone, because they have or had a lease.
     pub leased_keys: Vec<Bytes>,
 }
 
@@ -75,7 +80,7 @@ impl RollbackPlan {
     /// Starts the plan for `request`.
     ///
     /// # Errors
-    /// If it has no key, or its revisions cannot be read.
+    /// If the request has no key, or its revisions cannot be read.
     pub fn new<B: Backend>(state: &State<B>, request: &Rollback) -> Result<Self, RequestError> {
         let &Rollback { revision, seen_revision, bytes_max, .. } = request;
         if request.key.is_empty() {

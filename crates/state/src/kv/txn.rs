@@ -1,8 +1,8 @@
 //! Txn: compares select a branch of operations.
 //!
-//! All compares, including those of nested Txns, see the store as it was before the Txn. They determine the operations
-//! that will run. These are then checked and executed, and cannot fail any more, so a Txn takes effect completely or
-//! not at all.
+//! All compares, including those of nested Txns, see the store as it was before the Txn. The compares determine the
+//! operations that will run. All of these operations are checked before the first is executed. After the checks they
+//! cannot fail, so a Txn takes effect completely or not at all.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -21,12 +21,12 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RangeRequest, RequestOp, TxnRequest};
 use quorate_storage::{Backend, StorageError};
 
-/// Whether a Txn contains only reads. As in etcd, a Txn with a nested one does not count as read-only.
+/// Whether a Txn contains only reads. As in etcd, a Txn that contains a nested Txn does not count as read-only.
 pub fn is_read_only(request: &TxnRequest) -> bool {
     ranges_only(request, |_| true)
 }
 
-/// Whether a Txn may be answered from the local, possibly stale state. As in etcd, an empty one may.
+/// Whether a Txn may be answered from the local, possibly stale state. As in etcd, this is true for an empty Txn.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     ranges_only(request, |range| range.serializable)
 }
@@ -137,7 +137,7 @@ fn run<B: Backend>(txn: &mut WriteTxn<'_, B>, path: &Path<'_>) -> Result<TxnResu
     Ok(TxnResult { succeeded: path.succeeded, operations })
 }
 
-/// Whether every live key in the compare's range satisfies it.
+/// Whether every live key in the compare's range satisfies the compare.
 fn holds<B: Backend>(txn: &WriteTxn<'_, B>, compare: &Compare) -> Result<bool, StorageError> {
     let view = txn.view();
     let mut no_limit = usize::MAX;
@@ -165,8 +165,8 @@ impl CompareScan {
         CompareScan { revision, next: None, found: false }
     }
 
-    /// Visits up to `keys_left` keys, and subtracts their number from it. Returns whether every live key in the
-    /// compare's range satisfies it, or `None` if there are more keys to visit.
+    /// Visits up to `keys_left` keys, and subtracts the number of visited keys from `keys_left`. Returns whether every
+    /// live key in the compare's range satisfies the compare, or `None` if there are more keys to visit.
     ///
     /// `passes` tests the pair of a key if the compare needs its value or lease.
     pub(crate) fn step<E>(
@@ -231,7 +231,8 @@ fn pair_without_value(version: &KeyVersion) -> Pair<'static> {
 /// Whether `pair` satisfies the compare.
 pub(crate) fn holds_for(compare: &Compare, pair: &Pair<'_>) -> bool {
     let wanted = compare.target_union.as_ref();
-    // As in etcd, a missing operand, or one for another target, is 0 or empty; an unknown target is always equal.
+    // As in etcd, an operand that is missing or belongs to a different target counts as 0 or empty. An unknown target
+    // always compares as equal.
     let order = match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Version) => pair.version.cmp(&match wanted {
             Some(&TargetUnion::Version(version)) => version,

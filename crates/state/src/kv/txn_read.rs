@@ -1,8 +1,8 @@
 //! Read-only Txns, executed in bounded steps at one revision.
 //!
 //! [`State::plan_txn`] evaluates the compares and then plans the reads of the selected branch. Each call examines a
-//! limited number of keys, so that a Txn with large ranges does not delay writes. Between two steps,
-//! [`TxnRead::test_unread`] reads the pairs that the compares need from the storage.
+//! limited number of keys, so that a Txn with large ranges does not delay writes. If the compares need pairs that are
+//! not cached, [`TxnRead::test_unread`] reads those pairs from the storage between two steps.
 
 use std::convert::Infallible;
 
@@ -68,14 +68,16 @@ impl<B: Backend> State<B> {
         })
     }
 
-    /// Whether `read` was started on this state. False once a snapshot has replaced the state that started it.
+    /// Whether `read` was started on this state. False if a snapshot has since replaced the state on which it was
+    /// started.
     pub fn owns_txn(&self, read: &TxnRead) -> bool {
         read.pin.as_ref().is_some_and(|pin| pin.belongs_to(&self.pins))
     }
 
     /// Executes the next step of `read`, whose response has at most `bytes_max` bytes.
     ///
-    /// After `None`, call [`TxnRead::test_unread`], and then this method again if [`State::owns_txn`] is still true.
+    /// If the result is `None`, call [`TxnRead::test_unread`]. Then call this method again, provided that
+    /// [`State::owns_txn`] is still true.
     ///
     /// # Errors
     /// If the request is refused.
@@ -148,7 +150,7 @@ impl TxnRead {
         self.unread.is_empty()
     }
 
-    /// Tests the pairs that the compares need and that are not cached. May block on the storage.
+    /// Reads the uncached pairs that the compares need, and evaluates the compares on them. May block on the storage.
     ///
     /// Returns pairs for [`State::cache_pairs`].
     ///
@@ -234,8 +236,8 @@ mod tests {
         assert!(plan.succeeded);
     }
 
-    /// Regression: a compare that succeeded once its pair was read from the storage overwrote the result of a compare
-    /// that had failed.
+    /// Regression: one compare had already failed when a second compare read its pair from the storage and succeeded.
+    /// The success overwrote the failure.
     #[test]
     fn failed_compare_is_final() {
         let memory = Arc::new(Memory::new());

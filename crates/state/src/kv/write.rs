@@ -1,8 +1,8 @@
 //! The write transaction: all its changes happen at one revision.
 //!
-//! Put, DeleteRange, Txn and lease revocation use it. Writes cannot be undone, so all checks come before the first
-//! one. Therefore, as in etcd, a write whose response exceeds the maximum message size takes effect, and the client
-//! gets only an error.
+//! Put, DeleteRange, Txn and lease revocation use this transaction. Writes cannot be undone, so all checks come before
+//! the first write. The size of the response is not known at that point. So, as in etcd, a write whose response exceeds
+//! the maximum message size takes effect, although the client gets only an error.
 
 use std::ops::ControlFlow;
 
@@ -30,10 +30,11 @@ use quorate_storage::{Backend, Batch, StorageError};
 /// The number of keys that a deletion looks up in the index at a time.
 const DELETE_BATCH_KEYS: usize = 1000;
 
-/// A transaction that changes more keys than this has no events: they would take several times the memory of the keys.
+/// A transaction that changes more keys than this produces no events, because the events would take several times as
+/// much memory as the keys.
 const EVENTS_MAX: usize = 20_000;
 
-/// The maximum size of a response that is kept for repetitions of its request.
+/// The maximum size of a response that is kept in order to answer retries with the same request id.
 pub const KEPT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// The writes of one log entry until they are committed.
@@ -45,8 +46,9 @@ pub(crate) struct PendingWrites {
     pub(crate) metadata: Batch,
     /// Set if no client awaits the result of the current command, so that key-value pairs can be omitted from it.
     pub(crate) omits_pairs: bool,
-    /// Set if the result of the current command is kept for repetitions: the size of the pairs that it has collected.
-    /// Up to [`KEPT_RESPONSE_BYTES_MAX`], all members collect the same pairs, whether or not a client awaits them.
+    /// The size of the pairs that the current command has collected. `None` unless its result is kept to answer
+    /// retries. Up to [`KEPT_RESPONSE_BYTES_MAX`], all members collect the same pairs, whether or not a client awaits
+    /// them.
     pub(crate) kept_bytes: Option<usize>,
     /// The size of the pairs in the results so far.
     result_bytes: usize,
@@ -132,7 +134,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         View { revision: self.revision(), ..self.state.view() }
     }
 
-    /// Ends the transaction, which makes its revision the current one.
+    /// Ends the transaction, and makes its revision the current revision of the store.
     pub(crate) fn finish(self) -> Changes {
         let revision = self.revision();
         self.state.revision = revision;
@@ -303,7 +305,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         while !plan.is_complete() {
             plan.step(self.view());
         }
-        // A range that is sorted by value collects more pairs than it returns.
+        // Count the collected pairs, because a range that is sorted by value collects more pairs than it returns.
         let collected = plan.bytes_len();
         let (result, _) = plan.finish_with(|revision| self.record(revision))?;
         self.pending.count_kept(if result.omitted_bytes > 0 { usize::MAX } else { collected });
@@ -369,7 +371,8 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         };
         event.prev_kv = before.filter(|_| event.prev.is_some()).map(Bytes::from);
         if event.prev.is_some_and(|prev| prev.main == event.revision.main) {
-            // As in etcd, the previous pair is the one before this revision, not an earlier write of the same revision.
+            // As in etcd, the previous pair is the pair from before this revision, even if the key was already written
+            // within this revision.
             let first = self.changes.events.iter().find(|first| first.key == event.key);
             let first = first.expect("the pair was written by this transaction");
             event.prev = first.prev;
@@ -459,8 +462,8 @@ mod tests {
         assert_eq!((deleted.deleted, deleted.prev_kvs.len(), deleted.omitted_bytes), (3, 2, pair));
     }
 
-    /// Regression: until an entry was applied, each member kept everything that the entry's Txns had read, even if no
-    /// client awaited it, as after a restart.
+    /// Regression: each member kept everything that an entry's Txns had read until the whole entry was applied. It did
+    /// so even if no client awaited the results, for example after a restart.
     #[test]
     fn results_that_no_client_awaits_have_no_pairs() {
         let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() };

@@ -1,10 +1,11 @@
 //! Leases and their keys.
 //!
 //! A lease expires at a time on the state's clock, and each renewal moves that time. The state does not revoke expired
-//! leases by itself: the leader proposes to revoke them, and names the expiry time that it has seen. So a renewal wins
-//! if it is earlier in the log.
+//! leases by itself. Instead, the leader proposes a revocation that includes the expiry time that the leader has seen.
+//! If a renewal comes earlier in the log, the expiry time no longer matches, and the revocation has no effect.
 //!
-//! The keys of a lease are not stored with it. They are collected from the latest pairs when a state is opened.
+//! The keys of a lease are not stored with the lease. When a state is opened, they are collected from the latest pair
+//! of each key.
 //!
 //! **Invariant:** an attached key is live, and its pair names its lease.
 
@@ -31,13 +32,14 @@ use renewals::Renewals;
 /// The maximum TTL of a lease in seconds, as in etcd.
 pub(crate) const LEASE_TTL_SECONDS_MAX: i64 = 9_000_000_000;
 
-/// The expiry times of all leases, copied so that they can be sorted without the state's lock: sorting many takes long.
+/// A copy of the expiry times of all leases. Sorting many leases is slow, so the copy is sorted without the state's
+/// lock.
 #[derive(Debug)]
 pub struct LeaseExpiries(Vec<(u64, u64, i64)>);
 
 impl LeaseExpiries {
-    /// The ids of the leases, ordered by expiry time. Leases that expire in the same millisecond are ordered by their
-    /// last change since this process started.
+    /// The ids of the leases, ordered by expiry time. Leases that expire in the same millisecond are in the order in
+    /// which this process last granted or renewed them.
     pub fn into_ids(mut self) -> Vec<i64> {
         self.0.sort_unstable();
         self.0.into_iter().map(|(_, _, id)| id).collect()
@@ -75,8 +77,8 @@ impl Leases {
         Some(lease.info(id))
     }
 
-    /// Attaches `key`, which is being put, to a lease, or to none if the id is 0. The lease exists, unless the put
-    /// keeps the lease of an imported key and that lease is missing.
+    /// Attaches `key`, which is being put, to a lease. An id of 0 means no lease. The lease normally exists. It can be
+    /// missing only if the put keeps the lease of an imported key.
     pub(super) fn attach(&mut self, key: &[u8], lease_id: i64) {
         if lease_id == 0 {
             return self.detach(key);
@@ -163,7 +165,7 @@ impl Leases {
         Ok(leases)
     }
 
-    /// Notes the lease of a record while the state is loaded. Records come in revision order, so the latest one of a
+    /// Records the lease of a key while the state is loaded. Records come in revision order, so the latest record of a
     /// key wins.
     pub(super) fn note_record(&mut self, key: &[u8], lease_id: i64) {
         if lease_id == 0 {
@@ -212,7 +214,7 @@ impl<B: Backend> State<B> {
     ) -> Result<LeaseInfo, RequestError> {
         let &LeaseGrantRequest { id, ttl: ttl_seconds } = request;
         if id == 0 {
-            // As in etcd, 0 means "no lease" and cannot be granted.
+            // As in etcd, the id 0 means "no lease" and cannot be granted.
             return Err(RequestError::LeaseNotFound);
         }
         if ttl_seconds > LEASE_TTL_SECONDS_MAX {
@@ -221,7 +223,7 @@ impl<B: Backend> State<B> {
         if self.leases.leases.contains_key(&id) {
             return Err(RequestError::LeaseExists);
         }
-        // Only make the TTL positive. The proposer enforces the minimum TTL, which is one of its settings.
+        // Only ensure that the TTL is positive. The minimum TTL is a local setting, so the proposer enforces it.
         let ttl_seconds = ttl_seconds.max(1);
         let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);
         let lease = LeaseInfo { id, ttl_seconds, expires_at_ms };
@@ -260,8 +262,8 @@ mod tests {
     use quorate_proto::quorate::command::{Command, LeaseRenew};
     use quorate_storage::memory::Memory;
 
-    /// Regression: LeaseLeases returned leases that were granted within the same millisecond ordered by id. etcd, whose
-    /// clock has nanoseconds, orders them by time.
+    /// Regression: LeaseLeases ordered leases by id if they were granted within the same millisecond. etcd orders them
+    /// by time, because its clock has nanosecond resolution.
     #[test]
     fn leases_of_one_millisecond_are_ordered_by_grant_and_renewal() {
         let options = Options { value_cache_bytes: 0 };

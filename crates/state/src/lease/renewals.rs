@@ -1,8 +1,8 @@
 //! Stored renewals of leases, in the order of the log.
 //!
-//! A renewal does not rewrite the lease's own record, whose expiry time becomes outdated. Instead, each log entry has a
-//! record of the leases that it renewed, often dozens. So a renewal costs eight bytes at the end of the storage instead
-//! of a rewritten lease record.
+//! A renewal does not rewrite the lease's own record, so the expiry time in that record becomes outdated. Instead, each
+//! log entry stores a record that lists the leases that it renewed, often dozens. So a renewal appends eight bytes to
+//! the storage instead of rewriting a lease record.
 //!
 //! ```text
 //! mrenew/ <index> <n>  →  <clock> <id> <id> …        up to IDS_MAX ids of one log entry
@@ -11,11 +11,12 @@
 //!   └─ write the leases whose      └─ these stay     1. step by step, write these leases
 //!      last renewal is here                          2. step by step, remove these records
 //! ```
-//! This is called a *fold*. The latest renewal of a lease that is renewed regularly is among the newer records, so its
-//! own record is rarely written.
+//! These two steps are called a *fold*. If a lease is renewed regularly, its latest renewal is among the newer records,
+//! so a fold rarely has to write the lease's own record.
 //!
-//! **Invariant:** the expiry time of a lease is the latest one from its own record and all renewals of its id. Renewals
-//! of an earlier lease with the same id do no harm: the clock never runs backwards, so they are older than the grant.
+//! **Invariant:** the expiry time of a lease is the maximum over its own record and all stored renewals of its id.
+//! Renewals of an earlier lease with the same id do no harm: the clock never runs backwards, so those renewals are
+//! older than the grant of the current lease.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
@@ -28,14 +29,14 @@ use quorate_storage::{Backend, StorageError};
 
 /// The maximum number of ids in a record. The storage needs short entries, see `records`.
 const IDS_MAX: usize = 63;
-/// If the stored renewals are larger than this, the older half is folded into the leases.
+/// If the stored renewals are larger than this, the older half of them is folded into the leases' own records.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
-/// With many leases, the limit is this size per lease instead, which is enough for several renewals of each.
+/// With many leases, the limit is this size per lease instead. That is enough for several renewals of each lease.
 const BYTES_MAX_PER_LEASE: usize = 32;
 /// The approximate cost of a record besides its ids.
 const RECORD_OVERHEAD_BYTES: usize = 96;
-/// The base number of writes in one step of a fold. Each new id adds two more, so that a fold finishes before many
-/// renewals accumulate.
+/// The base number of writes in one step of a fold. Each newly stored renewal adds two writes to the step, so that a
+/// fold finishes before many renewals accumulate.
 const STEP_WRITES: usize = 128;
 /// The number of leases that one step of a fold examines for each of its writes.
 const STEP_LEASES_PER_WRITE: usize = 8;
@@ -115,7 +116,8 @@ impl Renewals {
         self.bytes_max.max(BYTES_MAX_PER_LEASE.saturating_mul(leases))
     }
 
-    /// A fold of the oldest entries that make up half of the size, if it is above the maximum.
+    /// Returns a new fold if the stored renewals exceed their maximum size. The fold covers the oldest entries, which
+    /// together make up half of the size.
     fn due(&self, leases: usize) -> Option<Fold> {
         if self.bytes <= self.bytes_max(leases) {
             return None;
@@ -130,7 +132,7 @@ impl Renewals {
         through.map(|&through| Fold { through, after: None, is_written: false })
     }
 
-    /// Removes about `writes_max` records of a fold. Returns whether none is left.
+    /// Removes about `writes_max` of the records that a fold covers. Returns true once all of them are removed.
     fn remove(&mut self, through: Entry, writes_max: usize, pending: &mut PendingWrites) -> bool {
         let mut writes = 0;
         while let Some(&first) = self.entries.front()
@@ -189,8 +191,8 @@ impl Renewals {
                 return;
             };
             fold.after = Some(id);
-            // Write only leases last renewed within these bounds. The others were written earlier, or have a newer
-            // renewal that is kept.
+            // Write a lease only if its last renewal is within the folded time span. Any other lease was either written
+            // earlier, or has a newer renewal whose record is kept.
             let bounds = [first_ms, last_ms].map(|at_ms| expiry_ms(at_ms, lease.ttl_seconds()));
             if (bounds[0]..=bounds[1]).contains(&lease.expires_at_ms()) {
                 let (key, value) = stored(&lease.info(id));

@@ -1,5 +1,5 @@
-//! What the state does with every data model. Each function here destructures [`Models`] or matches on [`ModelKind`],
-//! so that it does not compile until it handles a new model.
+//! The operations that the state performs on all data models. Each function here destructures [`Models`] or matches on
+//! [`ModelKind`], so that it does not compile until it handles a new model.
 
 use quorate_data_model::DataModel as _;
 use quorate_storage::{Backend, Batch, StorageError};
@@ -30,9 +30,9 @@ impl Models {
         Ok(models)
     }
 
-    /// Executes further commands by the rules of `level`.
+    /// Makes all later commands execute under the rules of `level`.
     pub(crate) fn set_level(&mut self, level: Level) {
-        // Only Redis needs the level: the commands of the other models carry their rules.
+        // Only Redis needs the level. A command of any other model specifies the rules that apply to it.
         let Models { dynamodb: _, redis, zookeeper: _ } = self;
         redis.model.set_rules(redis::rules(level));
     }
@@ -73,8 +73,8 @@ impl<B: Backend> State<B> {
         }
     }
 
-    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. The
-    /// checksums of two members for the same time are equal, unless their data differs.
+    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. Two
+    /// members have the same checksum for the same time unless their data differs.
     pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
         let sums = match kind {
             ModelKind::DynamoDb => &self.models.dynamodb.sums,

@@ -1,7 +1,7 @@
 //! DynamoDB tables: a data model without revisions and history.
 //!
-//! The crate `crates/dynamodb` contains the tables, expressions and commands. Table T corresponds to etcd's key
-//! `dynamodb/T`, so that the same roles permit both.
+//! The crate `crates/dynamodb` contains the tables, expressions and commands. For permission checks, table T
+//! corresponds to the etcd key `dynamodb/T`, so that the same roles work for both etcd and DynamoDB clients.
 
 use bytes::Bytes;
 use quorate_dynamodb::{Access, ChangePage, Command, Error, ErrorKind, Tables};
@@ -14,15 +14,15 @@ use crate::models::kind::ModelKind;
 use crate::models::store::{self, StoredModel};
 use crate::{KeyRange, Response, State};
 
-/// The first key after those of all tables.
+/// The first key that sorts after the keys of all tables.
 const ALL_END: &[u8] = b"dynamodb0";
 
 impl StoredModel for Tables {
     const KIND: ModelKind = ModelKind::DynamoDb;
 }
 
-/// Reads the records of `page` from the storage of the state that selected them, which does not have to be locked. A
-/// record that was removed meanwhile is `None`.
+/// Reads the records of `page`. `backend` is the storage of the state that selected the page. That state does not have
+/// to be locked. A record that has been removed in the meantime is returned as `None`.
 ///
 /// # Errors
 /// When the storage fails.
@@ -48,7 +48,7 @@ impl<B: Backend> State<B> {
     /// Checks whether `caller` has the permissions for `accesses`.
     ///
     /// # Errors
-    /// With AWS's error if it does not.
+    /// Returns AWS's error if a permission is missing.
     pub fn permits_dynamodb(&self, caller: &Caller, accesses: &[Access]) -> Result<(), Error> {
         let user = match caller {
             Caller::Member => return Ok(()),
@@ -172,7 +172,8 @@ mod tests {
         String::from_utf8(body.unwrap()).unwrap()
     }
 
-    /// Regression: a member that did not know yet that an access key was deleted let its requests through.
+    /// Regression: a member accepted requests signed with a deleted access key if it had not yet learned of the
+    /// deletion.
     #[test]
     fn requests_of_a_deleted_access_key_are_refused() {
         const ID: &[u8; 20] = b"QKABCDEFGHIJKLMNOPQR";

@@ -5,7 +5,7 @@
 //! m<name>                                        →  metadata: all other data of the model, such as counters
 //! ```
 //! Each change of a model adds records and makes older ones outdated (see `quorate_data_model`). Outdated records are
-//! removed in the same batch, except while a snapshot or a backup is being read: then they wait in `ordered`.
+//! removed in the same batch, unless a snapshot or a backup is being read. In that case, they are queued in `ordered`.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,8 +23,8 @@ use crate::schema::StoredPair;
 use crate::schema::{self, damaged};
 use crate::snapshot::import::MODELS_LEVEL;
 
-/// The maximum number of outdated records that one entry or one step removes, in addition to the number that the entry
-/// replaced.
+/// The maximum number of queued outdated records that one log entry or one cleanup step removes. A log entry may also
+/// remove one more record for each record that it replaced.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// A data model and its place in the storage.
@@ -58,7 +58,7 @@ pub(crate) struct ModelStore<M: DataModel> {
 pub(crate) struct ModelPart {
     /// The storage key and value of the metadata.
     pub(crate) metadata: StoredPair,
-    /// The storage keys of the records: the first one, and the first one after them.
+    /// The range of the records' storage keys: its start (inclusive) and its end (exclusive).
     pub(crate) records: (Vec<u8>, Vec<u8>),
     /// Keeps the records readable.
     pub(crate) pin: Pin,
@@ -207,8 +207,8 @@ pub(crate) fn with_chunk_keys(bytes: u64) -> u64 {
     bytes + bytes / 16
 }
 
-/// The records of a model in `slots`, which are in order; `None` for one that was removed. The state does not have to
-/// be locked.
+/// Reads the records of a model in `slots`, which must be sorted. A record that was removed is returned as `None`. The
+/// state does not have to be locked.
 pub(crate) fn records_in<M: StoredModel, B: Backend>(
     backend: &B,
     slots: impl Iterator<Item = Slot>,
@@ -239,8 +239,8 @@ impl ModelExport {
         Some(ModelExport { parts, next: (0, first), is_finished: false, level, clock_ms })
     }
 
-    /// Visits the next storage pairs in key order, about `bytes_max` bytes. Returns whether there are more. `backend`
-    /// is that of the state, which does not have to be locked.
+    /// Visits the next storage pairs in key order, about `bytes_max` bytes of them. Returns whether there are more.
+    /// `backend` is the state's storage. The state does not have to be locked.
     ///
     /// # Errors
     /// When the storage fails.
@@ -285,7 +285,7 @@ impl ModelExport {
         Ok(false)
     }
 
-    /// Starts again with the first pair. The pairs are the same.
+    /// Restarts the export from the first pair. It returns the same pairs again.
     pub fn rewind(&mut self) {
         self.next = (0, self.parts[0].records.0.clone());
         self.is_finished = false;

@@ -1,8 +1,9 @@
 //! Checksums of a data model at several times, with which members verify that their data is the same.
 //!
-//! Members are compared while they apply log entries, each at a different position. So every member saves the checksum
-//! at the same times of the cluster's clock. It is a running checksum of all written records, so it needs no scan: if
-//! the members' data differs after an entry, they have written different records.
+//! Members are compared while they keep applying log entries, so each member is at a different log position. To get
+//! comparable values, every member saves its checksum at the same times on the cluster's clock. The checksum is a
+//! running checksum of all written records, so it needs no scan. That is sufficient: if the members' data differs after
+//! an entry, they must have written different records.
 
 use std::collections::VecDeque;
 
@@ -16,12 +17,13 @@ const SUMS_MAX: usize = 64;
 pub(crate) struct ModelSums {
     /// Times on the cluster's clock, with the checksum of everything written before.
     saved: VecDeque<(u64, u32)>,
-    /// The last of these times that has passed; `None` if it is not known yet.
+    /// The latest multiple of the interval that the clock has passed; `None` if it is not known yet.
     passed_ms: Option<u64>,
 }
 
 impl ModelSums {
-    /// Saves `sum` if this is the first log entry after a multiple of the interval, under the time of that multiple.
+    /// Saves `sum` if this is the first log entry since the clock passed a multiple of the interval. The sum is saved
+    /// with that multiple as its time.
     pub(crate) fn note(&mut self, time_ms: u64, sum: u32) {
         let moment_ms = time_ms / INTERVAL_MS * INTERVAL_MS;
         let before_ms = self.passed_ms.replace(moment_ms);

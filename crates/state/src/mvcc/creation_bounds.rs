@@ -1,7 +1,7 @@
 //! The range of create revisions in a subtree, and searches by create revision.
 //!
-//! A key cannot be subtracted from such a range. When a key at either end is removed, the range is recomputed from the
-//! node's entries or children, of which there are at most 64.
+//! Such a range cannot be updated incrementally when a key is removed. So when a key at either end of the range is
+//! removed, the range is recomputed from the node's entries or children. A node has at most 64 of them.
 
 /// The lowest and the highest create revision of live keys. `min` is above `max` if there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,12 +42,12 @@ impl CreationBounds {
 pub(crate) enum ByCreation {
     /// The live key with the lowest create revision.
     First,
-    /// The live key with the highest create revision below this one.
+    /// The live key with the highest create revision below the given revision.
     LastBefore(i64),
 }
 
 impl ByCreation {
-    /// The rank of a key; the highest one wins. `None` if the key is excluded.
+    /// The score of a key. The search selects the key with the highest score. `None` if the key is excluded.
     pub(super) fn score(self, create_revision: i64) -> Option<i64> {
         match self {
             ByCreation::First => Some(-create_revision),

@@ -1,7 +1,7 @@
-//! A key in the index: its latest version, its older ones, and possibly its cached pair.
+//! A key in the index: its latest version, its older versions, and possibly its cached pair.
 //!
-//! The entry of a key that was written once takes 80 bytes besides the key itself. Deleting a key adds nothing: the
-//! tombstone takes the place of the cached pair.
+//! The entry of a key that was written once takes 80 bytes in addition to the key itself. Deleting a key takes no extra
+//! memory, because the tombstone takes the place of the cached pair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -48,9 +48,10 @@ pub(crate) struct Entry {
 enum Tail {
     #[default]
     Empty,
-    /// The encoded pair of that version, and whether it was read since the clock hand last passed.
+    /// The encoded pair of the `last` version, and whether it was read since the hand of the CLOCK eviction last passed
+    /// it.
     Cached { kv: Box<[u8]>, is_read: AtomicBool },
-    /// A deletion after the `last` version, which is then a write.
+    /// A deletion after the `last` version. In this case, `last` is always a write.
     Tombstone { main: i64, sub: u32, len: u32 },
 }
 
@@ -156,7 +157,7 @@ impl Entry {
             let tombstone = self.tombstone();
             let versions = &mut self.older.get_or_insert_default().versions;
             if versions.is_empty() {
-                // Reserve exactly, because most keys never get more older versions.
+                // Reserve no spare capacity, because most keys never get any further versions.
                 versions.reserve_exact(1 + usize::from(tombstone.is_some()));
             }
             versions.push(self.last);
@@ -174,7 +175,7 @@ impl Entry {
     /// Removes up to `versions_max` versions that cannot be read at revision `main` or later, oldest first, and passes
     /// each to `dropped`.
     ///
-    /// As in etcd, a tombstone at exactly `main` is kept, and an older one is removed.
+    /// As in etcd, a tombstone at exactly `main` is kept, and an older tombstone is removed.
     pub(super) fn compact(
         &mut self,
         main: i64,

@@ -1,7 +1,8 @@
 //! The key index: every key that has history, in order, and a cache of their latest pairs.
 //!
 //! The latest pair of a key is cached when it is written or read. Eviction uses the CLOCK algorithm: the clock hand
-//! evicts pairs that have not been read since it last passed. Other pairs are read from the storage on demand.
+//! evicts pairs that have not been read since it last passed them. Pairs that are not cached are read from the storage
+//! on demand.
 
 use std::ops::ControlFlow;
 
@@ -52,7 +53,8 @@ impl Index {
         }
     }
 
-    /// An upper bound for the number of entries in `range`, deleted keys included: at most twice their number.
+    /// An upper bound for the number of entries in `range`, including deleted keys. The bound is at most twice the
+    /// actual number.
     ///
     /// O(log n). Keys that are live and have older versions count twice.
     pub(crate) fn entries_max(&self, range: KeyRange<'_>) -> i64 {
@@ -104,8 +106,8 @@ impl Index {
         }
     }
 
-    /// Whether any key is live at `revision`. Examines up to `keys_max` keys from `from` on. If that is not enough,
-    /// returns the key with which to continue.
+    /// Whether any key is live at `revision`. Examines up to `keys_max` keys, starting at `from`. If none of them is
+    /// live and more keys remain, returns the key with which to continue.
     pub(crate) fn is_any_live_at(
         &self,
         revision: i64,
@@ -172,7 +174,8 @@ impl Index {
 
     /// Evicts pairs until the cache is within its maximum size.
     pub(crate) fn evict(&mut self) {
-        // The hand passes each pair at most twice: first it clears the mark of a read, then it evicts the pair.
+        // The hand has to pass each pair at most twice: once to clear its read mark, and once to evict it. Three rounds
+        // are needed, because the first round starts at the hand and may cover only some of the keys.
         for _ in 0..3 {
             if self.cached_bytes <= self.cached_bytes_max {
                 return;
@@ -197,7 +200,7 @@ impl Index {
         assert!(self.cached_bytes <= self.cached_bytes_max, "three rounds evict everything");
     }
 
-    /// Removes the versions from key `from` on that cannot be read at revision `main` or later.
+    /// Removes the versions that cannot be read at revision `main` or later, starting at the key `from`.
     ///
     /// Examines up to `versions_max` keys and removes about as many versions, which are passed to `dropped`. Returns
     /// the key with which to continue; `None` at the end.

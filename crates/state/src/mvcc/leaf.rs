@@ -1,8 +1,8 @@
 //! A leaf of the tree: entries in key order, and a hash of each key to find it.
 //!
-//! Comparing a key with an entry's key can miss the CPU cache twice, once for the entry and once for its key, and a
-//! binary search makes six such comparisons. Each key therefore has a tag, a one-byte hash, and the tags of a leaf are
-//! contiguous: a lookup compares only the one or two keys whose tags match.
+//! Comparing a key with an entry's key can miss the CPU cache twice, once for the entry and once for its key. A binary
+//! search makes six such comparisons. To avoid them, each key has a tag, which is a one-byte hash, and the tags of a
+//! leaf are stored contiguously. A lookup compares only the one or two keys whose tags match.
 //!
 //! **Invariant:** the tag and the entry of a key have the same position.
 
@@ -72,7 +72,8 @@ impl Leaf {
             self.put(at, entry);
             return None;
         }
-        // A new key at the end is probably followed by its successor: leave this leaf full.
+        // A key that is inserted at the end is probably followed by still higher keys, so split at the end and leave
+        // this leaf full.
         let middle = if at == self.entries.len() { at } else { LEAF_ENTRIES_MAX / 2 };
         let mut right = Leaf::default();
         right.reserve(self.entries.len() - middle + LEAF_GROWTH);
@@ -143,7 +144,8 @@ mod tests {
         leaf
     }
 
-    /// Compares a leaf with a sorted list. There are few different keys, so that many are found and many share a tag.
+    /// Compares a leaf with a sorted list. The test uses few distinct keys, so that many lookups succeed and many keys
+    /// share a tag.
     #[test]
     fn leaf_agrees_with_sorted_list() {
         let seed = fastrand::u64(..);

@@ -32,7 +32,7 @@ pub(crate) struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// Whether a put (or, if not `is_put`, a delete) can have written this pair.
+    /// Whether this pair is a valid result of a put or, if `is_put` is false, of a delete.
     pub(crate) fn is_sound(&self, is_put: bool) -> bool {
         let numbers = (self.create_revision, self.version);
         let fits = if is_put {

@@ -1,12 +1,14 @@
 //! A B+-tree of [`Entry`] that counts live keys.
 //!
 //! Each inner node keeps a [`Summary`] of every child. So counting the live keys before a key takes O(log n), and
-//! traversals can skip subtrees. Reads at the current revision skip subtrees that have only tombstones, compaction
-//! skips those without garbage, eviction skips those without cached pairs, and searches by create revision skip those
-//! without a better match.
+//! traversals can skip subtrees:
+//! - Reads at the current revision skip subtrees that have only tombstones.
+//! - Compaction skips subtrees that have no versions to remove.
+//! - Eviction skips subtrees that have no cached pairs.
+//! - A search by create revision skips subtrees that cannot contain a better match.
 //!
-//! A split at the end of a leaf leaves that leaf full, so that keys that arrive in order, which is common, fill the
-//! leaves.
+//! Keys commonly arrive in ascending order. To keep the leaves full in that case, an insertion at the end of a full
+//! leaf starts a new leaf instead of splitting the leaf in half.
 
 use std::ops::{AddAssign, ControlFlow};
 
@@ -173,7 +175,7 @@ impl Tree {
 
     /// Visits the entries of `span` in key order until `visit` breaks.
     ///
-    /// `live_only` skips subtrees without live keys, but not single tombstones.
+    /// `live_only` skips subtrees without live keys. Individual tombstones in other subtrees are still visited.
     pub(super) fn visit(
         &self,
         span: Span<'_>,
@@ -343,7 +345,8 @@ impl Node {
         ControlFlow::Continue(())
     }
 
-    /// Searches for an entry with a higher score than `best`. Any of several equal ones may win.
+    /// Searches for an entry with a higher score than `best`. If several entries have the same score, any of them may
+    /// be chosen.
     fn find<'t>(&'t self, span: Span<'_>, order: ByCreation, best: &mut Option<(i64, &'t Entry)>) {
         let beats = |score: i64, best: &Option<(i64, &Entry)>| {
             best.as_ref().is_none_or(|(other, _)| score > *other)
@@ -365,7 +368,8 @@ impl Node {
                 let scored = children[first..=last.max(first)].iter().filter_map(|child| {
                     order.score_bound(&child.summary.created).map(|score| (score, child))
                 });
-                // Visit the most promising child first: its result prunes most of the others.
+                // Visit the most promising child first, because its result lets the search skip most of the other
+                // children.
                 let mut scored: Vec<(i64, &Child)> = scored.collect();
                 scored.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
                 for (score, child) in scored {

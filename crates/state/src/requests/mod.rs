@@ -1,13 +1,13 @@
-//! Writes with a request id, which take effect once however often they are repeated.
+//! Idempotent writes: a write with a request id takes effect only once, however often it is retried.
 //!
-//! Every member keeps the response of such a write for [`REQUEST_ID_SECONDS`] on the cluster's clock. A repetition is an
-//! ordinary command of the log: `apply` checks its permissions, and then returns the kept response. Refusals are not
-//! kept, because they change nothing.
+//! Every member keeps the response of such a write for [`REQUEST_ID_SECONDS`] on the cluster's clock. A retry goes
+//! through the log like any other command. `apply` checks its permissions, and then returns the kept response. Refusals
+//! are not kept, because a refused command changes nothing.
 //!
 //! - `table`: the kept requests, in memory and in the storage. `response`: the encoding of a response.
 //!
-//! **Invariant:** an id is never forgotten early. If there is no room, a new id is refused, or kept without its
-//! response.
+//! **Invariant:** an id is never forgotten early. If there is no room, a request with a new id is either refused, or
+//! its id is kept without the response.
 
 mod response;
 mod table;
@@ -34,7 +34,8 @@ pub(crate) struct RequestKey {
     id: RequestId,
     /// The hash of the method and the message.
     content: [u8; 16],
-    /// A short hash of the user. A collision only makes the users share their part of the limits.
+    /// A short hash of the user. If the hashes of two users collide, the only effect is that these users share one
+    /// quota.
     user: [u8; 4],
 }
 
@@ -70,7 +71,8 @@ impl<B: Backend> State<B> {
         Ok(outcome)
     }
 
-    /// The refusal of `command`, or its first response. `None` if it has to be executed.
+    /// Returns the outcome of `command` if it must not be executed: either a refusal, or the kept response of the
+    /// original request. Returns `None` if the command has to be executed.
     fn outcome_without_execution(
         &self,
         key: RequestKey,

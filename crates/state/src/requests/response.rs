@@ -9,7 +9,7 @@
 //!            4 <id> <TTL> <expiry>                   LeaseGrant
 //!            5 <id>                                  LeaseRevoke
 //! ```
-//! Numbers are varints, and bytes follow their length.
+//! Numbers are varints. Byte strings are prefixed with their length.
 
 use bytes::Bytes;
 

@@ -1,10 +1,12 @@
-//! The kept requests. Those of one log entry form a *page*, which is stored and forgotten as a whole.
+//! The requests that are kept to recognize retries. The requests of one log entry form a *page*, which is stored and
+//! forgotten as a whole.
 //!
 //! ```text
 //! page      <clock: varint> <request>*
 //! request   <id: 16 bytes> <content: 16 bytes> <user: 4 bytes> <length: varint> <response>
 //! ```
-//! A user may take as much of each limit as is still free: one user alone gets half, and leaves room for the others.
+//! For each limit, a user's usage may not exceed the amount that is still free. So a single user can take at most half
+//! of a limit, which leaves room for other users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -28,13 +30,16 @@ pub(super) const RESPONSES_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 6
 /// Responses up to this size are always kept. This covers all responses without pairs, except those of long Txns.
 const SMALL_RESPONSE_BYTES: usize = 64;
 
-/// A log entry stops dropping old pages once it has dropped this many requests, more than an entry usually adds.
+/// A log entry stops dropping old pages once it has dropped this many requests. That is more than an entry usually
+/// adds.
 const FORGOTTEN_PER_ENTRY: usize = 4096;
 
-/// The same limit in bytes. The storage needs space to remove the pages, even on a full disk.
+/// A log entry also stops dropping old pages after this many bytes, because the storage needs space to remove them,
+/// even on a full disk.
 const FORGOTTEN_BYTES_PER_ENTRY: usize = 256 * 1024;
 
-/// For the same reason, only small responses may make a page larger than this.
+/// A response that would make its page larger than this is kept only if the response is small. This limits the space
+/// that the storage needs to remove the page.
 pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200_000 } else { 1 << 20 };
 
 /// Pages are stored in chunks of this size, for the same reason as [records](crate::records).
@@ -63,7 +68,7 @@ struct Place {
 struct Page {
     index: u64,
     bytes: Bytes,
-    /// The sequence number after that of its last request.
+    /// The sequence number of the page's last request, plus one.
     end_sequence: u64,
 }
 

@@ -41,7 +41,7 @@ fn repeated(applied: Applied) -> Repeated {
     }
 }
 
-/// Applies `command` on a member that is short of memory, and where no client awaits it.
+/// Applies `command` on a member that is short of memory and has no client waiting for the result.
 fn run_elsewhere(state: &mut State<Memory>, command: &Command) {
     state.limit_results(0);
     state.apply_awaited(state.next_position(), 1, [(command, false)]).unwrap();
@@ -165,7 +165,7 @@ fn large_responses_are_not_kept_but_their_requests_are() {
             .is_some()
     };
     assert!(is_kept(0, Body::Put(swap("a", value(KEPT_RESPONSE_BYTES_MAX)))));
-    // Only the smaller value is returned, but both are collected to be sorted.
+    // Only the smaller value is returned, but both values are collected for sorting.
     let smallest = RangeRequest {
         key: "a".into(),
         range_end: "z".into(),
@@ -199,7 +199,7 @@ fn entries_keep_and_forget_few_bytes() {
     state.run_at(1, &swaps(20..30));
     state.run_at(1 + LIFETIME_MS, &[put("b", "")]);
     assert!(stored_bytes(&state) > 0);
-    // An id that is too old can be used again before it is forgotten.
+    // An expired id can be reused even while it is still in the table.
     assert_eq!(state.run_at(1 + LIFETIME_MS, &swaps(29..30))[0].events.len(), 1);
     repeated(state.reopened().run(swaps(29..30).remove(0)));
 }

@@ -34,7 +34,7 @@ impl Export {
         }
     }
 
-    /// Starts again with the first record. The records are the same.
+    /// Restarts the export from the first record. It returns the same records again.
     pub fn rewind(&mut self) {
         self.reader = RecordReader::new(self.retained.compact_revision, self.last_revision);
     }
@@ -84,7 +84,7 @@ pub enum SizesStep {
     Unavailable,
 }
 
-/// The sizes of all records, from the index: ten times as fast as reading the records.
+/// The sizes of all records, taken from the index. That is ten times as fast as reading the records.
 #[derive(Debug, Default)]
 pub struct RecordSizes {
     records: Vec<Length>,
@@ -97,7 +97,7 @@ pub struct RecordSizes {
 struct Length {
     main: i64,
     sub: u32,
-    /// Twice the length of the value, which is far below 2^31, plus 1 for a tombstone.
+    /// `2 * length + is_tombstone`. This cannot overflow, because the length of a value is far below 2^31.
     bytes_and_kind: u32,
 }
 
@@ -117,7 +117,8 @@ impl RecordSizes {
         }
         let index: &Index = &state.index;
         if self.records.is_empty() {
-            // Leave space for older versions. Reserved memory that stays unused costs nothing, but growing would copy.
+            // Reserve extra capacity for older versions. Reserved memory that stays unused costs nothing, whereas
+            // growing the vector would copy it.
             let keys = index.count(KeyRange::Span { start: b"", end: None }) as usize;
             self.records.reserve(RECORDS_MAX.min(2 * keys));
         }

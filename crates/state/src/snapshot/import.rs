@@ -32,8 +32,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The import waits for the disk once unwritten commits exceed this size.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
-/// The position of an imported state, as if one log entry without a leader had created it. It is higher than that of
-/// the first entry of a cluster without data, so members with the imported data win every election.
+/// The log position of an imported state, as if one log entry without a leader had created the state. This position is
+/// higher than the position of the first entry of an empty cluster, so members with the imported data win every
+/// election.
 const INITIAL_POSITION: Position = Position { index: 1, term: 0, leader: 0 };
 
 /// The key under which a backup stores the feature level and the clock of its cluster. Files of level 1 do not have it.
@@ -60,7 +61,7 @@ pub struct ImportOptions {
     pub incarnation: u64,
     /// The membership, encoded by raft.
     pub membership: Bytes,
-    /// The revision of the last requested compaction, and that of the last finished one.
+    /// The revisions of the last requested compaction and of the last finished compaction.
     pub compacted: Option<(i64, i64)>,
     /// The number of revisions to skip, so that revisions do not decrease for clients that have seen a later state.
     pub bump_revision: i64,
@@ -113,7 +114,7 @@ impl<'a, B: Backend> Import<'a, B> {
             ImportError::Malformed(format!("the key {key:02x?} is not a revision"))
         })?;
         self.newest = self.newest.max(revision.main);
-        // Skip an empty value: `etcdutl snapshot restore --bump-revision` adds a revision with one.
+        // Skip a record with an empty value. `etcdutl snapshot restore --bump-revision` adds such a record.
         if value.is_empty() {
             return Ok(());
         }
@@ -368,7 +369,7 @@ mod tests {
         while new.compact_step(100).unwrap() == crate::CompactStep::More {}
         let left = pairs(&new);
         assert_eq!(left.len(), 2, "one record for each key that is left");
-        // Without later writes, the records end before the current revision. That is not damage.
+        // Without later writes, the last record is below the current revision. This must not be reported as damage.
         let again = imported(&left, skips());
         assert_eq!(pairs(&again), left);
     }

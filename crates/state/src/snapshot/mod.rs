@@ -1,8 +1,8 @@
 //! Snapshots: the complete state as a stream of storage pairs.
 //!
-//! Creating one copies no records: the reader copies the current metadata, pins the history, and then reads the records
-//! up to its revision, while the state continues to change. Written to an empty storage, the pairs make an equal state
-//! at the same position.
+//! Creating a snapshot copies no records. The reader copies the current metadata and pins the history, so that
+//! compaction does not delete it. It then reads the records up to its revision while the state continues to change.
+//! Writing the pairs to an empty storage produces an equal state at the same log position.
 //!
 //! - `export`: the keys in the format of etcd's database file, for backups.
 //! - `import`: creates a state from such a file.
@@ -46,9 +46,9 @@ impl SnapshotReader {
             schema::record_key(Revision::first(state.revision() + 1)).to_vec(),
         )];
         key_ranges.extend(models.iter().map(|part| part.records.clone()));
-        // Pin the revision up to which records have been deleted, not the compact revision: the reader copies a put
-        // before it reaches the key's tombstone. If a compaction deleted both in the meantime, the snapshot would have
-        // the put alone, and the key would exist again.
+        // Pin the revision up to which records have already been deleted, not the compact revision. The reader copies a
+        // key's put before it reaches the key's tombstone. If a compaction deleted both records between those two
+        // reads, the snapshot would contain only the put, and the deleted key would reappear.
         let mut pins = vec![state.pins.pin(state.compaction.finished)];
         let mut metadata = metadata(state, progress);
         for part in models {

@@ -1,4 +1,5 @@
-//! The encoding of the stamps of [`BLOCK_REVISIONS`] consecutive revisions: a sequence of rows, in revision order.
+//! The encoding of a block, which holds the stamps (time and author) of [`BLOCK_REVISIONS`] consecutive revisions. A
+//! block is a sequence of rows in revision order.
 //!
 //! ```text
 //! row     <revision modulo 128: 1 byte> <time> <records> <author>
@@ -44,7 +45,7 @@ pub(super) struct Row<'a> {
 #[derive(Debug)]
 pub(super) struct Block {
     pub(super) bytes: Bytes,
-    /// The lowest time in it, so that a search can skip it.
+    /// The earliest time in the block, so that a search by time can skip the block.
     pub(super) earliest_ms: u64,
 }
 
@@ -77,7 +78,7 @@ impl BlockWriter {
         writer
     }
 
-    /// Appends a row, whose offset must be above all earlier ones.
+    /// Appends a row. Its offset must be higher than the offsets of all earlier rows.
     pub(super) fn push(&mut self, row: Row<'_>) {
         let elapsed_ms = row.unix_ms.wrapping_sub(self.last_ms).cast_signed();
         self.last_ms = row.unix_ms;

@@ -1,4 +1,4 @@
-//! Reads the stamps at a start, and matches them to the records.
+//! Reads the stamps (the time and author of each revision) at startup, and reconciles them with the stored records.
 //!
 //! Stamps and records can disagree after an import: a backup has all stamps, but lacks the records that a compaction
 //! was about to delete.

@@ -1,9 +1,9 @@
 //! Stamps: the time and the author of each revision, from feature level 3 on.
 //!
-//! They are stored beside the records, so pairs and their hashes stay the same as in etcd. All of them are in memory,
-//! in encoded blocks.
+//! Stamps are stored separately from the records, so that pairs and their hashes stay the same as in etcd. All stamps
+//! are also kept in memory, in encoded blocks.
 //!
-//! - `block`: the encoding. `load`: reading them at a start.
+//! - `block`: the encoding. `load`: reads the stamps at startup.
 //!
 //! **Invariant:** a stamp exists as long as a record of its revision does. So a compaction keeps the stamps of the
 //! current values.
@@ -30,7 +30,7 @@ pub(crate) use load::StampLoader;
 const USER_BYTES_MAX: usize = 256;
 
 /// If the time of day goes back by less than this, as it may when the leader changes, a revision gets the time of its
-/// predecessor. A larger step is a correction of the clocks, which the stamps follow.
+/// predecessor. A larger step back is treated as a clock correction, and the stamps use the new time.
 const SKEW_MS_MAX: u64 = 10_000;
 
 /// The stamps of all revisions.
@@ -122,7 +122,7 @@ impl Stamps {
         }
     }
 
-    /// Sets the number of records in each row of a block, and drops the rows without any.
+    /// Sets the number of records in each row of a block, and drops the rows that have no records left.
     fn recount(&mut self, number: i64, records: impl Fn(&Row<'_>) -> u64, batch: &mut Batch) {
         let Some(before) = self.blocks.get(&number) else { return };
         let counted = before.rows().into_iter().map(|row| Row { records: records(&row), ..row });
@@ -171,7 +171,7 @@ impl<B: Backend> State<B> {
     /// # Errors
     /// If that revision is compacted, or has no stamp.
     pub fn revision_at(&self, unix_ms: u64) -> Result<i64, RequestError> {
-        // Revision 1, the empty store, has no stamp. It lasted until the time of revision 2.
+        // Revision 1, the empty store, has no stamp. It was the current revision until revision 2 was written.
         let was_empty = || (self.revision == 1 || self.stamps.get(2).is_some()).then_some(1);
         let revision = self.stamps.last_by(unix_ms).or_else(was_empty);
         revision.filter(|it| *it >= self.compact_revision()).ok_or(RequestError::TimeUnknown)

@@ -1,4 +1,5 @@
-//! Stamps and lists of changes, through compactions, restarts, snapshots and backups.
+//! Tests stamps (the time and author of each revision) and lists of changes across compactions, restarts, snapshots and
+//! backups.
 
 use std::sync::Arc;
 
@@ -143,8 +144,8 @@ fn long_values_end_a_page_early() {
     assert_eq!(changes(&state, 0).len(), 3);
 }
 
-/// Members compact at their own pace, restart and get snapshots. All must list the same changes, and end with the same
-/// stamps: those of the remaining records.
+/// Members compact at their own pace, restart and receive snapshots. All members must list the same changes, and must
+/// end up with exactly the stamps of the remaining records.
 #[test]
 fn stamps_live_as_long_as_their_records() {
     let seed =

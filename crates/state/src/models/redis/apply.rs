@@ -44,7 +44,7 @@ impl<B: Backend> State<B> {
     /// Checks whether `caller` may execute a Redis command in `database`.
     ///
     /// # Errors
-    /// With Redis's error if it may not.
+    /// Returns Redis's error if the permission is missing.
     pub fn permits_redis(
         &self,
         caller: &Caller,
@@ -90,7 +90,8 @@ impl<B: Backend> State<B> {
         self.models.redis.model.setting(name)
     }
 
-    /// Executes Redis commands. Returns a reply for each that is not deferred, or `None` if a watched key has changed.
+    /// Executes Redis commands. Returns a reply for each command that is not deferred to a later entry, or `None` if a
+    /// watched key has changed.
     pub(crate) fn apply_redis(&mut self, command: &Command, redis: &RedisCommands) -> Response {
         let now_ms = self.time_unix_ms;
         self.models.redis.begin(now_ms, self.cluster.incarnation);
@@ -123,8 +124,9 @@ impl<B: Backend> State<B> {
         Response::Redis(Some(replies))
     }
 
-    /// Executes the commands one after the other. Unless `is_atomic`, commands are refused once the replies take too
-    /// much memory, and the rest is deferred once the entry has used its budget.
+    /// Executes the commands one after the other. Two limits apply unless `is_atomic` is set. Once the replies take too
+    /// much memory, further commands are refused. Once the entry has used its budget, the remaining commands are
+    /// deferred.
     fn apply_redis_commands(
         &mut self,
         command: &Command,
@@ -154,14 +156,14 @@ impl<B: Backend> State<B> {
         replies.into_vec()
     }
 
-    /// Whether commands that have to be executed together are left to a later entry.
+    /// Whether `commands`, which have to be executed together, must be deferred to a later entry.
     fn defers_redis(&self, commands: &[RedisCommand]) -> bool {
         let commands = commands.iter().map(|it| (database(it.database), &it.arguments[..]));
         self.models.redis.model.defers(commands)
     }
 
-    /// Executes the commands of a transaction, defers all of them, or refuses all of them if one lacks a permission or
-    /// reaches a limit.
+    /// Executes all commands of a transaction, or defers all of them. If one command lacks a permission or reaches a
+    /// limit, all commands are refused.
     fn apply_redis_transaction(&mut self, command: &Command, redis: &RedisCommands) -> Vec<Reply> {
         if self.defers_redis(&redis.commands) {
             return Vec::new();
@@ -221,7 +223,7 @@ impl<B: Backend> State<B> {
         self.models.redis.model.take_garbage()
     }
 
-    /// Removes the records from [`Garbage::records`] over time.
+    /// Queues the records from [`Garbage::records`], to be removed gradually.
     pub fn drop_redis_records(&mut self, records: Vec<Stored>) {
         self.models.redis.outdate(records);
     }
@@ -245,7 +247,8 @@ impl<B: Backend> State<B> {
     }
 }
 
-/// Every member validates the number before it proposes a command.
+/// Converts the number of a database, and clamps it to the valid range. The clamping is only a precaution: every member
+/// validates the number before it proposes a command.
 fn database(number: u32) -> usize {
     usize::try_from(number).map_or(0, |number| number.min(quorate_redis::DATABASES - 1))
 }
