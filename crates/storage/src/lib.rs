@@ -2,9 +2,9 @@
 //!
 //! A [`Backend`] is one ordered map of bytes with atomic batches. It is **not** on the acknowledgement path: a write is
 //! acknowledged once the write-ahead log has it, and everything here can be rebuilt from the log or from a peer. After
-//! any crash, a backend opens with an *exact prefix* of the commits, which contains at least everything up to the last
-//! completed [`Backend::checkpoint`]. The state writes the applied log id in the same batch as the data, so replay
-//! continues at the right entry, and the log may be purged up to a checkpoint.
+//! any crash, a backend opens with an *exact prefix* of the commits. That prefix contains at least everything up to the
+//! last completed [`Backend::checkpoint`], so the log may be purged up to a checkpoint. The state writes the applied
+//! log id in the same batch as the data, so replay continues at the right entry.
 //!
 //! ```text
 //! apply thread ── commit(Batch) ──▶ overlay ─┬─▶ get, scan      (visible immediately)
@@ -27,10 +27,10 @@ use bytes::Bytes;
 /// The prefixes of append-only keys, in order. Their pairs are cheap to write and remove, and are meant to be read by
 /// scans, not one by one.
 ///
-/// - A key consists of the prefix and 12 or 16 more bytes. The first two bits of these are zero; the last four bytes of
-///   a longer key are not all zero.
+/// - A key consists of the prefix and a suffix of 12 or 16 bytes. The first two bits of the suffix are zero. The last
+///   four bytes of a 16-byte suffix are not all zero.
 /// - A new key must sort after every key that was ever written with its prefix.
-/// - No other keys may sort between the first prefix and the last.
+/// - No other keys may sort between the first prefix and the last prefix.
 pub const APPEND_ONLY_PREFIXES: [u8; 3] = [b'd', b'k', b'l'];
 
 /// Writes that become visible and durable together.
@@ -38,8 +38,8 @@ pub const APPEND_ONLY_PREFIXES: [u8; 3] = [b'd', b'k', b'l'];
 pub struct Batch {
     /// Writes in order; `None` removes the key.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
-    /// For background work: an estimate of the stored bytes that have to be rewritten because of the batch. It then
-    /// counts towards [`Backend::background_bytes`] instead of the backlog. Otherwise 0.
+    /// For a batch of background work, an estimate of the stored bytes that have to be rewritten because of the batch.
+    /// Such a batch counts towards [`Backend::background_bytes`] instead of the backlog. 0 for all other batches.
     pub background_bytes: usize,
 }
 
@@ -91,8 +91,8 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Calls `visit` for each pair with `start <= key < end`, in key order, until it breaks.
     ///
-    /// The scan sees every commit that returned before the call. It may see some later ones, possibly only in part. No
-    /// lock is held while `visit` runs, so it may take its time.
+    /// The scan sees every commit that returned before the call. It may see some later commits, possibly only in part.
+    /// No lock is held while `visit` runs, so `visit` may be slow.
     #[expect(clippy::type_complexity, reason = "an alias would hide the signature to write")]
     fn scan(
         &self,
@@ -119,8 +119,8 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Bytes of commits that are not yet written to the disk. Callers pause when this grows large.
     ///
-    /// While a commit waits for disk space, that commit and all removals are excluded, so that callers continue: their
-    /// later commits may remove what it adds.
+    /// While a commit waits for disk space, the result excludes that commit and all removals. This keeps callers from
+    /// pausing, which matters because their later commits may remove the data that the waiting commit adds.
     fn backlog_bytes(&self) -> usize;
 
     /// The sum of [`Batch::background_bytes`] of the commits that are not yet written. Background work throttles itself
@@ -136,8 +136,8 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Registers `wake`, which is called whenever [`Backend::backlog_bytes`] drops below `below_bytes`.
     ///
-    /// `wake` runs on the writer thread and must not block. To wait without a race: register once, arm whatever `wake`
-    /// signals, check the backlog, then wait.
+    /// `wake` runs on the writer thread and must not block. To avoid a lost wakeup, register `wake` once. Before each
+    /// wait, first arm the notification that `wake` signals, and then check the backlog.
     fn on_drain(&self, below_bytes: usize, wake: Box<dyn Fn() + Send + Sync>) {
         let _ = (below_bytes, wake); // The default is for backends without a backlog.
     }
@@ -145,8 +145,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Bytes in use on disk (in memory for a backend without a disk), including commits that are still to be written.
     /// Pairs with append-only keys do not count: their owner limits them itself.
     ///
-    /// Cheap, but approximate: removed records count until the files are measured again, which happens whenever many
-    /// records have changed. Free space within files does not count.
+    /// The result is cheap to get, but approximate. Removed records still count until the files are measured again,
+    /// which happens whenever many records have changed. Free space within files does not count.
     fn size_bytes(&self) -> u64;
 
     /// Returns the space of removed data to the file system, after which [`Backend::size_bytes`] is exact.
@@ -164,7 +164,8 @@ pub trait Backend: Send + Sync + 'static {
     }
 }
 
-/// Lets callers choose the backend at run time: a real member uses [`sled`], a simulated one a simulated disk.
+/// Lets callers choose the backend at run time. A real member uses [`sled`], and a simulated member uses a simulated
+/// disk.
 impl Backend for Box<dyn Backend> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         (**self).get(key)
