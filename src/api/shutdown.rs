@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 /// Notifies one connection that the member is stopping.
 ///
-/// Holds the receiver that `stopped` returns for as long as the connection lives: the server waits until all receivers
-/// are dropped.
+/// The server waits at shutdown until all watch receivers are dropped. This value therefore holds the receiver that
+/// `stopped` returns for as long as the connection lives.
 pub(crate) struct Shutdown(MaybeDone<BoxFuture<'static, watch::Receiver<bool>>>);
 
 impl Shutdown {
@@ -20,7 +20,7 @@ impl Shutdown {
         Shutdown(maybe_done(stopped.boxed()))
     }
 
-    /// Whether the member is stopping. If not, the task is woken once it is.
+    /// Whether the member is stopping. If not, the current task will be woken when the member starts to stop.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> bool {
         self.0.poll_unpin(context).is_ready()
     }

@@ -1,7 +1,8 @@
-//! The Watch service. Each stream has a task that handles the client's requests and sends the member's deliveries.
+//! The Watch service. Each stream has a task that handles the client's requests and forwards the member's deliveries
+//! (events and other notifications for the stream's watchers) to the client.
 //!
-//! While a client does not read, its task takes no deliveries. The stream's queue then fills up and its watchers become
-//! unsynced. Other streams are not affected.
+//! While a client is not reading, its task stops taking deliveries from the stream's queue. The queue then fills up,
+//! and the stream's watchers become unsynced (they fall behind and catch up later). Other streams are not affected.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -56,14 +57,14 @@ impl Api {
 /// A client's stream.
 struct WatchHandler {
     api: Api,
-    /// The [version](crate::member::Member::permissions_version) of the permissions that were checked last.
+    /// The [version](crate::member::Member::permissions_version) of the permissions at the time of the last check.
     permissions_version: u64,
     stream: WatchStream,
     responses: ResponseSender,
     header: Header,
     /// Buffer for the start of a response.
     prefix: Vec<u8>,
-    /// The charge for the watchers and their queue.
+    /// Accounts for the memory of the watchers and their queue.
     memory: Charge,
 }
 
@@ -110,8 +111,8 @@ impl WatchHandler {
                 continue;
             }
             self.memory.hold(self.stream.memory_bytes());
-            // All branches are cancel-safe. Handling a request first does not delay deliveries, because those that are
-            // waiting were sent above.
+            // All branches are cancel-safe. Giving requests priority does not delay deliveries, because all pending
+            // deliveries were sent above.
             tokio::select! {
                 biased;
                 request = requests.next(), if is_open => is_open = self.handle_request(request).await?,
@@ -151,7 +152,7 @@ impl WatchHandler {
         let request: WatchRequest = grpc::decode_in_stream(message)?;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                // Boxed, so that streams without authentication do not pay for its size.
+                // Box the future, so that its size does not add to the memory of streams without authentication.
                 let refusal = if self.api.member.is_auth_enabled() {
                     Box::pin(self.authorize(&request)).await.err()
                 } else {
@@ -171,7 +172,7 @@ impl WatchHandler {
         Ok(())
     }
 
-    /// As in etcd: there is no response for an unknown id.
+    /// Cancels a watcher. As in etcd, an unknown id gets no response.
     fn cancel(&self, watch_id: i64) {
         if self.stream.cancel(watch_id) {
             let header = Some(self.api.member.header(self.api.member.revisions().current));
@@ -188,7 +189,8 @@ impl WatchHandler {
         Ok(self.api.member.permits(&self.api.client, Access::Read(keys.range()))?)
     }
 
-    /// As in etcd: a watcher without permission is canceled at once, with a gRPC error as its reason.
+    /// Refuses a watcher that lacks permission. As in etcd, the response reports it as created and canceled, with a
+    /// gRPC error as the reason.
     fn refuse(&self, refusal: &Status) {
         let header = Some(self.api.member.header(self.api.member.revisions().current));
         self.respond(WatchResponse {
@@ -201,12 +203,13 @@ impl WatchHandler {
         });
     }
 
-    /// Cancels the watchers that are no longer permitted after permissions have changed. Returns whether `id` is among
-    /// them. In etcd, existing watchers keep running.
+    /// Cancels the watchers that are no longer permitted after a change of permissions. Returns whether the watcher
+    /// `id` was canceled. This differs from etcd, where existing watchers keep running.
     ///
     /// # Errors
-    /// The stream's token is missing or outdated. The stream then ends with `Unavailable`, so that the client logs in
-    /// again and resumes its watchers. Canceled watchers would never be resumed, and clientv3 would report no error.
+    /// Fails if the stream's token is missing or outdated. The whole stream then ends with `Unavailable`, which makes
+    /// the client log in again and resume its watchers. If the watchers were canceled instead, clientv3 would neither
+    /// resume them nor report an error.
     fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
         self.permissions_version = self.api.member.permissions_version();
         // Authenticate again: authentication may have been enabled after the stream was opened.

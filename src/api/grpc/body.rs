@@ -41,7 +41,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// Charges a complete body to `memory` until it has been sent. Streams have charges of their own.
+    /// Charges a complete body to `memory` until the body has been sent. Streams account for their memory separately.
     pub(crate) fn charged(self, memory: Charge) -> Body {
         match self {
             Body::Full(Some(content)) => Body::Full(Some(memory.attach(content))),
@@ -115,7 +115,7 @@ impl Call {
         }
     }
 
-    /// Opens both directions of a bidirectional stream. The handler gets the requests and the sender; the queue is for
+    /// Opens a bidirectional stream. Pass the returned requests and sender to the handler, and the queue to
     /// [`Call::stream_response`].
     pub(crate) fn open<B: RequestBody>(
         &self,
@@ -130,7 +130,8 @@ impl Call {
         Ok((requests, responses, queue))
     }
 
-    /// Opens a stream of responses. The handler gets the sender; the queue is for [`Call::stream_response`].
+    /// Opens a stream of responses. Pass the returned sender to the handler, and the queue to
+    /// [`Call::stream_response`].
     pub(crate) fn stream(
         &self,
         limits: StreamLimits,

@@ -1,7 +1,7 @@
 //! Receives the bodies of plain HTTP requests, which have to be complete before they can be decoded. Unlike a gRPC
 //! message, such a body does not begin with its size.
 //!
-//! Slow and stalled clients must not use up the memory for other requests, so receiving a body has a timeout.
+//! Receiving a body has a timeout, so that slow or stalled clients cannot tie up memory that other requests need.
 
 use std::time::{Duration, Instant};
 

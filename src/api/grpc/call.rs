@@ -1,7 +1,7 @@
 //! The headers of a call.
 //!
-//! Every call pays for parsing them, so the parser makes a single pass and does not allocate. The order of checks and
-//! the texts of errors are grpc-go's.
+//! The headers are parsed for every call, so the parser makes a single pass and does not allocate. The order of the
+//! checks and the error messages match grpc-go.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -118,7 +118,7 @@ impl Call {
                     call.request_id.get_or_insert_with(|| Box::new(value.clone()));
                 }
                 "authorization" => _ = authorization.get_or_insert(value),
-                // As in etcd: the first value counts.
+                // As in etcd, only the first value of this header is used.
                 "hasleader" if !leader_asked => {
                     leader_asked = true;
                     call.needs_leader = value.as_bytes() == b"true";

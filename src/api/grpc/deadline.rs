@@ -1,12 +1,12 @@
 //! Deadlines of calls (`grpc-timeout`).
 //!
-//! Most calls complete long before their deadline, so a deadline must cost next to nothing. A deadline is registered
-//! with the worker thread only if the call is still pending after its first poll. One task sleeps until the earliest
-//! deadline; its timer is not reset if that call completes. Calls therefore create no timers of their own in the
-//! runtime, each of which could require a system call to wake the thread.
+//! Most calls complete long before their deadline, so a deadline must cost next to nothing. Calls do not create runtime
+//! timers of their own, because each timer could require a system call to wake the thread. Instead, one task per worker
+//! thread sleeps until the earliest registered deadline. A call registers its deadline only if it is still pending
+//! after its first poll. When a call completes, the task's timer is not reset.
 //!
-//! grpc-go resets the stream of a late call. Here the call ends with a status instead, which every client reports as
-//! `DeadlineExceeded`, even if it does not check the time itself.
+//! When a deadline expires, grpc-go resets the stream. This server ends the call with a status instead. Every client
+//! then reports `DeadlineExceeded`, even a client that does not track the deadline itself.
 //!
 //! **Invariant:** a handler whose deadline has passed is dropped. The effect is the same as if the client had
 //! disconnected.
@@ -33,7 +33,7 @@ pub(crate) struct Deadlines {
 
 #[derive(Debug, Default)]
 struct Registered {
-    /// Wakers by deadline and a unique number.
+    /// The wakers of the pending calls, keyed by deadline and a unique number.
     wakers: BTreeMap<(Instant, u64), Waker>,
     last_id: u64,
     /// The time at which the task wakes; `None` if it is not running.
@@ -135,8 +135,8 @@ struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let waker = self.deadlines.registered.lock().wakers.remove(&self.key);
-        // Dropped after the lock is released: dropping a waker can drop another call, and with it that call's
-        // registration.
+        // Drop the waker only after the lock is released. Dropping a waker can drop another call, whose registration
+        // takes the same lock when it is dropped.
         drop(waker);
     }
 }

@@ -1,7 +1,7 @@
 //! Messages compressed with gzip.
 //!
-//! A small message can decompress to a huge one. The limit for requests therefore applies to the decompressed size, and
-//! decompression stops there.
+//! A small message can decompress to a huge one. The request size limit therefore applies to the decompressed size, and
+//! decompression stops at that limit.
 
 use std::io::{Error, ErrorKind, Read, Write};
 

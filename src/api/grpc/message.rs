@@ -50,7 +50,8 @@ enum Trailing {
 }
 
 impl ReceivedMessage {
-    /// Returns the request of a server stream. Fails if more data follows; as in grpc-go, unary calls ignore such data.
+    /// Returns the request of a server-streaming call. Fails if more data follows the request. Unary calls ignore such
+    /// data instead, as in grpc-go.
     pub(crate) fn single(self) -> Result<Bytes, Status> {
         let text = match self.rest {
             Trailing::Nothing => return Ok(self.message),
@@ -137,7 +138,7 @@ impl Call {
     }
 }
 
-/// Splits the first message from the rest. Returns it with its compression flag.
+/// Splits the first message off `bytes`, and returns the message with its compression flag.
 fn unframe(mut bytes: Bytes, is_ended: bool) -> Result<(u8, ReceivedMessage), Status> {
     let Some(announced) = message_bytes(&bytes) else {
         return Err(Status::new(Code::Unknown, "EOF"));
@@ -214,7 +215,7 @@ fn decode_message<M: Message + Default + Described>(message: Bytes) -> Result<M,
 fn decode_like_go<M: Message + Default + Described>(message: &[u8]) -> Result<M, DecodeFailure> {
     let message = mask_unknown_fields(M::TABLE.ok_or(DecodeFailure::Malformed)?, message)?;
     M::decode(message).map_err(|error| {
-        // Match on the error text: prost reports invalid UTF-8 in no other way.
+        // Match on the error text, because prost has no other way to report invalid UTF-8.
         let is_text = error.to_string().contains("not UTF-8");
         if is_text { DecodeFailure::NotUtf8 } else { DecodeFailure::Malformed }
     })

@@ -1,7 +1,8 @@
 //! A minimal gRPC server on hyper's HTTP/2.
 //!
-//! Framing is most of the cost of a small request, so there is no middleware, boxed future or interceptor: one frame
-//! in, one frame and the trailers out. Codes and texts of framing errors are grpc-go's, because etcd users see them.
+//! Framing accounts for most of the cost of a small request, so there is no middleware, boxed future or interceptor. A
+//! unary call reads one frame, then writes one frame and the trailers. Framing errors have the same codes and messages
+//! as in grpc-go, because those errors are visible to etcd users.
 //!
 //! - `call`: the headers of a call. `body`: its response.
 //! - `message`: receiving, decoding and encoding messages. `prefix`: their length prefix. `gzip`: their compression.

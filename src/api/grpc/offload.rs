@@ -9,8 +9,8 @@ use crate::tasks;
 /// Inputs up to this size are converted on the worker thread, in at most a few milliseconds.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
-/// The maximum number of concurrent conversions per worker thread. Further ones wait, because a conversion takes a core,
-/// and several times the memory of its input.
+/// The maximum number of concurrent conversions per worker thread. Further conversions wait, because each conversion
+/// occupies a core and needs several times as much memory as its input.
 const CONVERSIONS_MAX: usize = 2;
 
 thread_local! {

@@ -1,7 +1,7 @@
 //! The request messages of a stream.
 //!
-//! Limits, compression and errors are the same as for unary calls. Little is read ahead, so a client
-//! that sends faster than it is served is limited by flow control.
+//! Limits, compression and errors are the same as for unary calls. The stream reads only a little ahead, so HTTP/2 flow
+//! control applies backpressure to a client that sends faster than it is served.
 
 use std::convert::Infallible;
 
@@ -15,10 +15,10 @@ use super::prefix::{PREFIX_BYTES, message_bytes};
 use super::status::{Code, Status};
 use crate::memory::{Charge, Consumer};
 
-/// The flow-control window of a client's stream: the size of the requests that a connection buffers for it.
+/// The flow-control window of a client's stream: how many bytes of requests the connection buffers for that stream.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 
-/// A stream whose handler is paused reads this much ahead, to find out whether its client continues to send.
+/// While its handler is paused, a stream reads this many bytes ahead to find out whether the client is still sending.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
 /// The requests of a bidirectional stream.

@@ -73,7 +73,7 @@ impl std::fmt::Debug for MethodMetrics {
 /// Responses that the connection has not taken yet.
 #[derive(Debug)]
 struct Buffer {
-    /// Each chunk owns the charge for its memory, because the connection may keep the chunk for a long time.
+    /// Each chunk carries its own memory charge, because the connection may keep the chunk for a long time.
     chunks: VecDeque<Bytes>,
     /// Small messages that follow the chunks.
     tail: BytesMut,
@@ -141,9 +141,11 @@ impl ResponseSender {
         self.buffer.lock().put_message(frame, memory);
     }
 
-    /// Sends one message that consists of `head` and `parts`, and adds its prefix. The first element of each part is
-    /// copied. The second is shared if it is large, and its memory is charged in equal parts to `sharers` streams.
-    /// Fails if the message is too large; the stream should end with this error.
+    /// Sends one message that consists of `head` and `parts`, and adds its prefix. Each part is a pair of byte slices.
+    /// The first slice is always copied. If the second slice is large, it is shared instead of copied, and the charge
+    /// for its memory is split evenly among `sharers` streams.
+    ///
+    /// Fails if the message is too large. The caller should then end the stream with that error.
     pub(crate) fn send_parts<'a>(
         &self,
         head: &[u8],
@@ -200,8 +202,8 @@ impl ResponseSender {
         .await
     }
 
-    /// Like [`ResponseSender::ready`], but fails if the client frees no space within `timeout`. For streams that hold
-    /// resources in the meantime.
+    /// Like [`ResponseSender::ready`], but fails if the client frees no space within `timeout`. Use this for streams
+    /// that hold resources while they wait.
     pub(crate) async fn ready_within(&self, timeout: Duration) -> Result<(), Status> {
         match tokio::time::timeout(timeout, self.ready()).await {
             Ok(ready) => ready.map_err(|Disconnected| Status::canceled()),
@@ -209,7 +211,8 @@ impl ResponseSender {
         }
     }
 
-    /// Waits until the client disconnects. Only one task can wait for this or for space at a time.
+    /// Waits until the client disconnects. At most one task at a time may wait on this sender, whether for a disconnect
+    /// or for buffer space.
     pub(crate) async fn disconnected(&self) {
         poll_fn(|context| {
             let mut buffer = self.buffer.lock();
@@ -328,7 +331,7 @@ impl Buffer {
         let chunk = self.chunks.pop_front()?;
         self.bytes -= chunk.len();
         self.meter.metrics.bytes_sent(chunk.len());
-        // Wakes the handler only once half of the buffer is free, so that it can send several messages.
+        // Wake the handler only when half of the buffer is free, so that it can send several messages per wakeup.
         if self.bytes <= self.bytes_max / 2
             && let Some(writer) = self.writer.take()
         {

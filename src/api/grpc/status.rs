@@ -20,7 +20,7 @@ impl Status {
         Status { code, message: message.into() }
     }
 
-    /// The format of grpc-go's errors, which etcd puts into some responses.
+    /// Formats the status like a grpc-go error. etcd puts such strings into some responses.
     pub(crate) fn to_go_string(&self) -> String {
         let code = match self.code {
             // Go's spelling.

@@ -1,7 +1,8 @@
 //! Decodes messages that Go's parser accepts and prost rejects.
 //!
-//! Go treats groups, and fields with an unexpected wire type, as unknown fields. This module gives them an unused field
-//! number in place, and the message is decoded again. Only rejected messages take this path, so valid ones pay nothing.
+//! Go treats protobuf groups, and fields with an unexpected wire type, as unknown fields. This module rewrites such
+//! fields in place with an unused field number, so that prost skips them when the message is decoded again. Only
+//! messages that prost has rejected take this path, so it adds no cost to other messages.
 
 use bytes::Bytes;
 use prost::encoding::WireType;
@@ -41,7 +42,7 @@ pub(super) fn mask_unknown_fields(
     let mut bytes = message.to_vec();
     let mut at = 0;
     let mut deepest = 1;
-    // The nested messages around position `at`, outermost first, each with its end.
+    // The nested messages that enclose position `at`, outermost first, each with its end offset.
     let mut around = vec![(table, bytes.len())];
     while let Some(&(table, end)) = around.last() {
         if at == end {

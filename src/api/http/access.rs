@@ -1,12 +1,13 @@
 //! Access from web pages: CORS (`--cors`) and the host whitelist (`--host-whitelist`).
 //!
-//! A browser sends requests for any page that it shows. `--cors` lists the origins whose pages may use the JSON gateway
-//! and read responses. Withholding the responses, as etcd does, is not enough: a page of any origin could still write,
-//! because browsers send a POST of plain text without a preflight request.
+//! Any web page can make a browser send requests to a member. `--cors` lists the origins whose pages may use the JSON
+//! gateway and read responses. etcd only hides the responses from other origins, which is not enough. Browsers send a
+//! plain-text POST without a preflight request, so a page of any origin could still write.
 //!
-//! A page can get around that by resolving its own host name to a member's address (DNS rebinding), because the origin
-//! is then the same. The browser still sends that name as `Host`, so `--host-whitelist` lists the valid host names.
-//! Over TLS the certificate does not match such a name. Headers and texts are etcd's.
+//! A page can bypass the origin check by making its own host name resolve to a member's address (DNS rebinding), so
+//! that its requests count as same-origin. The browser still sends the page's host name in `Host`, so
+//! `--host-whitelist` stops this attack by listing the valid host names. Over TLS the attack fails anyway, because the
+//! member's certificate does not match the page's host name. Headers and error messages match etcd.
 
 use std::sync::Arc;
 
@@ -58,7 +59,7 @@ impl AccessControl {
             }
         }
         // As in etcd, refuse a gateway request whose client certificate names a user. Only gRPC authenticates by
-        // certificate, and an error is clearer than running the request without permissions.
+        // certificate, and an error is clearer than running the request without that user's permissions.
         let has_certificate = request.extensions().get::<CommonName>().is_some();
         if needs_auth && has_certificate && request.uri().path().starts_with("/v3/") {
             return Err(Box::new(error(StatusCode::BAD_REQUEST, NAME_IGNORED)));

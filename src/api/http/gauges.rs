@@ -6,8 +6,8 @@ use crate::member::Member;
 use crate::metrics::{DynamoDbTables, Gauges, Metrics, RedisKeys, ZooKeeperTree};
 use crate::pb::etcdserverpb::AlarmType;
 
-/// The current values of the gauges. A leader that has lost its majority is not reported as leader, because etcd's
-/// leader steps down then.
+/// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an
+/// etcd leader would step down in that situation.
 pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
     let node = member.node();
     let leadership = node.leadership();

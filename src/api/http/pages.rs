@@ -13,10 +13,10 @@ use crate::api::grpc::Body;
 use crate::member::Error;
 use crate::pb::etcdserverpb::AlarmType;
 
-/// The reason of `/health` for a member without a leader, as in etcd.
+/// The reason that `/health` reports for a member without a leader, as in etcd.
 const NO_LEADER: &str = "RAFT NO LEADER";
 
-/// The reason of `/health` for a member that does not apply committed entries.
+/// The reason that `/health` reports for a member that has stopped applying committed entries.
 const STALLED: &str = "APPLY STALLED";
 
 /// Whether there is a page at `path`.
@@ -52,9 +52,11 @@ impl Pages {
         }
     }
 
-    /// A member is healthy if it has a leader, has not stalled, and can serve a linearizable read. As in etcd,
-    /// `?serializable=true` requires none of these, `?exclude=NOSPACE` ignores that alarm and a full disk, and the
-    /// response is JSON, but is served as plain text.
+    /// Serves `/health`. A member is healthy if it has a leader, has not stalled, and can serve a linearizable read. As
+    /// in etcd:
+    /// - `?serializable=true` skips these three checks.
+    /// - `?exclude=NOSPACE` ignores the NOSPACE alarm and a full disk.
+    /// - The response is JSON, but is served as plain text.
     async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let has = |parameter: &str| has_parameter(request, parameter);
         let alarm = self.member.alarms().into_iter().find_map(|alarm| {
@@ -84,8 +86,8 @@ impl Pages {
     }
 }
 
-/// The pages at `--listen-metrics-urls` while the member starts. As in an etcd that waits for its cluster, `/livez`
-/// succeeds, and there is no leader.
+/// Serves the pages at `--listen-metrics-urls` while the member starts. `/livez` succeeds, and the other health pages
+/// report that there is no leader. etcd does the same while it waits for its cluster.
 pub(crate) async fn starting(request: &Request<Incoming>) -> Response<Body> {
     let is_get = request.method() == Method::GET;
     match request.uri().path() {

@@ -37,7 +37,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'static, str>> {
 /// they do not separate names.
 ///
 /// # Errors
-/// The response to a request with an invalid escape.
+/// If an escape is invalid, returns the error response for the request.
 pub(crate) fn unescape(uri: &mut Uri) -> Result<(), Box<Response<Body>>> {
     if !uri.path().contains('%') {
         return Ok(());
@@ -54,7 +54,7 @@ pub(crate) fn unescape(uri: &mut Uri) -> Result<(), Box<Response<Body>>> {
     Ok(())
 }
 
-/// `path` without the escapes of unreserved characters. The error is an invalid escape.
+/// Decodes the escapes of unreserved characters in `path`. On failure, returns the invalid escape.
 fn unescaped(path: &str) -> Result<String, String> {
     let mut parts = path.split('%');
     let mut clean = parts.next().unwrap_or_default().to_owned();

@@ -93,7 +93,7 @@ pub(super) async fn handle(
     let query = request.uri().query().unwrap_or_default();
     let pairs = || query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let is_verbose = pairs().any(|(name, _)| name == "verbose");
-    // As in etcd: the check that the path names cannot be excluded, and unknown names are ignored.
+    // As in etcd, a check that is named in the path cannot be excluded, and unknown names are ignored.
     let names_check = request.uri().path().rfind('/') != Some(0);
     let is_excluded =
         |check: Check| !names_check && pairs().any(|pair| pair == ("exclude", check.name()));

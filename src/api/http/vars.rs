@@ -46,7 +46,8 @@ fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("numbers and texts are JSON")
 }
 
-/// The command line. Masks passwords, and ZooKeeper's settings, which may contain a password.
+/// Returns the command line with passwords masked. The ZooKeeper settings are masked too, because they may contain a
+/// password.
 fn command_line(arguments: impl Iterator<Item = String>) -> Vec<String> {
     let mut is_secret = false;
     let hide = |argument: String| {

@@ -33,7 +33,7 @@ impl Session {
     async fn log_in(&mut self, name: Option<&Bytes>, password: &Bytes) -> Result<(), Error> {
         let wanted = name.map_or(Some(DEFAULT_USER), text).ok_or(WRONG)?;
         if !self.api.member.is_auth_enabled() {
-            // As in Redis without authentication, where the default user accepts any password.
+            // Behave like Redis without authentication, where the default user accepts any password.
             return match name {
                 Some(_) if wanted == DEFAULT_USER => Ok(()),
                 Some(_) => Err(WRONG),
@@ -94,7 +94,7 @@ impl Session {
                 }
             }
         }
-        // Log in only now, because an invalid option must not leave the client logged in.
+        // Log in only after all options are parsed, because an invalid option must not leave the client logged in.
         if let Some((user, password)) = login {
             self.log_in(Some(user), password).await?;
         }

@@ -5,7 +5,8 @@
 //! └─ one read ─┘  └─ one command of the log ┘        replies are sent in this order
 //! ```
 //!
-//! A read after a write goes through the log too: it has to see the write, and needs no separate read round.
+//! A read that follows a write goes through the log too. That way it sees the write, and needs no separate read round
+//! (a confirmation of the read index by a majority).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,8 +78,8 @@ impl Batch {
     }
 }
 
-/// The replies to a pipeline that is executed in parts. The size limit for the replies of one part also applies to
-/// their total.
+/// The replies to a pipeline that is executed in parts. The size limit for the replies of one part also applies to the
+/// replies of all parts together.
 #[derive(Default)]
 struct PipelineReplies {
     all: Vec<Reply>,
@@ -106,8 +107,8 @@ fn bytes(call: &Call) -> usize {
     call.arguments.iter().map(|argument| argument.len() + 8).sum()
 }
 
-/// The reply for an error of the member. The first word tells client libraries whether they can safely retry:
-/// CLUSTERDOWN and TRYAGAIN mean that the command was certainly not executed.
+/// Converts an error of the member to a Redis error. The first word tells client libraries whether they can safely
+/// retry: CLUSTERDOWN and TRYAGAIN mean that the command was certainly not executed.
 pub(super) fn to_redis_error(error: &Error) -> Refusal {
     match error {
         Error::NoLeader | Error::TimeoutNoLeader | Error::NotCapable => {
@@ -173,7 +174,7 @@ impl Session {
             false if connection.unsent_bytes() <= SMALL_BYTES_MAX => {
                 self.execute_calls(calls, batch.has_script.then_some(&mut *connection)).await
             }
-            // Keep sending meanwhile: the commands may be waiting for the memory that earlier replies use.
+            // Keep sending while the commands run: they may be waiting for memory that unsent replies still hold.
             false => Box::pin(connection.send_during(self.execute_calls(calls, None))).await,
         };
         let mut replies = replies.into_iter();
@@ -221,7 +222,8 @@ impl Session {
         replies
     }
 
-    /// Like [`Session::execute_calls`], but without statistics: for blocking commands, which are executed repeatedly.
+    /// Like [`Session::execute_calls`], but records no statistics. Used for blocking commands, which are executed
+    /// repeatedly.
     pub(super) async fn try_execute(&mut self, calls: Vec<(Call, usize)>) -> Vec<Reply> {
         let mut replies = self.execute_in_parts(calls, None).await;
         replies.iter_mut().for_each(|reply| drop(reply.take_calls()));
@@ -235,7 +237,7 @@ impl Session {
     ) -> Vec<Reply> {
         let first_write = calls.iter().position(|(call, _)| writes(call)).unwrap_or(calls.len());
         if self.api.registry.is_paused() {
-            // Wait until the state is free: `is_paused_write` locks it to read the flags of stored scripts.
+            // Wait until the state is unlocked, because `is_paused_write` locks it to read the flags of stored scripts.
             self.api.member.wait_apply_idle().await;
         }
         let writes = || calls.iter().any(|(call, _)| self.is_paused_write(call));
@@ -256,7 +258,7 @@ impl Session {
         replies.all
     }
 
-    /// Executes read-only commands, and reserves the memory for their replies. If memory is short, it drops the
+    /// Executes read-only commands, and reserves the memory for their replies. If there is not enough memory, drops the
     /// replies, waits for memory, and executes the commands again.
     async fn read_in_parts(&mut self, commands: Vec<RedisCommand>) -> PipelineReplies {
         let count = commands.len();
@@ -278,7 +280,7 @@ impl Session {
         }
     }
 
-    /// The replies to read-only commands; `None` if `memory` cannot reserve them.
+    /// Executes read-only commands. Returns `None` if `memory` cannot reserve space for the replies.
     async fn try_read(
         &self,
         parts: &[Vec<RedisCommand>],
@@ -306,7 +308,7 @@ impl Session {
         Some(replies)
     }
 
-    /// Executes commands through the log, in several entries if they take long.
+    /// Executes commands through the log. Commands that take a long time are spread over several entries.
     async fn write_in_parts(
         &mut self,
         commands: Vec<RedisCommand>,
@@ -349,7 +351,7 @@ impl Session {
         Ok(WrittenPart { replies, ..WrittenPart::default() })
     }
 
-    /// Executes commands through the log. A single long one is executed in steps.
+    /// Executes commands through the log. If there is only one command and it is long-running, it is executed in steps.
     pub(super) async fn write(
         &self,
         commands: Vec<RedisCommand>,
@@ -365,7 +367,7 @@ impl Session {
         self.api.member.redis_write(&self.client, commands).await
     }
 
-    /// Executes read-only commands. Returns `None` if `reserve` refuses some of their replies.
+    /// Executes read-only commands. Returns `None` if `reserve` refuses the memory for some of their replies.
     async fn read(
         &self,
         commands: &[RedisCommand],
@@ -401,9 +403,9 @@ impl Session {
         drop(self.api.member.redis_read(&self.client, 0, true, set).await);
     }
 
-    /// Takes the recorded commands out of a reply. Commands called by a script are sent to MONITOR clients, and slow
-    /// commands are added to SLOWLOG. If `is_single` is set, the caller adds the command itself to SLOWLOG, with the
-    /// time that the client has waited.
+    /// Removes the records of executed commands from `reply`. Commands called by a script are sent to MONITOR clients,
+    /// and slow commands are added to SLOWLOG. If `is_single` is set, the client's own command is skipped here: the
+    /// caller adds it to SLOWLOG with the total time that the client has waited.
     pub(super) fn show_recorded(&self, reply: &mut Reply, is_single: bool) {
         let registry = &self.api.registry;
         for RecordedCall { database, arguments, took, is_in_script } in reply.take_calls() {
@@ -426,7 +428,7 @@ impl Session {
     }
 }
 
-/// Whether a command counts as a use of its keys. After CLIENT NO-TOUCH, only TOUCH does.
+/// Whether a command counts as an access to its keys for eviction. After CLIENT NO-TOUCH, only TOUCH counts.
 pub(super) fn touches_keys(is_no_touch: bool, arguments: &[Bytes]) -> bool {
     !is_no_touch || arguments[0].eq_ignore_ascii_case(b"touch")
 }

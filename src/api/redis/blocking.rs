@@ -1,7 +1,8 @@
 //! Blocking commands: BLPOP and others that wait until a key has data.
 //!
-//! The command is executed through the log, and again whenever one of its keys is written. No element is lost if the
-//! member fails while a client waits. Clients of the same member are served in the order in which they started to wait.
+//! A blocking command is executed through the log, and is retried whenever one of its keys is written. No element is
+//! lost if the member fails while a client waits. Clients of the same member are served in the order in which they
+//! started to wait.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -30,8 +31,8 @@ enum Wakeup {
     Disconnected,
 }
 
-/// The keys and the timeout in seconds of a blocking command; 0 waits forever. `None` if XREAD or XREADGROUP does not
-/// block.
+/// Returns the keys of a blocking command and its timeout in seconds, where 0 means no timeout. Returns `None` for an
+/// XREAD or XREADGROUP that does not block.
 fn keys_and_timeout(call: &Call) -> Result<Option<(Vec<Data>, f64)>, Refusal> {
     let arguments = &call.arguments;
     let last = arguments.len() - 1;
@@ -84,10 +85,10 @@ impl Session {
             self.awaited = None;
             return None;
         }
-        // Registered before the first attempt, so that a write right after the attempt is not missed.
+        // Register before the first attempt, so that a write right after the attempt is not missed.
         pubsub.block_on(self.subscriber(), &keys).await;
         self.entry.info.lock().may_block = true;
-        // A CLIENT UNBLOCK may have arrived while the previous command was being served.
+        // Clear any CLIENT UNBLOCK that arrived while the previous command was being served.
         self.entry.unblock_reason.store(0, Relaxed);
         let reply = match self.resolve_ids(&mut call).await {
             Ok(()) => self.retry_until(&call, &keys, until, connection).await,
@@ -102,8 +103,8 @@ impl Session {
         reply
     }
 
-    /// Replaces `$` in XREAD by the stream's last id, because `$` refers to the time of the command, not of each
-    /// attempt.
+    /// Replaces `$` in XREAD with the stream's current last id. Otherwise each retry would resolve `$` again, although
+    /// it must mean the last id at the time the command arrived.
     async fn resolve_ids(&self, call: &mut Call) -> Result<(), Error> {
         if call.spec.name == "xread" {
             let resolve = |view: &quorate_redis::View<'_>| known_ids(view, &call.arguments);
@@ -162,9 +163,10 @@ impl Session {
         reply
     }
 
-    /// Retries a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting: true if no key
-    /// has the expected type. As in Redis, the client gets the error if a key does have that type, for example when
-    /// only the destination of BLMOVE has the wrong type.
+    /// Retries a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting. The client keeps
+    /// waiting if the error persists and none of `keys` has the type that the command expects. If one of `keys` does
+    /// have that type, the client gets the error, as in Redis. This happens, for example, when only the destination of
+    /// BLMOVE has the wrong type.
     async fn retry_with_types(&mut self, call: &Call, keys: &[Data]) -> (Option<Reply>, bool) {
         let awaited = match call.spec.name {
             "xread" => "stream",

@@ -269,7 +269,7 @@ impl Session {
         let is_meant = |entry: &&std::sync::Arc<ClientEntry>| entry.id.cast_signed() == id;
         let found = entries.iter().find(is_meant).filter(|entry| entry.info.lock().is_blocked);
         if let Some(entry) = found {
-            // Only root can unblock other users.
+            // Only root can unblock a connection of another user.
             let [own, other] = [&self.entry, entry].map(|it| it.info.lock().user.clone());
             if own != other {
                 self.needs_root()?;

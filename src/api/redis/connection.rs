@@ -1,7 +1,8 @@
 //! A buffered socket.
 //!
-//! A client may send a long pipeline before it reads the first reply. Replies that it has not read are therefore
-//! buffered. Above a limit, its next command waits until it has read some of them. An idle connection holds no memory.
+//! A client may send a long pipeline before it reads the first reply, so unread replies are buffered. If the buffer
+//! exceeds a limit, the client's next command waits until the client has read some replies. An idle connection holds no
+//! memory.
 
 use std::future::poll_fn;
 use std::io;
@@ -27,8 +28,8 @@ use crate::{clock, limits};
 const KEPT_BYTES: usize = 16 * 1024;
 /// Replies up to this size are encoded on the worker thread, in at most a few milliseconds.
 const INLINE_BYTES_MAX: usize = 1 << 20;
-/// A client is disconnected if it reads nothing for this long. This applies only while its unread replies block its
-/// next command, or keep the connection from closing.
+/// A client is disconnected if it reads nothing for this long. The timeout applies only while unread replies block the
+/// client's next command or keep the connection from closing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The bytes that this member's clients have sent and received.
@@ -54,12 +55,12 @@ pub(crate) struct Connection {
     pub(super) last_active: Instant,
     shutdown: Shutdown,
     traffic: Arc<Traffic>,
-    /// The charge for `input` (held) and `output` (reserved).
+    /// Accounts for the memory of both buffers: `input` is charged as held memory, `output` as reserved memory.
     memory: Charge,
 }
 
 impl Connection {
-    /// Starts with the limit for unauthenticated clients.
+    /// Creates a connection. It starts with the output limit for unauthenticated clients.
     pub(super) fn new(
         socket: Socket,
         shutdown: Shutdown,
@@ -131,11 +132,12 @@ impl Connection {
         self.message_bytes += bytes;
     }
 
-    /// Waits for `future`, and sends pending replies meanwhile, because `future` may be waiting for their memory.
+    /// Waits for `future`, and sends pending replies meanwhile, because `future` may be waiting for the memory that
+    /// those replies hold.
     pub(super) async fn send_during<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|context| {
-            // Ignore an error: the next attempt to send gets it again.
+            // Ignore an error here: the next attempt to send will report it again.
             drop(self.poll_send(context));
             future.as_mut().poll(context)
         })
@@ -149,7 +151,8 @@ impl Connection {
 
     /// Reads more input, while sending pending replies. Returns false at the end of the connection. Cancel-safe.
     ///
-    /// Also returns false on shutdown. This is a safe point to close: only a blocked command can be in progress.
+    /// Also returns false on shutdown. It is safe to close the connection at this point, because the only command that
+    /// can be in progress is a blocked one.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
             // Do not wait for the send: the socket wakes this task when it becomes writable, and sending continues.
@@ -162,8 +165,8 @@ impl Connection {
         .await
     }
 
-    /// Whether the client has closed the connection. Does not wait. Buffers pending input to find the EOF, and returns
-    /// false if there is too much input before it.
+    /// Whether the client has closed the connection. Does not wait. To find the EOF, it reads all pending input into
+    /// the buffer. Returns false if too much input precedes the EOF.
     pub(super) async fn has_ended(&mut self) -> bool {
         const READ_AHEAD_BYTES: usize = 1 << 20;
         poll_fn(|context| {
@@ -262,7 +265,8 @@ impl Connection {
         Pin::new(&mut self.socket).poll_flush(context)
     }
 
-    /// Frees the sent part of the output once it is larger than the rest, so that each byte is moved once on average.
+    /// Frees the sent part of the output once that part is larger than the unsent part. This way, each byte is moved
+    /// only once on average.
     fn drop_sent(&mut self) {
         if self.sent > self.output.len() / 2 {
             self.output = self.output.split_off(self.sent);

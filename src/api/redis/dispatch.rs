@@ -1,5 +1,5 @@
-//! The table of all commands that are not executed by the keyspace: those about the connection, the server or pub/sub,
-//! and blocking ones.
+//! The dispatch table for all commands that the keyspace does not execute: connection, server, pub/sub and blocking
+//! commands.
 //!
 //! Their arity, flags and descriptions are mostly in `crates/redis/src/commands/session.rs`.
 
@@ -33,8 +33,8 @@ pub(super) fn is_immediate_in_multi(call: &Call) -> bool {
     matches!(call.spec.name, "multi" | "exec" | "discard" | "watch" | "quit" | "reset")
 }
 
-/// Whether EXEC executes the command atomically, together with the transaction's other keyspace commands. The
-/// connection executes all other commands afterwards.
+/// Whether EXEC executes the command atomically, together with the transaction's other keyspace commands. If not, the
+/// connection executes the command after the keyspace commands.
 pub(super) fn is_in_transaction(call: &Call) -> bool {
     let has_part = |part: &[u8]| call.arguments[1].eq_ignore_ascii_case(part);
     match call.spec.name {
@@ -44,7 +44,7 @@ pub(super) fn is_in_transaction(call: &Call) -> bool {
     }
 }
 
-/// Whether the command only reads or writes keys, so that it can be part of a batch. All others are in the table of
+/// Whether the command only reads or writes keys, so that it can be part of a batch. All other commands are handled by
 /// [`Session::dispatch`].
 pub(super) fn is_on_keys(call: &Call) -> bool {
     let is_dispatched = matches!(call.spec.name, "publish" | "spublish" | "config");
@@ -52,16 +52,16 @@ pub(super) fn is_on_keys(call: &Call) -> bool {
 }
 
 impl Session {
-    /// Executes a command for which [`is_on_keys`] is false. Returns no reply if the client has disconnected meanwhile,
-    /// and several for commands with several channels.
+    /// Executes a command for which [`is_on_keys`] is false. Usually returns one reply. Returns several replies for a
+    /// command with several channels, and no reply if the client has disconnected meanwhile.
     pub(super) async fn dispatch(
         &mut self,
         call: &Call,
         connection: &mut Connection,
     ) -> Vec<Reply> {
         let arguments = &call.arguments;
-        // Wait again: another client's script may have started since the pipeline was received, and many commands read
-        // the state.
+        // Wait again until the state is unlocked, because many commands read it. Another client's script may have
+        // locked the state since the pipeline was received.
         self.api.member.wait_apply_idle().await;
         let began = clock::now();
         let replies = match call.spec.name {
@@ -81,8 +81,8 @@ impl Session {
         let took = clock::now().saturating_duration_since(began);
         self.api.registry.stats.ran(call.full_name, took, replies.first());
         // As in Redis, SLOWLOG shows the commands of a transaction instead of EXEC. WAIT is omitted because it only
-        // waits. AUTH and HELLO are omitted too: checking a password is slow by design, so unauthenticated clients
-        // could push out all other entries.
+        // waits. AUTH and HELLO are omitted because checking a password is slow by design: unauthenticated clients
+        // could use them to push all other entries out of SLOWLOG.
         if !matches!(call.spec.name, "auth" | "exec" | "hello" | "wait") {
             self.api.registry.record_duration(Some(&self.entry), took, || arguments.clone());
         }

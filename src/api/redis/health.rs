@@ -1,8 +1,9 @@
 //! Makes clients fail over to other members while this one is out of service.
 //!
-//! Client libraries look for another server only when their connection ends, and subscribers and blocked clients send
-//! nothing that could fail. So the member closes their connections, as Sentinel does in a failover, and closes new ones
-//! at the first command that depends on the cluster.
+//! Client libraries switch to another server only when their connection ends. Subscribers and blocked clients would
+//! never notice the outage, because they send no command that could fail. The member therefore closes its existing
+//! connections, as Sentinel does in a failover. A new connection is closed at its first command that depends on the
+//! cluster.
 
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use crate::member::Member;
 const OUT_OF_SERVICE: &str =
     "CLUSTERDOWN this member has no leader or has stalled; the command was not executed";
 
-/// Closes the connections whenever the member goes out of service, except those that only make stale reads. Never
-/// returns.
+/// Closes client connections whenever the member goes out of service. Connections that only make stale reads stay open.
+/// Never returns.
 pub(crate) async fn disconnect_when_out_of_service(
     member: Arc<Member>,
     registry: Arc<ClientRegistry>,

@@ -9,8 +9,8 @@ use super::session::Session;
 use crate::metrics::Process;
 use crate::{clock, release};
 
-/// The lines of the section `Persistence` that never change: clients are not served while data is loaded, and every
-/// acknowledged write is on disk.
+/// The constant lines of the section `Persistence`. They never change, because clients are not served while data is
+/// loading, and every acknowledged write is already on disk.
 const PERSISTENCE: &str = "loading:0\nasync_loading:0\nrdb_changes_since_last_save:0\nrdb_bgsave_in_progress:0\n\
     rdb_last_bgsave_status:ok\nrdb_last_bgsave_time_sec:0\naof_enabled:1\naof_rewrite_in_progress:0\n\
     aof_last_bgrewrite_status:ok\naof_last_write_status:ok\n";
@@ -105,8 +105,8 @@ impl Session {
         )
     }
 
-    /// `used_memory` and its peak count the keys only, because that is what `maxmemory` limits. The resident size
-    /// covers the whole process.
+    /// Builds the section `Memory`. `used_memory` and its peak count only the keys, because `maxmemory` limits only the
+    /// keys. The resident size covers the whole process.
     fn memory_info(&self, process: Process) -> String {
         let size = self.api.member.redis_stats();
         let bytes_max = if size.bytes_max == u64::MAX { 0 } else { size.bytes_max };
@@ -176,7 +176,7 @@ impl Session {
     fn replication_info(&self) -> String {
         let others = self.api.member.replicas_in_sync();
         let index = self.api.member.node().replica().applied_index();
-        // Clients can send writes to any member, so each one reports itself as master.
+        // Clients can send writes to any member, so every member reports itself as master.
         format!("role:master\nconnected_slaves:{others}\nmaster_repl_offset:{index}\n")
     }
 

@@ -65,8 +65,8 @@ const DENIED: &[u8] = b"-DENIED Redis clients on other machines are refused whil
 /// The reply to a client above `maxclients`, as in Redis.
 pub(crate) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Serves a connection until it ends, or the member stops and no command is in progress. `user` is the common name of
-/// the client's certificate.
+/// Serves a connection until it ends, or until the member is stopping and no command is in progress. `user` is the
+/// common name of the client's certificate.
 pub(crate) async fn serve(
     api: Arc<RedisApi>,
     mut connection: Connection,
@@ -97,7 +97,7 @@ pub(crate) async fn serve(
 /// Refuses a connection for which the member has no memory or file descriptor to spare.
 pub(crate) async fn refuse_excess(api: Arc<RedisApi>, mut socket: Socket) {
     api.registry.counts.refused.fetch_add(1, Relaxed);
-    // Does not wait, because the send buffer of a new connection is empty. Fails if the client has disconnected.
+    // This write does not wait, because a new connection's send buffer is empty. It fails if the client is gone.
     drop(socket.write_all(TOO_MANY_CLIENTS).await);
     drop(socket.flush().await);
 }
@@ -137,8 +137,8 @@ impl Session {
                         break;
                     }
                 }
-                // Parse one command at a time before the login: it may be AUTH, after which larger commands are
-                // allowed.
+                // Until the client has logged in, parse one command at a time. The command may be AUTH, which raises
+                // the size limits for the commands after it.
                 if bounds.arguments == Bounds::UNAUTHENTICATED.arguments {
                     break;
                 }
@@ -231,7 +231,8 @@ impl Session {
                 let reply = self.enqueue(call);
                 batch.push_reply(reply, is_wanted);
             } else if dispatch::is_on_keys(&call) {
-                // While MONITOR is active, end the batch after a script, so that its commands show before the next one.
+                // While MONITOR is active, end the batch after a script, so that MONITOR shows the script's commands
+                // before the client's next command.
                 let is_monitored = self.api.registry.monitor_count.load(Relaxed) > 0;
                 if !batch.fits(&call)
                     || batch.has_writes() && self.has_waiters(&call)
@@ -255,8 +256,8 @@ impl Session {
     }
 
     async fn execute_connection_command(&mut self, call: &Call, connection: &mut Connection) {
-        // CLIENT and SENTINEL are exempt from a pause: CLIENT can end it, and Sentinel clients must still be able to
-        // find a master.
+        // CLIENT and SENTINEL are exempt from CLIENT PAUSE: CLIENT is needed to end the pause, and Sentinel clients
+        // must still be able to find a master.
         if !matches!(call.spec.name, "client" | "sentinel") {
             self.api.registry.wait_while_paused(|| self.is_paused_write(call)).await;
         }
@@ -273,18 +274,19 @@ impl Session {
         if is_exec {
             self.show_to_monitors(self.database, call);
         }
-        // Check the reply mode only now, because CLIENT REPLY applies to its own reply. Pushes are always sent.
+        // Check the reply mode after the command has run, because CLIENT REPLY also applies to its own reply. Push
+        // messages are always sent.
         replies.retain(|reply| self.reply_mode == ReplyMode::On || matches!(reply, Reply::Push(_)));
         self.write_replies(replies, connection).await;
         self.wait_sent(connection).await;
     }
 
-    /// Waits until the client has read most of its replies, and closes the connection if it does not.
+    /// Waits until the client has read most of its replies. Closes the connection if the client stops reading.
     async fn wait_sent(&mut self, connection: &mut Connection) {
         self.is_closing |= connection.wait_sent().await.is_err();
     }
 
-    /// Checks a command, and counts it if it is refused.
+    /// Validates a command. A refused command is counted in the statistics.
     fn check(&mut self, arguments: Vec<Bytes>) -> Result<Call, Error> {
         match self.spec_of(&arguments) {
             Ok(spec) => {
@@ -339,8 +341,9 @@ impl Session {
         Ok(spec)
     }
 
-    /// Whether other clients of this member are blocked on a key of `call`. They have to be served first. A call with
-    /// many arguments is assumed to have such a key, because looking for it would block the thread.
+    /// Whether other clients of this member are blocked on a key of `call`. Those clients have to be served before
+    /// `call` runs. A call with many arguments is assumed to have such a key, because checking all its keys would block
+    /// the thread.
     fn has_waiters(&self, call: &Call) -> bool {
         let pubsub = self.api.member.pubsub();
         let has_blocked = |key: &Bytes| pubsub.has_blocked(self.database, key);

@@ -1,7 +1,8 @@
 //! Writes replies to a connection once there is memory for them.
 //!
-//! A reply mostly shares its data with the keys, so it is the encoding that takes memory. Reads reserve that memory
-//! before they return (see `batch`). All other replies wait for the memory here, after their commands have run.
+//! A reply shares most of its data with the stored values, so it needs little memory until it is encoded. Reads reserve
+//! the memory for the encoding before they return (see `batch`). For all other commands, this module waits for the
+//! memory after the command has run.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::connection::Connection;
 use super::session::Session;
 use crate::memory::{Charge, SMALL_BYTES_MAX};
 
-/// Replaces a reply that this member cannot encode.
+/// The error that is sent instead of a reply for which this member has no memory.
 const OMITTED: Error = Error::new(
     "OOM the reply does not fit into the memory of this member; request less at a time. If the command writes, it was \
      executed",
@@ -22,7 +23,7 @@ pub(super) fn memory_bytes(replies: &[Reply]) -> usize {
     replies.iter().map(|reply| reply.bytes() + own_bytes(reply)).sum()
 }
 
-/// The memory that is freed with `reply`.
+/// The memory that dropping `reply` would free. Shared data is not counted.
 fn own_bytes(reply: &Reply) -> usize {
     let unshared = |data: &Data| if Arc::strong_count(data) == 1 { data.len() } else { 0 };
     let more = match reply {
@@ -40,7 +41,7 @@ fn own_bytes(reply: &Reply) -> usize {
 }
 
 impl Session {
-    /// Appends `replies` to the output, and returns their size there.
+    /// Appends `replies` to the output, and returns their encoded size.
     pub(super) async fn write_replies(
         &mut self,
         mut replies: Vec<Reply>,

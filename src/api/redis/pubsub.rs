@@ -29,7 +29,7 @@ fn is_sharded(subscription: &Subscription) -> bool {
     matches!(subscription, Subscription::Shard(_))
 }
 
-/// The `channels` that match `pattern`, or all of them without one.
+/// Returns the `channels` that match `pattern`, or all channels if there is no pattern.
 fn matching<'c>(channels: impl Iterator<Item = &'c Data>, pattern: Option<&Bytes>) -> Answer {
     let mut meter = Meter::default();
     let mut found = Vec::new();
@@ -83,8 +83,9 @@ impl Session {
         replies
     }
 
-    /// Starts a transaction's subscriptions before the transaction is executed. Otherwise they would miss the messages
-    /// that it publishes, and messages from clients that react to its changes.
+    /// Starts the subscriptions that are queued in a transaction, before the transaction is executed. Otherwise the
+    /// client would miss messages that the transaction publishes, and messages from other clients that react to the
+    /// transaction's changes.
     pub(super) async fn subscribe_early(&mut self, calls: &[Call]) {
         let pubsub = std::sync::Arc::clone(self.api.member.pubsub());
         for call in calls.iter().filter(|it| matches!(it.spec.name, "subscribe" | "psubscribe")) {
@@ -121,7 +122,8 @@ impl Session {
         self.api.member.pubsub().count_receivers(channel, is_early)
     }
 
-    /// Ends the given subscriptions. Without names, ends all subscriptions of the command's kind.
+    /// Ends the subscriptions named in `arguments`. If no names are given, ends all subscriptions of the command's
+    /// kind.
     pub(super) async fn unsubscribe(&mut self, command: &str, arguments: &[Bytes]) -> Vec<Reply> {
         let (kind, word) = kind(command);
         let nothing = kind(Data::default());

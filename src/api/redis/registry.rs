@@ -47,7 +47,8 @@ impl RedisApi {
         Connection::new(socket, shutdown, Arc::clone(&self.registry.traffic), memory)
     }
 
-    /// Reads settings that concern connections. Changes made through other members apply when the next client connects.
+    /// Reloads the settings that concern connections. A change made through another member takes effect here when the
+    /// next client connects.
     pub(super) async fn reload_settings(&self) {
         self.member.wait_apply_idle().await;
         let number = |name, default| {
@@ -88,7 +89,8 @@ pub(super) struct ClientInfo {
     pub(super) subscriptions: [usize; 3],
     /// The connection executes a blocking command.
     pub(super) may_block: bool,
-    /// That command has found no data. A write that is sent from now on cannot overtake its first attempt.
+    /// The blocking command has found no data. Its first attempt is complete, so a write that is sent from now on is
+    /// ordered after that attempt.
     pub(super) is_blocked: bool,
     pub(super) is_monitor: bool,
     /// CLIENT NO-TOUCH: reads do not count for eviction.
@@ -197,7 +199,7 @@ fn quoted(argument: &[u8]) -> String {
     format!("\"{}\"", argument.iter().map(one).collect::<String>())
 }
 
-/// Escapes whitespace and control characters. Unlike in Redis, user names may contain them.
+/// Escapes whitespace and control characters in a user name. Unlike in Redis, user names may contain such characters.
 fn one_word(name: &str) -> Cow<'_, str> {
     let is_special = |c: char| c.is_whitespace() || c.is_control();
     if !name.contains(is_special) {
@@ -248,7 +250,7 @@ pub(crate) struct ClientRegistry {
     last_id: AtomicU64,
     /// `maxclients`, for this member.
     pub(super) clients_max: AtomicUsize,
-    /// The upper bound of `clients_max`. It leaves file descriptors for the clients of other protocols.
+    /// The upper bound of `clients_max`, chosen to leave file descriptors for the clients of other protocols.
     descriptors_max: usize,
     /// `timeout`; 0 disables it.
     idle_timeout_seconds: AtomicU64,
@@ -338,7 +340,8 @@ impl ClientRegistry {
     }
 
     /// Creates a subscriber that receives all commands that this member executes. It must be separate from the
-    /// subscriber for SUBSCRIBE, because clients choose the names and texts of pub/sub messages.
+    /// subscriber for SUBSCRIBE. Otherwise clients could forge MONITOR output, because they choose the channel names
+    /// and texts of pub/sub messages.
     pub(super) fn monitor(&self, memory: &Consumer) -> Subscriber {
         let subscriber = self.monitors.subscriber(memory);
         self.monitors.subscribe(&subscriber, Subscription::Channel(Data::default()));
@@ -389,7 +392,7 @@ impl ClientRegistry {
         self.pause.lock().is_some_and(|pause| pause.until > clock::now())
     }
 
-    /// Waits while CLIENT PAUSE is in effect for reads, or for writes if `writes` returns true.
+    /// Waits while CLIENT PAUSE is in effect. A pause of writes only is ignored unless `writes` returns true.
     pub(super) async fn wait_while_paused(&self, writes: impl Fn() -> bool) {
         loop {
             let resumed = self.resumed.notified();
@@ -404,7 +407,7 @@ impl ClientRegistry {
         }
     }
 
-    /// How long clients may be idle, unless they are blocked or subscribed to channels. `None` if there is no limit.
+    /// The idle timeout of clients, or `None` if there is no limit. It does not apply to blocked or subscribed clients.
     pub(super) fn idle_timeout(&self) -> Option<Duration> {
         let seconds = self.idle_timeout_seconds.load(Relaxed);
         (seconds > 0).then(|| Duration::from_secs(seconds))
@@ -468,7 +471,8 @@ impl ClientRegistry {
             arguments: arguments[..kept].iter().map(cut).chain(rest).collect(),
             address: entry.map_or(String::new(), |entry| entry.address.clone()),
             name: entry.map_or(String::new(), |entry| {
-                // Truncate the name: the SLOWLOG entry outlives the connection that is charged for its memory.
+                // Truncate the name. Its memory is charged to the connection, but the SLOWLOG entry outlives the
+                // connection.
                 entry.info.lock().name.chars().take(SLOW_NAME_CHARS_MAX).collect()
             }),
         };

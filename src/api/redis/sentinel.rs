@@ -1,7 +1,7 @@
 //! SENTINEL: lets client libraries for Redis Sentinel discover the members.
 //!
-//! Each member replies like a sentinel that monitors the cluster as a master, under the names of
-//! `--quorate-redis-master-name` and any other name that a client asks for.
+//! Each member replies like a sentinel that monitors a single master, which stands for the whole cluster. The master is
+//! known by the names in `--quorate-redis-master-name`, and by any other name that a client asks for.
 
 use bytes::Bytes;
 use quorate_redis::command::{Keys, Run, Spec, flag};
@@ -10,7 +10,7 @@ use quorate_redis::reply::{Error, Reply};
 use super::session::Session;
 use crate::member::RedisMember;
 
-/// Defined here instead of in `crates/redis`, whose commands are available in scripts.
+/// The specification of SENTINEL. It is not in `crates/redis`, because the commands there are available to scripts.
 pub(super) const SPEC: Spec = Spec {
     name: "sentinel",
     arity: -2,
@@ -32,7 +32,8 @@ const SUBCOMMANDS: [(&str, i32); 9] = [
     ("slaves", 3),
 ];
 
-/// What Sentinel reports of a server, as a list of names and values. Some clients fail if one is missing.
+/// The fields that Sentinel reports for a server, as a list of names and values. Some clients fail if a field is
+/// missing.
 struct ServerFields(Vec<Reply>);
 
 impl ServerFields {
@@ -54,7 +55,7 @@ impl ServerFields {
         fields
     }
 
-    /// Adds what Sentinel learns from the server's INFO.
+    /// Adds the fields that Sentinel takes from the server's INFO.
     fn add_role(&mut self, role: &str) {
         self.add("info-refresh", 0);
         self.add("role-reported", role);

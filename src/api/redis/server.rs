@@ -133,7 +133,7 @@ impl Session {
                     let changed = |name: &str| member.redis_setting(name);
                     quorate_redis::settings::matching(&patterns, changed)
                 };
-                // Each pattern is compared with every setting.
+                // Offload large commands, because each pattern is compared with every setting.
                 let found = match offload(command_bytes(arguments), find).await {
                     Ok(found) => found,
                     Err(error) => return Reply::Error(error),
@@ -235,8 +235,9 @@ impl Session {
         parse_wait(arguments).map(|_| Reply::count(self.api.member.replicas_in_sync()))
     }
 
-    /// WAIT: counts the other members that have the client's writes. A write is acknowledged only after a majority has
-    /// stored it. Only the leader learns when further members have it, so WAIT returns at once on followers.
+    /// WAIT: counts the other members that have stored the client's writes. A write is acknowledged only after a
+    /// majority has stored it, so any member can report a majority. Only the leader learns when further members have
+    /// stored the write, so on a follower WAIT returns at once.
     pub(super) async fn wait(
         &mut self,
         arguments: &[Bytes],
@@ -245,7 +246,7 @@ impl Session {
         let (wanted, timeout_ms) = parse_wait(arguments)?;
         let until = clock::now()
             + Duration::from_millis(if timeout_ms == 0 { u32::MAX.into() } else { timeout_ms });
-        // Captured once, so that later writes of other clients do not prolong the wait.
+        // Capture the index once, so that later writes of other clients do not prolong the wait.
         let last_write = self.api.member.acknowledged_index().await;
         loop {
             let others = self.api.member.replicas_with(last_write);
@@ -272,7 +273,7 @@ impl Session {
         Ok(Reply::Array(vec![Reply::Integer(1), Reply::count(others)]))
     }
 
-    /// DEBUG. Accepts some subcommands without effect, because test suites of other servers use them.
+    /// DEBUG. Some subcommands are accepted but do nothing, because the test suites of other servers use them.
     pub(super) async fn debug(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         const SECONDS_MAX: f64 = 60.0;
         self.needs_root()?;

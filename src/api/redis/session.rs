@@ -22,7 +22,8 @@ use crate::{clock, tasks};
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The memory overhead of a queued command or a watched key, on top of its arguments.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// The number of subscriptions that are changed before the task yields to other clients. They take about a millisecond.
+/// The number of subscriptions that are changed before the task yields to other clients. This many changes take about a
+/// millisecond.
 pub(super) const SUBSCRIPTIONS_AT_ONCE: usize = 1000;
 
 /// A command with a valid name and number of arguments.
@@ -69,7 +70,7 @@ impl ReplyMode {
 pub(super) struct Transaction {
     /// The database that a queued SELECT has chosen.
     pub(super) database: Option<usize>,
-    /// Whether a command was queued that can increase memory usage.
+    /// Whether any queued command can increase memory usage.
     pub(super) needs_memory: bool,
     pub(super) calls: Vec<Call>,
     /// Approximate memory of the commands that were received.
@@ -85,7 +86,8 @@ impl Transaction {
         self.calls = Vec::new();
     }
 
-    /// Counts the memory of a received command, even if it is not queued: queued commands may share its buffer.
+    /// Adds a received command to the transaction's memory usage. A command that is not queued counts too, because
+    /// queued commands may share its receive buffer and keep that buffer alive.
     pub(super) fn count(&mut self, arguments: &[Bytes]) {
         self.bytes += command_bytes(arguments) + ENTRY_OVERHEAD_BYTES;
     }
@@ -103,7 +105,7 @@ pub(super) struct SeenKey {
 /// The keys of WATCH.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    /// Each key at its first WATCH, indexed by database and name.
+    /// The state of each key when it was first watched, indexed by database and name.
     keys: BTreeMap<(u32, Bytes), SeenKey>,
     /// Approximate memory of the keys.
     pub(super) bytes: usize,
@@ -120,7 +122,7 @@ impl Watched {
             return;
         }
         self.bytes += Watched::bytes_of(key);
-        // A copy, because `key` would keep the whole receive buffer alive.
+        // Copy the key, because `key` would keep the whole receive buffer alive.
         self.keys.insert((database, Bytes::copy_from_slice(key)), seen);
     }
 
@@ -174,12 +176,12 @@ pub(super) struct Session {
     anonymous_since: Instant,
     /// Receives pub/sub messages and notifications for blocking commands.
     pub(super) subscriber: Option<Subscriber>,
-    /// The [version](crate::member::Member::permissions_version) of the permissions that were checked last.
+    /// The [version](crate::member::Member::permissions_version) of the permissions at the time of the last check.
     permissions_version: u64,
     pub(super) subscriptions: Subscriptions,
     /// The subscriptions of a transaction that is being executed. They receive messages, but are not confirmed yet.
     pub(super) early_subscriptions: Subscriptions,
-    /// How often a subscription was added or removed.
+    /// The number of times that a subscription was added or removed.
     pub(super) changed_subscriptions: usize,
     /// Receives the output of MONITOR.
     pub(super) monitor: Option<Subscriber>,
@@ -306,7 +308,7 @@ impl Session {
         subscribers.any(|subscriber| subscriber.is_slow(unsent_bytes))
     }
 
-    /// Closes the connection if permissions have changed and no longer allow its subscriptions.
+    /// Closes the connection if permissions have changed and the client may no longer have one of its subscriptions.
     pub(super) fn recheck_permissions(&mut self) {
         let mark = self.api.member.permissions_version();
         if std::mem::replace(&mut self.permissions_version, mark) == mark {
@@ -337,8 +339,8 @@ impl Session {
         Some(connection.last_active + timeout)
     }
 
-    /// Sends a message, unless the client is no longer subscribed to its channel. Returns false if the client reads its
-    /// messages too slowly, so that the connection has to be closed.
+    /// Sends a message, unless the client is no longer subscribed to the message's channel. Returns false if the client
+    /// reads messages too slowly, in which case the caller has to close the connection.
     pub(super) async fn push_message(
         &mut self,
         message: Incoming,
@@ -450,7 +452,8 @@ impl Session {
                 .flat_map(Subscriptions::iter)
                 .for_each(|it| pubsub.unsubscribe(&subscriber, it));
         };
-        // Unsubscribe inline if there is no runtime, which means that the process is exiting.
+        // Unsubscribe on a blocking thread if there are many subscriptions. Without a runtime (the process is exiting),
+        // unsubscribe inline.
         if is_long && tokio::runtime::Handle::try_current().is_ok() {
             tasks::spawn_blocking(unsubscribe);
         } else {

@@ -9,8 +9,8 @@ use crate::member::Error;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 
 impl Session {
-    /// Splits a long command; `None` if it is short, or has to be executed as a whole. `is_write` is set if the parts
-    /// are executed through the log.
+    /// Splits a long-running command into parts. Returns `None` if the command is short, or has to be executed as a
+    /// whole. `is_write` is set if the parts will be executed through the log.
     pub(super) async fn split(
         &self,
         command: &RedisCommand,
@@ -37,8 +37,8 @@ impl Session {
         member.redis_read(&self.client, number, false, look).await
     }
 
-    /// Executes each part through the log. Returns `None` if another client has emptied the key: the unsplit command
-    /// may then find data under another key.
+    /// Executes each part through the log. Returns `None` if another client has emptied the key in the meantime. The
+    /// caller then executes the original command, which may find data under one of its other keys.
     pub(super) async fn write_split(
         &self,
         database: u32,
@@ -49,8 +49,8 @@ impl Session {
             let part = RedisCommands { commands, ..RedisCommands::default() };
             match self.api.member.redis_write(&self.client, part).await {
                 Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
-                // Once a part has run, return what was popped, or a timeout. The original error might tell the client
-                // that the command was not executed and can be retried.
+                // If an earlier part has already run, return the elements popped so far, or else a timeout error. The
+                // actual error might wrongly tell the client that the command was not executed and is safe to retry.
                 Err(_) if split.has_begun() => {
                     return split.into_popped().map(Some).ok_or(Error::Timeout);
                 }
@@ -60,7 +60,8 @@ impl Session {
         Ok(split.into_reply().filter(|reply| !matches!(reply, Reply::Null | Reply::NullArray)))
     }
 
-    /// Executes each part of a read-only command. Returns `None` if `reserve` refuses the reply to a part.
+    /// Executes each part of a read-only command. Returns `None` if `reserve` refuses the memory for the reply to a
+    /// part.
     pub(super) async fn read_split(
         &self,
         database: u32,

@@ -32,7 +32,7 @@ struct CommandStats {
     /// Refused before execution.
     rejected: AtomicU64,
     failed: AtomicU64,
-    /// The calls of clients by duration.
+    /// A histogram of the durations of calls made by clients.
     latencies: [AtomicU64; LATENCY_BUCKETS],
 }
 
@@ -68,7 +68,7 @@ fn signed(number: u64) -> Reply {
     Reply::Integer(number.cast_signed())
 }
 
-/// MEMORY STATS. As in INFO, allocated memory counts only the keys, because that is what `maxmemory` limits.
+/// MEMORY STATS. As in INFO, the allocated memory counts only the keys, because `maxmemory` limits only the keys.
 pub(super) fn memory(size: &RedisStats) -> Reply {
     let keys: usize = size.keys.iter().map(|(keys, _)| keys).sum();
     let percent = |part: u64, all: u64| {
@@ -168,9 +168,10 @@ impl Stats {
         }
     }
 
-    /// Adds the commands that scripts have called since the last time. `totals` returns the current totals.
+    /// Adds the commands that scripts have called since the previous call of this function. `totals` returns the
+    /// current totals.
     pub(super) fn add_scripts(&self, totals: impl FnOnce() -> ScriptStats) {
-        // Locked first, so that another client cannot add older totals after newer ones.
+        // Take the lock before calling `totals`, so that another client cannot add older totals after newer totals.
         let mut before = self.scripts.lock();
         let now = totals();
         for (name, calls) in &now.commands {
@@ -240,10 +241,11 @@ impl Stats {
         })
     }
 
-    /// The histograms of the commands `names` with their subcommands, or of all.
+    /// Returns the histograms of the commands in `names` and of their subcommands. If `names` is empty, returns all
+    /// histograms.
     fn histograms(&self, names: &[Bytes]) -> Reply {
         let spellings = |name: &'static str| [name, name.split('|').next().unwrap_or_default()];
-        // Look each argument up once, because there may be millions.
+        // Use one hash lookup per argument, because there may be millions of arguments.
         let all = self.commands.keys().copied().flat_map(spellings);
         let mut is_named: HashMap<&[u8], bool> =
             all.map(|name| (name.as_bytes(), names.is_empty())).collect();

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use crate::member::Subscription;
 
-/// The memory of a subscription besides its name: in the connection, in the broker, and in its confirmation.
+/// The memory that a subscription takes in addition to its name: in the connection, in the pub/sub broker, and in the
+/// reply that confirms it.
 const SUBSCRIPTION_BYTES: usize = 400;
 
 /// The additional memory of a pattern, in the broker's index.
 const PATTERN_BYTES: usize = 300;
 
-/// A set of subscriptions. Only iteration takes linear time.
+/// A set of subscriptions. No operation except iteration takes linear time.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     all: BTreeSet<Subscription>,

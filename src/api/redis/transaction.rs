@@ -79,7 +79,7 @@ impl Session {
         };
         let member = &self.api.member;
         let seen = member.redis_read(&self.client, number, false, look).await;
-        // Checked after the read barrier, when the permissions are as recent as the keys.
+        // Check permissions after the linearizable read, so that they are as up to date as the keys.
         for (at, key) in keys.iter().enumerate() {
             if at.is_multiple_of(KEYS_AT_ONCE) {
                 yield_between_parts(at).await;
@@ -103,8 +103,8 @@ impl Session {
         }
     }
 
-    /// The commands on keys among `calls`, each with whether it counts as a use of its keys. A queued SELECT or CLIENT
-    /// NO-TOUCH applies to the commands after it.
+    /// Returns the keyspace commands among `calls`, and for each of them whether it counts as an access to its keys. A
+    /// queued SELECT or CLIENT NO-TOUCH applies to the commands after it.
     fn commands_on_keys(&self, calls: &[Call]) -> (Vec<RedisCommand>, Vec<bool>) {
         let mut database = self.database;
         let mut is_no_touch = self.entry.info.lock().is_no_touch;
@@ -207,8 +207,8 @@ impl Session {
 }
 
 impl Session {
-    /// Checks the permission for a queued command, and whether there is memory for it, as far as this member knows.
-    /// Every member checks both again when it applies the transaction.
+    /// Checks, against this member's local state, that a queued command is permitted and that there is memory for it.
+    /// Every member repeats both checks when it applies the transaction.
     fn check_queued(&mut self, call: &Call) -> Result<(), Error> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         if call.spec.name == "select" {
@@ -233,8 +233,9 @@ impl Session {
         Ok(())
     }
 
-    /// Sets the reply of PUBLISH to the number of subscribers on this member, which is unknown when the log entry is
-    /// applied. Other members are not asked, because that would take a round trip.
+    /// Sets the reply of PUBLISH to the number of subscribers on this member. That number is not available while the
+    /// log entry is applied. Subscribers on other members are not counted, because asking for them would take a round
+    /// trip.
     fn count_receivers(&self, call: &Call, reply: &mut Reply) {
         if *reply == Reply::Integer(0)
             && let Some(channel) = published_channel(call)
@@ -261,9 +262,9 @@ impl Session {
         self.api.member.redis_write(&self.client, commands).await
     }
 
-    /// Whether a key that did not exist at WATCH has been created since. `apply` misses a key that was created and
-    /// deleted again: it compares only versions, and missing keys have none. This member can detect that case, because
-    /// it has applied all entries since WATCH.
+    /// Whether a key that did not exist at WATCH has been created since. The check in `apply` compares only versions,
+    /// and a missing key has no version, so it overlooks a key that was created and then deleted again. This member can
+    /// detect that case, because it has applied all entries since WATCH.
     async fn has_created(&self, watched: &Watched) -> Result<bool, crate::member::Error> {
         if watched.missing().next().is_none() {
             return Ok(false);
@@ -277,7 +278,7 @@ impl Session {
     }
 }
 
-/// Lets other clients run if the key at position `at` of a command begins a new part of [`KEYS_AT_ONCE`].
+/// Yields to other clients after every [`KEYS_AT_ONCE`] keys. `at` is the position of the current key in the command.
 async fn yield_between_parts(at: usize) {
     if at > 0 && at.is_multiple_of(KEYS_AT_ONCE) {
         tokio::task::yield_now().await;

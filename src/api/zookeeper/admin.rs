@@ -1,7 +1,7 @@
 //! The ZooKeeper admin server: the state of this member as JSON over HTTP.
 //!
-//! Names, fields and status codes are those of ZooKeeper 3.9. Only read-only commands exist, and fields without a
-//! counterpart are omitted.
+//! Names, fields and status codes are those of ZooKeeper 3.9. Only read-only commands are supported, and fields that
+//! have no counterpart in Quorate are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use super::server::ZooKeeperApi;
 use super::status::{self, Watched};
 use crate::api::grpc::Body;
 
-/// The names of each command. The first one is listed and returned.
+/// The names of each command. The first name is used in the list of commands and in responses; the rest are aliases.
 const COMMANDS: &[&[&str]] = &[
     &["configuration", "conf", "config"],
     &["connections", "cons"],
@@ -35,7 +35,8 @@ const COMMANDS: &[&[&str]] = &[
 const JSON: &str = "application/json";
 const HTML: &str = "text/html;charset=utf-8";
 
-/// As for the four-letter words: commands that list paths are only for clients on this machine.
+/// Whether a client without a login may run `command`. As with the four-letter words, commands that list paths are
+/// allowed only for clients on this machine.
 fn is_allowed_without_login(command: &str, from: Option<SocketAddr>) -> bool {
     !matches!(command, "dump" | "watches" | "watches_by_path")
         || from.is_some_and(|from| from.ip().to_canonical().is_loopback())

@@ -9,10 +9,11 @@ use super::sasl::{Exchange, Step};
 use super::server::ServerConfig;
 use super::session::Session;
 
-/// The maximum total size of a client's identities. They are part of each of its write commands.
+/// The maximum total size of a client's identities. They are included in every write command of that client.
 const IDS_BYTES_MAX: usize = 16 * 1024;
-/// Every member expands each ACL entry `auth` to a copy of the client's identities. The copies of one request may take
-/// this many bytes, plus [`COPIED_PER_REQUEST_BYTE`] times the size of the request.
+/// Limits the expansion of ACLs. Every member replaces each ACL entry of the scheme `auth` with a copy of the client's
+/// identities. For one request, the copies may take this many bytes plus [`COPIED_PER_REQUEST_BYTE`] times the size of
+/// the request.
 const COPIED_BYTES_MAX: u64 = 1 << 20;
 /// Enough for a `multi` of any size that creates znodes for a client with several identities.
 const COPIED_PER_REQUEST_BYTE: u64 = 16;
@@ -34,7 +35,8 @@ impl ServerConfig {
             && (!self.is_protected || ids.iter().any(is_trusted))
     }
 
-    /// Whether protected mode refuses a new client with the identities `ids`, whatever it sends later.
+    /// Whether protected mode will refuse a new client with the identities `ids`, no matter which credentials the
+    /// client sends later.
     pub(super) fn never_admits(&self, ids: &[Id]) -> bool {
         let has_logins =
             self.settings.login_config.is_some() || self.settings.super_digest.is_some();
@@ -66,15 +68,15 @@ impl Session {
         }
     }
 
-    /// Checks whether the client may send this write of `request_bytes` at all; ACLs are checked later. Returns the
-    /// memory for the copies of its identities in the write's ACLs.
+    /// Checks whether the client may send this write at all; ACLs are checked later. `request_bytes` is the size of the
+    /// request. Returns the number of bytes needed to copy the client's identities into the write's ACLs.
     pub(super) fn check_write(
         &self,
         write: &Write<'_>,
         request_bytes: usize,
     ) -> Result<usize, Code> {
-        // One request can use up all sequence numbers of a znode, so if `super` has a password, only `super` may raise
-        // counters.
+        // If the user `super` has a password, only `super` may raise counters, because a single such request can use up
+        // all sequence numbers of a znode.
         if matches!(write, Write::RaiseCounters { .. })
             && self.api.config.settings.super_digest.is_some()
             && !self.caller.ids.iter().any(|id| id.scheme == "super")
@@ -113,7 +115,7 @@ impl Session {
             self.sasl = Some(exchange);
             return Ok(challenge);
         };
-        // Read each time, so that changed passwords take effect at once.
+        // Read the file each time, so that changed passwords take effect at once.
         let users = std::fs::read_to_string(file).map_err(|error| error.to_string());
         let users = users.and_then(|text| jaas::users(&text).map_err(|error| error.to_string()));
         let users = users.map_err(|error| {

@@ -29,14 +29,15 @@ pub(crate) struct Connection {
     /// Encoded replies and events. The first `sent` bytes have been sent.
     pub(super) output: Vec<u8>,
     sent: usize,
-    /// The number of pings that were answered out of order and are still queued.
+    /// The number of pings that were answered out of order, but are still in the queue of requests.
     pub(super) pings_answered: usize,
-    /// The client has disconnected. `input` has what it sent before.
+    /// The client has disconnected. `input` still holds the data that it sent before disconnecting.
     has_ended: bool,
     /// Sending has failed. The client may have sent requests before it disconnected, so reading continues.
     cannot_send: bool,
     shutdown: Shutdown,
-    /// The charge for `input` and `session_bytes` (held), and for `output` (reserved).
+    /// Accounts for the connection's memory: `input` and `session_bytes` are charged as held memory, `output` as
+    /// reserved memory.
     memory: Charge,
     session_bytes: usize,
 }
@@ -93,12 +94,13 @@ impl Connection {
         }
     }
 
-    /// The first four bytes that are not taken yet.
+    /// The first four bytes of unconsumed input.
     pub(super) fn head(&self) -> Option<[u8; 4]> {
         self.input.first_chunk().copied()
     }
 
-    /// Takes the next complete frame, without its length. The error is the length of a frame that is too long.
+    /// Takes the next complete frame, without its length prefix. If the frame is too long, returns its length as the
+    /// error.
     pub(super) fn next_frame(&mut self) -> Result<Option<Bytes>, i32> {
         let Some(head) = self.head() else { return Ok(None) };
         let len = frame_len(head, self.frame_bytes_max).ok_or(i32::from_be_bytes(head))?;
@@ -114,12 +116,12 @@ impl Connection {
         Ok(Some(frame))
     }
 
-    /// The size of the input that is not taken yet.
+    /// The size of the unconsumed input.
     pub(super) fn buffered(&self) -> usize {
         self.input.len()
     }
 
-    /// The complete frames that are not taken yet, without their lengths.
+    /// The complete frames in the unconsumed input, without their length prefixes.
     pub(super) fn buffered_frames(&self) -> impl Iterator<Item = &[u8]> {
         let mut input = &self.input[..];
         std::iter::from_fn(move || {
@@ -145,9 +147,9 @@ impl Connection {
         .await
     }
 
-    /// Like [`Connection::receive`], but for use while a request is in progress. A disconnect is only recorded, because
-    /// the client's earlier requests must still be executed: ZooKeeper's C client disconnects without waiting for its
-    /// session to be closed.
+    /// Like [`Connection::receive`], but for use while a request is in progress. A disconnect is recorded but does not
+    /// end the connection, because requests that the client has already sent must still be executed. ZooKeeper's C
+    /// client depends on this: it asks to close its session, and disconnects without waiting for the reply.
     pub(super) async fn receive_ahead(&mut self) -> Infallible {
         while matches!(self.receive().await, Ok(true)) {}
         self.has_ended = true;
@@ -220,8 +222,8 @@ impl Connection {
                     self.memory.consumer().sent(count);
                 }
             }
-            // Frees the sent part once it is larger than the rest, because a client that reads slowly may never catch
-            // up.
+            // Free the sent part once it is larger than the unsent part. With a client that reads slowly, the buffer
+            // may never drain completely.
             if self.sent > KEPT_BYTES.max(self.output.len() / 2) {
                 self.output = self.output.split_off(self.sent);
                 self.sent = 0;
@@ -238,7 +240,7 @@ impl Connection {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.input.len() >= 4 + self.frame_bytes_max {
-            // Stop reading. The buffer fills up only while a request executes: otherwise the caller drains it.
+            // Stop reading. The buffer can fill up only while a request executes; at other times the caller drains it.
             return Poll::Pending;
         }
         let received = self.socket.poll_receive(context, &mut self.input);

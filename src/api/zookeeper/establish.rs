@@ -18,7 +18,7 @@ use super::words;
 use crate::clock;
 use crate::member::{ConnectionStatistics, Error, Registration, Rejection};
 
-/// How long a client may take for its first message, as in ZooKeeper.
+/// How long a client may take to send its first message, as in ZooKeeper.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handles the first message. `None` if the connection is to be closed afterwards.
@@ -100,7 +100,7 @@ fn new_statistics(connection: &Connection, from: SocketAddr) -> Arc<ConnectionSt
     })
 }
 
-/// Waits until the member has had no leader for `time`, after which the client should try another member.
+/// Waits until the member has been without a leader for `time`. The client should then try another member.
 async fn without_leader(api: &ZooKeeperApi, time: Duration) {
     let mut has_leader = api.member.node().watch_has_leader();
     // Also return if `wait_for` fails, which happens when the member stops.

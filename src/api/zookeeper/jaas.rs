@@ -1,4 +1,4 @@
-//! The users for SASL in a JAAS file, which configures the logins of Java programs:
+//! Reads the SASL users from a JAAS file, the format in which Java programs configure logins:
 //!
 //! ```text
 //! Server {

@@ -1,8 +1,8 @@
 //! The ZooKeeper protocol: connections and their sessions.
 //!
-//! The tree, its commands and the encoding are in `crates/zookeeper`; the member writes through the log, reads, and
-//! queues watch events. A connection takes all requests that have arrived and executes them in order. Consecutive
-//! writes share one command in the log.
+//! The tree, its commands and the wire encoding are in `crates/zookeeper`. The member executes writes through the log,
+//! serves reads, and queues watch events. A connection takes all requests that have arrived and executes them in order.
+//! Consecutive writes share one command in the log.
 //!
 //! ```text
 //! connection ─▶ frames ─▶ session ─┬─ writes ─▶ member: log ───▶ replies ─┐
@@ -12,8 +12,9 @@
 //!
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
 //! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
-//! - `server`: what connections share.
-//! - `status`: the state of the member for monitoring. `words`: the four-letter words. `admin`: the same over HTTP.
+//! - `server`: the state that connections share.
+//! - `status`: the state of the member for monitoring. `words`: the four-letter words (ZooKeeper's monitoring
+//!   commands). `admin`: the same information over HTTP.
 
 mod admin;
 mod auth;
@@ -47,8 +48,8 @@ impl Drop for OpenConnection<'_> {
     }
 }
 
-/// Serves a connection until it ends, or the member stops and no request is in progress. `user` is the common name of
-/// the client's certificate.
+/// Serves a connection until it ends, or until the member is stopping and no request is in progress. `user` is the
+/// common name of the client's certificate.
 pub(crate) async fn serve(
     api: Arc<ZooKeeperApi>,
     mut connection: Connection,
@@ -67,8 +68,8 @@ pub(crate) async fn serve(
         Err(end) => Err(end),
     };
     if let Err(End::TooLong(_) | End::Malformed | End::Disconnected) = ended {
-        // Sends the replies to earlier requests, as far as they fit into the socket's buffer. Waiting could deadlock:
-        // the client might not read until it has sent everything.
+        // Send as many replies to earlier requests as fit into the socket's buffer. Waiting to send the rest could
+        // deadlock, because the client might not read until it has sent everything.
         let _sent = connection.send().now_or_never();
     }
     match ended {

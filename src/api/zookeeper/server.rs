@@ -1,4 +1,4 @@
-//! What the connections of a worker thread share.
+//! The state that the connections of a worker thread share.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::memory::Consumer;
 use crate::metrics::{Metrics, ZooKeeperClients};
 use crate::tls::Socket;
 
-/// What the connections of one worker thread share.
+/// The state that the connections of one worker thread share.
 pub(crate) struct ZooKeeperApi {
     pub(super) member: Arc<Member>,
     worker: Arc<Worker>,
@@ -51,12 +51,12 @@ impl ZooKeeperApi {
     }
 }
 
-/// What `conf` shows, and the settings of the API.
+/// The settings of the API, and the values that the four-letter word `conf` shows.
 pub(super) struct ServerConfig {
     pub(super) settings: ZooKeeperSettings,
     /// `--quorate-zookeeper-protected-mode`.
     pub(super) is_protected: bool,
-    /// The ports without and with TLS; -1 if there is none.
+    /// The plaintext port and the TLS port; -1 for a port that is not configured.
     pub(super) ports: [i32; 2],
     pub(super) data_dir: PathBuf,
     pub(super) started_ms: u64,

@@ -1,11 +1,11 @@
 //! The requests of a client, in the order of their arrival.
 //!
 //! **Invariants:**
-//! - Replies are in the order of the requests, and events and replies in the order of their zxids: an event precedes
-//!   the first reply that shows its change.
-//! - At most one command of a connection is in the log at a time, and a read waits for the writes before it. A read
-//!   between writes can be part of their command.
-//! - Pings are the exception: they overtake a request that is delayed, because the client would disconnect otherwise.
+//! - Replies are sent in the order of the requests.
+//! - Events and replies are sent in zxid order: an event precedes the first reply that reflects the event's change.
+//! - A connection has at most one log command in flight, and a read waits for the writes before it. A read between two
+//!   writes can be included in the same log command as those writes.
+//! - Pings are exempt from this ordering: they overtake a delayed request, or else the client would disconnect.
 //! - If the outcome of a write is unknown, the connection is closed.
 //! - Requests that arrived before the client disconnected are executed.
 
@@ -87,10 +87,12 @@ pub(super) struct Session {
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
     arrived_at: Instant,
-    /// Requests up to this time are covered by a renewal of the session.
+    /// Requests that arrive up to this time need no new session renewal, because an already scheduled renewal covers
+    /// them.
     renewed_until: Instant,
     statistics: Arc<ConnectionStatistics>,
-    /// A command was refused for lack of space. Until there is space, writes that add data are sent separately.
+    /// A command was refused for lack of space. Until there is space again, writes that add data are not batched with
+    /// other writes.
     lacks_space: bool,
 }
 
@@ -211,7 +213,8 @@ impl Session {
         Ok(())
     }
 
-    /// Schedules a renewal of the session, unless one is already scheduled for after this request.
+    /// Schedules a renewal of the session, unless a renewal is already due at or after the arrival of the latest
+    /// request.
     fn renew(&mut self) {
         if self.arrived_at > self.renewed_until {
             let due = self.arrived_at.max(self.renewed_until + self.timeout / 6);
@@ -317,12 +320,12 @@ impl Session {
             let is_refused =
                 matches!(outcome, Err(Error::Request(RequestError::NoSpace) | Error::NoMemory));
             self.lacks_space = is_refused || (self.lacks_space && adding == 0);
-            // Retry a refused command if only some of its writes add data: nothing was executed. The next attempt sends
-            // the writes that add no data separately, because those can succeed.
+            // A refused command has executed nothing. Retry it if only some of its writes add data: the next attempt
+            // batches the writes that add no data separately, so that they can succeed.
             if !(is_refused && is_mixed) {
                 if outcome.is_err() {
-                    // Only the writes before the first read fail. The read is executed next, and the writes after it
-                    // are sent again.
+                    // Report the error only for the writes before the first read. That read is executed next, and the
+                    // writes after it are proposed again.
                     xids.truncate(first_read.unwrap_or(xids.len()));
                 }
                 break (xids, outcome);
@@ -352,7 +355,7 @@ impl Session {
         Ok(replies.len())
     }
 
-    /// The requests at the front of the queue that the next command executes. The first is a write.
+    /// Collects the requests at the front of the queue that go into the next log command. The first one is a write.
     fn next_writes(&self) -> Batch<'_> {
         let mut batch = Batch::default();
         for frame in &self.frames {
@@ -379,7 +382,7 @@ impl Session {
             batch.writes.push(write);
             self.record_request(header.op, header.xid);
         }
-        // Reads at the end need no log entry: this member answers them itself.
+        // Reads at the end of the batch need no log entry, because this member can answer them locally.
         while let Some(Write::Read(_)) = batch.writes.last() {
             batch.writes.pop();
             batch.xids.pop();
@@ -423,8 +426,8 @@ impl Session {
         }
     }
 
-    /// Answers a request from the tree, and sets its watch. Does neither and returns false if `memory` cannot reserve
-    /// the reply.
+    /// Answers a read request from the tree, and sets the requested watch. If `memory` cannot reserve space for the
+    /// reply, does neither and returns false.
     fn read(&self, xid: i32, read: &Read<'_>, out: &mut Vec<u8>, memory: &mut Charge) -> bool {
         let mut fits = true;
         let listing = self.link.read(|tree, watches, number| {
@@ -490,7 +493,7 @@ impl Session {
 }
 
 fn is_ping(frame: &[u8]) -> bool {
-    // A ping is only a header. Checking the length first saves decoding other requests.
+    // A ping consists of only a header. Check the length first, to avoid decoding other requests.
     frame.len() == 8
         && matches!(Request::decode(frame), Some((header, Ok(Request::Ping))) if header.xid == PING_XID)
 }
@@ -510,8 +513,8 @@ fn reply_bytes(response: &Response<'_>) -> usize {
     FIXED_BYTES + more
 }
 
-/// Whether `read` can be part of a log command, which requires that all members can execute it cheaply. A read that
-/// sets a watch must run on this member, because the watch belongs to the connection.
+/// Whether `read` can be included in a log command. Every member executes such a command, so the read must be cheap. A
+/// read that sets a watch cannot be included, because the watch belongs to a connection on this member.
 fn can_be_logged(read: &Read<'_>) -> bool {
     match read {
         Read::Exists { watch, .. } | Read::GetData { watch, .. } => !watch,

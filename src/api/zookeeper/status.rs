@@ -120,8 +120,8 @@ impl Watched {
         Watched { pairs, count }
     }
 
-    /// Escapes control characters. Clients can watch any path, even one with line breaks, which no znode's path can
-    /// contain.
+    /// Escapes control characters in the paths. A znode's path cannot contain line breaks, but a client can set a watch
+    /// on any path, including one with line breaks.
     pub(super) fn escaped(mut self) -> Watched {
         for (_, path) in &mut self.pairs {
             if path.contains(char::is_control) {

@@ -1,6 +1,8 @@
-//! The four-letter words, with which monitoring tools request the state of a member. Words that change something are
-//! refused. Words carry no credentials, so while authentication is enabled or clients need a login, words that list
-//! paths are refused unless the client is on this machine or has a certificate.
+//! The four-letter words: commands with which monitoring tools request the state of a member. Words that would change
+//! something are refused.
+//!
+//! A word carries no credentials. While authentication is enabled or clients need a login, the words that list paths
+//! are therefore allowed only for clients that are on this machine or have a certificate.
 
 use std::net::SocketAddr;
 

@@ -33,7 +33,8 @@ const ASSETS: &[Asset] = &[
     asset!("licenses.txt", "licenses.txt", "text/plain; charset=utf-8"),
 ];
 
-/// Scripts and styles come only from this server, text is never parsed as HTML, and no other page may frame this one.
+/// The content security policy: scripts and styles come only from this server, text is never parsed as HTML, and no
+/// other page may embed the console in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'; connect-src 'self'";
@@ -80,7 +81,8 @@ fn other_members(member: &Member) -> String {
     urls.filter_map(|url| source(url)).map(|source| format!(" {source}")).collect()
 }
 
-/// `url` as a source in a security policy. `None` if it could inject directives: announced URLs are untrusted.
+/// Formats `url` as a source in a content security policy. Returns `None` if the URL could inject directives, because
+/// the URLs that members announce are untrusted.
 fn source(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');

@@ -10,7 +10,7 @@ use crate::member::Client;
 use crate::pb::etcdserverpb::{self, AlarmMember, AlarmType};
 use crate::state::Caller;
 
-/// Ids are in hexadecimal, as in etcdctl and the log.
+/// The cluster as shown in the console. Ids are in hexadecimal, as in etcdctl and the log.
 #[derive(Serialize)]
 pub(super) struct Overview {
     cluster_id: String,
@@ -37,7 +37,7 @@ struct MemberOverview {
     is_learner: bool,
     /// `None` if the member did not respond, or if its release has no reports.
     report: Option<Value>,
-    /// Why it did not respond.
+    /// Why the member did not respond.
     error: Option<String>,
 }
 

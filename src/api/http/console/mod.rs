@@ -8,8 +8,8 @@
 //!   /console/api/v3/…      the JSON gateway, on behalf of the user of the cookie
 //! ```
 //!
-//! **Invariant:** nothing can be seen or done here that the same user could not see or do through etcd's API, and the
-//! cookie is accepted only for requests that come from this page.
+//! **Invariant:** the console lets a user see and do only what the same user could see and do through etcd's API. The
+//! session cookie is accepted only for requests that come from the console's own page.
 
 use std::ops::ControlFlow;
 

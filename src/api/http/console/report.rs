@@ -1,5 +1,5 @@
-//! What a member reports to the console: its release, the latency of a read, and values from its `/metrics`, so that
-//! they agree with `quoratectl top` and Prometheus.
+//! A member's report to the console: its release, the latency of a read, and selected metrics. The metrics are taken
+//! from the member's `/metrics` page, so that the console agrees with `quoratectl top` and Prometheus.
 //!
 //! Members request the report from each other on the peer port.
 

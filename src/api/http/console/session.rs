@@ -1,4 +1,5 @@
-//! Sessions of the console: the token of etcd's Authenticate, in a cookie that only the console's own page can use.
+//! Console sessions. A session is the token returned by etcd's Authenticate call, stored in a cookie that only the
+//! console's own page can use.
 //!
 //! The cookie is invisible to scripts, browsers send it to `/console/` only, and `/v3/` ignores cookies.
 
@@ -44,7 +45,8 @@ pub(super) fn is_from_own_page<B>(request: &Request<B>) -> bool {
     if let Some(site) = field(FETCH_SITE) {
         return matches!(site, "same-origin" | "none");
     }
-    // Fall back to `Origin`: older browsers never send `Sec-Fetch-Site`, newer ones only over TLS or to localhost.
+    // Fall back to `Origin`. Older browsers never send `Sec-Fetch-Site`, and newer browsers send it only over TLS or to
+    // localhost.
     let Some(origin) = field(ORIGIN) else { return true };
     let host = request.uri().authority().map(http::uri::Authority::as_str).or(field(HOST));
     origin.split_once("://").is_some_and(|(_, own)| Some(own) == host)
@@ -84,8 +86,8 @@ pub(super) fn call<B>(mut request: Request<B>, cluster_id: ClusterId, prefix: us
 /// The client that a request comes from.
 ///
 /// # Errors
-/// If authentication is enabled and the request has no valid token. A JSON Web Token from before a change of users or
-/// roles is not valid, because it gives no access to keys.
+/// Fails if authentication is enabled and the request has no valid token. A JSON Web Token that was issued before the
+/// last change to users or roles counts as invalid, because it no longer gives access to keys.
 pub(super) async fn client(pages: &Pages, fields: &HeaderMap) -> Result<Client, Error> {
     let member = &pages.member;
     let client = Client::new(Arc::clone(&pages.worker));
