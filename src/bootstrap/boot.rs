@@ -1,7 +1,8 @@
-//! Member startup, up to the point where it takes part in its cluster: its identity, whether it is new, and which
-//! entries it may have lost.
+//! Member startup, up to the point where the member takes part in its cluster. Determines the member's identity,
+//! whether the member is new, and which entries it may have lost.
 //!
-//! The server and the simulation both start members here. They differ in files, connections and configuration only.
+//! Both the server and the simulation start members through this module. They differ only in their files, connections
+//! and configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,17 +25,18 @@ use crate::raft::{
 };
 use crate::tasks;
 
-/// How long, in election timeouts, a restarted member waits for the others to report which entries it needs before it
-/// may vote; see `raft/recovery/rejoin.rs`.
+/// How long, in election timeouts, a restarted member waits for the other members to report which entries it must have
+/// before it may vote. See `raft/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
-/// How long, in election timeouts, a member that was stopped during its first start waits for requests of other members
-/// before it forms a cluster alone. Members without a leader send one at least every 1.2 election timeouts.
+/// How long, in election timeouts, a member that was stopped during its first start waits for requests from other
+/// members before it forms a cluster alone. A member without a leader sends a request at least every 1.2 election
+/// timeouts.
 const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
-/// The timeout for [`find_replacement`] is the election timeout divided by this number. It is short because the members
-/// of a new cluster cannot respond yet. The search detects that a member without data was replaced: the running cluster
-/// then has a new member with the same URLs.
+/// The timeout for [`find_replacement`] is the election timeout divided by this number. That search detects whether a
+/// member without data was added as a replacement, in which case the running cluster lists a new member with the same
+/// URLs. The timeout is short because in a new cluster no member can respond yet.
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// The files of a member, which may not exist yet.
@@ -117,8 +119,9 @@ impl InitialMembership {
         self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone())).collect()
     }
 
-    /// Asks the listed members for the current membership until one replies. Needed for a member that has joined but
-    /// has not been contacted by a leader: if it was removed in the meantime, it learns that from their replies.
+    /// Asks the members listed in the flags for the current membership, until one of them replies. This matters for a
+    /// member that has joined but has not yet been contacted by a leader. If that member was removed in the meantime,
+    /// it learns so from the replies.
     fn discover_members(&self, connector: &Arc<dyn Connector>, name: &str, peers: &Arc<Peers>) {
         let name = name.to_owned();
         let peer_urls_by_name = self.peer_urls_by_name();
@@ -135,8 +138,9 @@ impl InitialMembership {
         });
     }
 
-    /// Starts checking calling peers against the members in `log`, to detect a disk that is an old copy. A copy from
-    /// before the first vote has no members yet, so for a single-member cluster the membership is taken from the flags.
+    /// Starts to check each peer that sends a request against the membership in `log`, in order to detect a disk that
+    /// was restored from an old copy. A copy from before the first vote contains no membership yet. In that case, a
+    /// single-member cluster takes the membership from the flags.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
@@ -341,8 +345,9 @@ impl<P: MemberFiles> Boot<P> {
         Ok(replacement.ok().flatten().unwrap_or(initial))
     }
 
-    /// Creates the files of a member that has none, unless its cluster runs already. A new cluster starts with the
-    /// newest data that any of its members has imported.
+    /// Creates the files of a member that has no files yet. Fails if the member has run before, or if its cluster is
+    /// already running without the data that this member was to import. A new cluster starts with the newest data that
+    /// any of its members has imported.
     async fn create_files(
         &mut self,
         identity: Identity,
@@ -403,8 +408,8 @@ fn open_files<P: MemberFiles>(
     Ok(files)
 }
 
-/// Publishes the cluster incarnation of the files to the other members. If there is none, reports that this member has
-/// no data to start with.
+/// Publishes the cluster incarnation recorded in the files to the other members. If the files record no incarnation,
+/// reports that this member has no initial data.
 fn publish_version(cluster_version: ClusterVersion, peers: &Peers, service: &PeerService) {
     if cluster_version.incarnation == 0 {
         service.bootstrap_status().set_empty();
@@ -469,8 +474,8 @@ impl PreparedMember {
         // Only the initial members form the cluster; the others wait for a leader.
         if self.forms && !node.is_initialized().await? {
             if self.is_restart && self.membership.members.len() == 1 {
-                // Wait before forming the cluster: the disk may be a copy from before the first vote. If so, members
-                // that were added later will send requests in the meantime.
+                // Wait before forming the cluster, because the disk may be an old copy from before the first vote. In
+                // that case, members that were added after the copy was made will send requests during the wait.
                 tokio::time::sleep(call_wait).await;
             }
             node.initialize(self.membership.members).await?;

@@ -1,4 +1,4 @@
-//! Member startup: finds the cluster and opens the data. Every start passes through here, not only the first one.
+//! Member startup: finds the cluster and opens the data. This module runs at every start, not only at the first start.
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
 //! - `open`: opens the log and the state, and checks that they match.

@@ -33,7 +33,8 @@ pub(crate) struct DiskFiles<'c> {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Warns if every user of the machine can replace files in the data directory. Their contents are private in any case.
+/// Warns if every user of the machine can replace files in the data directory. Other users cannot read the files in any
+/// case.
 pub(crate) fn check_permissions(data_dir: &Path) {
     let Ok(mode) = data_dir.metadata().map(|it| it.permissions().mode() & 0o7777) else { return };
     let others_write = 0o002;
@@ -109,8 +110,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The error for a state in `path` that cannot be opened. Only for a damaged state does it advise removing the
-    /// data.
+    /// Builds the error for a state in `path` that cannot be opened. The error advises removing the data only if the
+    /// state is damaged.
     fn state(path: PathBuf, source: StorageError) -> OpenError {
         use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
         match source.source.kind() {
@@ -139,7 +140,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         self.data_dir.claim(identity, cluster_version)?;
         let Some(data_import) = self.data_import.take() else { return Ok(()) };
         if data_import.staging().is_some() {
-            // Creates the log before the takeover, so that a lack of disk space leaves the etcd's files in place.
+            // Create the log before the takeover, so that etcd's files stay in place if the disk is full.
             let observer = Arc::new(LogObserver { metrics: Arc::clone(&self.metrics) });
             drop(open_log(self.config, &self.data_dir, identity, observer)?);
         }
@@ -186,7 +187,8 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         let backend: Box<dyn Backend> =
             Box::new(SledBackend::open(&path, storage).map_err(failed)?);
         let state = State::open(Arc::new(backend), state_options(config)).map_err(failed)?;
-        // Record the state's version: a restored backup can have a higher level than the directory was created with.
+        // Record the state's cluster version: a restored backup can have a higher feature level than the one recorded
+        // when the directory was created.
         data_dir.record_version(state.cluster_version())?;
         check_no_gap(&data_dir, &log, state.applied().unwrap_or_default())?;
         // Imported data has its own list of members. A member without the data receives it from the leader later.
@@ -200,7 +202,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
     }
 }
 
-/// Opens the log, and the disk space account that it shares with the state.
+/// Opens the log, and sets up the disk space accounting that the log shares with the state.
 fn open_log(
     config: &Config,
     data_dir: &DataDir,
@@ -224,9 +226,10 @@ fn open_log(
 
 /// Refuses a data directory that belongs to a different member than the one that the flags describe.
 ///
-/// As in etcd, the stored membership applies, and the flags can be left out. A different member id is a mistake, unless
-/// the membership has changed since the cluster was formed: the flags may then be older or newer than the data. A
-/// member without entries may be the replacement of the one that the flags describe.
+/// As in etcd, the stored membership takes precedence, and the flags can be left out. If the flags yield a different
+/// member id, that is an error, with two exceptions:
+/// - The membership has changed since the cluster was formed, so the flags may be older or newer than the data.
+/// - The log has no entries, so this member may be a replacement for the member that the flags describe.
 fn check_same_member(
     config: &Config,
     found: Identity,
@@ -247,8 +250,8 @@ fn check_same_member(
     Err(DataDirError::OtherOwner { path, found, expected }.into())
 }
 
-/// Checks that no entries are missing between state and log, and that an existing state has a log. Without its log, a
-/// member would have lost its vote and entries that it acknowledged.
+/// Checks that no entries are missing between the state and the log, and that an existing state has a log. A member
+/// that has lost its log has also lost its vote and the entries that it acknowledged.
 fn check_no_gap(data_dir: &DataDir, log: &LogStore, at: Position) -> Result<(), OpenError> {
     let applied = at.index;
     // Term 0: the state comes from a backup, and the log is expected to be empty.

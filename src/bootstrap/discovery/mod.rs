@@ -10,15 +10,15 @@ use crate::config::{ClusterState, Config, ConfigError, Discovery, InitialCluster
 use crate::data_dir;
 
 /// Fills in the initial cluster in `config`, if discovery is configured and the member has no data. A member with data
-/// keeps the cluster that it discovered.
+/// keeps the cluster that it discovered at its first start.
 ///
 /// # Errors
 /// No cluster is found, or this member is not part of it.
 pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError> {
     let has_data = |name: &&str| config.data_dir.join(name).exists();
     if ["member/IDENTITY", "member/snap", "restore"].iter().any(has_data) {
-        // As in etcd: discovery is skipped. The member's identity comes from its data, because the flags may have been
-        // removed or changed.
+        // As in etcd, a member with data skips discovery. Its identity comes from the data, because the flags may have
+        // been removed or changed.
         return match saved_cluster(config) {
             // Use the saved cluster: the member may have been stopped before its cluster started.
             Some((token, cluster)) => {
@@ -42,8 +42,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
             let resolver = Resolver::of_system();
             let cluster = records::members(&resolver, &domain, &service_name, config)?;
             if cluster.all_urls().any(Url::is_secure) && config.tls.peers.trusted_ca.is_none() {
-                // As in etcd, require certificates for the domain. DNS records can be forged, and an attacker can have
-                // a valid certificate for the host they name, but not for the domain.
+                // As in etcd, require peer certificates to be valid for the discovery domain. An attacker who forges
+                // DNS records can have a valid certificate for the host in those records, but not for the domain.
                 config.tls.peers.server_name = Some(domain);
             }
             cluster
@@ -62,7 +62,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
     adopt(config, cluster)
 }
 
-/// The token and the members of the cluster that this member discovered, unless its name has changed.
+/// Returns the token and the members of the cluster that this member discovered earlier. Returns `None` if the member's
+/// name has changed since.
 fn saved_cluster(config: &Config) -> Option<(String, InitialCluster)> {
     let saved = data_dir::discovered(&config.data_dir)?;
     let (token, cluster) = saved.trim_end().rsplit_once('\n')?;

@@ -1,7 +1,7 @@
 //! `--discovery-srv`: finds the initial members in the SRV records of a domain.
 //!
-//! Each member looks up the whole list, and recognises itself by its address. Ids are computed from the URLs in the
-//! records, so that all members compute the same ones.
+//! Each member looks up the whole list, and recognises its own record by the address. Member ids are computed from the
+//! URLs in the records, so that all members compute the same ids.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -43,8 +43,8 @@ pub(crate) fn members(
     InitialCluster::parse(&members.join(",")).map_err(ConfigError::InitialCluster)
 }
 
-/// Formats the services in `found` like `--initial-cluster`. This member gets its name; the others get numbers until
-/// they report their names.
+/// Formats the services in `found` like `--initial-cluster`. This member appears under its own name. The other members
+/// get numbers as placeholders until they report their names.
 fn name_members(
     found: &[Service],
     scheme: Scheme,

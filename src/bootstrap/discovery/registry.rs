@@ -5,8 +5,8 @@
 //! /_etcd/registry/TOKEN/members/ID          NAME=URL,… of one member; written by that member
 //! ```
 //!
-//! The layout is etcd's, so that its members and tools can use the same registry. If more members register than the
-//! configured size, the first ones win.
+//! The layout is the same as in etcd, so that etcd's members and tools can use the same registry. If more members
+//! register than the configured size allows, those that registered first form the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::tls::Tls;
 /// The interval at which a new member polls the discovery cluster.
 const DISCOVERY_POLL: Duration = Duration::from_secs(1);
 
-/// Registers this member, the only one in `own`, and waits until the cluster is complete. Returns all members.
+/// Registers this member and waits until all members have registered. `own` contains only this member. Returns all
+/// members.
 ///
 /// # Errors
 /// The size is not configured, the cluster is full, or another member has the same name.
@@ -92,11 +93,12 @@ fn size(found: &RangeResponse) -> Result<usize, ConfigError> {
 }
 
 /// Builds the initial cluster from the registrations `values`, each of the form `NAME=URL,…`. `name` is this member's
-/// name. Returns `None` while two other members share a name: they refuse to start, and register again with new names.
+/// name. Returns `None` while two other members share a name. Those members refuse to start, and have to register again
+/// with new names.
 ///
 /// # Errors
-/// A URL is invalid, or `name` is not registered exactly once. Members with the same name would count as one with
-/// several URLs, and each of them would form a cluster alone.
+/// Fails if a URL is invalid, or if `name` is not registered exactly once. Without this check, members with the same
+/// name would count as one member with several URLs, and each of them would form a cluster alone.
 fn cluster_of(values: &[&str], name: &str) -> Result<Option<InitialCluster>, ConfigError> {
     let names: Vec<&str> =
         values.iter().map(|value| value.split('=').next().unwrap_or_default()).collect();
@@ -207,7 +209,7 @@ impl RegistryClient<'_> {
         }
     }
 
-    /// Closes the connection and waits before the next attempt, with exponential backoff up to 256 s. As in etcd.
+    /// Closes the connection and waits before the next attempt. As in etcd, the backoff is exponential, up to 256 s.
     async fn back_off(&mut self) {
         self.session = None;
         self.failures += 1;

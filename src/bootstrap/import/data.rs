@@ -17,7 +17,7 @@ use crate::storage::sled::{SledBackend, SledOptions};
 /// The data with which a new cluster starts, and its source.
 #[derive(Debug)]
 pub(crate) struct DataImport {
-    /// The cluster's members, and which one of them this is.
+    /// The cluster's members, and this member's identity among them.
     pub(crate) membership: InitialMembership,
     pub(crate) initial_data: BaseSnapshot,
     /// A database in etcd's format, with all keys.
@@ -29,7 +29,7 @@ pub(crate) struct DataImport {
     pub(crate) cleanup: Cleanup,
 }
 
-/// What happens to the source files once the member has data of its own, so that they are not imported again.
+/// How the source files are disposed of once the member has data of its own, so that they are not imported again.
 #[derive(Debug)]
 pub(crate) enum Cleanup {
     /// Deletes the copy made by `quoratectl snapshot restore`.
@@ -39,7 +39,7 @@ pub(crate) enum Cleanup {
 }
 
 impl DataImport {
-    /// Imports the data into the directory `state`, for a cluster with `members`. Can take long.
+    /// Imports the data into the directory `state`, for a cluster with `members`. This can take a long time.
     pub(crate) fn fill(
         &self,
         state: &Path,

@@ -20,7 +20,7 @@ use crate::state::auth::AUTH_BUCKETS;
 use crate::state::{Import, ImportError, ImportOptions, Options, State};
 use crate::storage::{Backend, StorageError};
 
-/// Buckets that describe the cluster that wrote the file, not the new one.
+/// Buckets that are not imported, because they describe the cluster that wrote the file rather than the new cluster.
 const IGNORED_BUCKETS: &[&[u8]] = &[b"alarm", b"cluster", b"members", b"members_removed"];
 
 /// The bucket of the other data models (Redis, ZooKeeper, DynamoDB), which etcd does not have.
@@ -159,8 +159,8 @@ impl Backup {
         }
         let backend = Arc::new(backend);
         let mut state = State::open(Arc::clone(&backend), Options { value_cache_bytes: 0 })?;
-        // Restore the alarms before the replay: etcd logs writes during an alarm, but refuses them when it applies
-        // them.
+        // Restore the alarms before the replay. etcd logs writes even while an alarm is active and refuses them only
+        // when it applies them, so the replay has to refuse the same writes.
         let alarms = self.alarms_before(tail);
         replay(&mut state, &change_alarms(AlarmAction::Activate, &alarms))?;
         replay(&mut state, commands)?;
@@ -173,11 +173,11 @@ impl Backup {
     /// The alarms that were active before the entries in `tail`.
     fn alarms_before(&self, tail: &LogTail) -> Vec<AlarmMember> {
         match self.applied {
-            // Add the alarms that the log deactivates: the database may already lack them, because etcd 3.4 (recognised
-            // by the missing term) stores alarms without the index of their entry.
+            // A missing term identifies etcd 3.4, which stores alarm changes without updating the applied index. Its
+            // database may therefore already lack an alarm that `tail` deactivates, so add such alarms back.
             (0, 1..) => tail.alarms_before(&self.alarms),
-            // Later releases store an alarm together with the index of its entry. If nothing was applied yet, the log
-            // is complete.
+            // Later releases update the applied index together with the alarms, so the stored alarms are correct. They
+            // are also correct if nothing was applied yet, because `tail` is then the whole log.
             _ => self.alarms.clone(),
         }
     }
@@ -198,7 +198,7 @@ impl Backup {
                         |_| ImportError::Malformed(format!("lease {key:02x?} is malformed"));
                     let Lease { id, ttl, remaining_ttl } =
                         Lease::decode(value).map_err(malformed)?;
-                    // As in etcd: the full TTL starts again, unless the file has the remaining time.
+                    // As in etcd, the lease restarts with its full TTL, unless the file records the remaining time.
                     import.lease(id, ttl, if remaining_ttl > 0 { remaining_ttl } else { ttl })?;
                 }
                 MODELS_BUCKET => import.model(key, value)?,
@@ -216,7 +216,7 @@ impl Backup {
     }
 }
 
-/// Applies commands whose results no client awaits.
+/// Applies `commands` and discards their results, because no client is waiting for them.
 fn replay<B: Backend>(state: &mut State<B>, commands: &[Command]) -> Result<(), StorageError> {
     let time_unix_ms = state.time_unix_ms();
     // In small batches, because the changes of a batch are held in memory.

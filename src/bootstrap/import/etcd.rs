@@ -1,8 +1,8 @@
 //! Takes over the data directory of a stopped etcd, so that replacing the binary keeps the data.
 //!
-//! **Invariant:** the data is not taken over while any etcd of the same cluster responds: it could accept writes that
-//! would be lost. The files are only read, and stay in place until this member can start with data of its own; see
-//! [`super::takeover`].
+//! **Invariant:** the data is not taken over while any etcd member of the same cluster still responds, because that
+//! member could accept writes that would then be lost. etcd's files are only read, and stay in place until this member
+//! can start with data of its own; see [`super::takeover`].
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -114,8 +114,8 @@ impl EtcdFiles {
                 return Err(format!("{} lacks entries of its log", file.display()).into());
             }
         }
-        // Refuse a log that ends before the database, as etcd does. A crash can cause this, because a leader may apply
-        // committed entries while it is still writing them to its own log.
+        // Refuse a log that ends before the database's last applied entry, as etcd does. A crash can cause this,
+        // because a leader may apply committed entries while it is still writing them to its own log.
         if log.last.1 < backup.applied().1 {
             return Err(format!(
                 "the log in {} ends at entry {}, but {} includes entry {}: after damage or a crash, writes \
@@ -191,8 +191,8 @@ fn running_etcd(url: &str, tls: &Tls) -> Option<String> {
 /// Part of the response of a running etcd.
 const HEALTHY: &[u8] = br#""OK":true"#;
 
-/// Requests the page that etcd's members use as a health check. Quorate does not serve it, unlike `/version`, whose
-/// response looks like etcd's.
+/// Requests the page that etcd's members use as a health check. Quorate does not serve that page, so a response
+/// identifies an etcd. `/version` would not do, because Quorate answers it just like etcd.
 fn request_health(mut stream: impl Read + Write, address: &str) -> io::Result<Vec<u8>> {
     let request =
         format!("GET /raft/probing HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

@@ -1,8 +1,8 @@
-//! The tail of an etcd log: requests that its database does not contain, converted to Quorate's commands, and
-//! membership changes.
+//! The tail of an etcd log: the membership changes and requests that etcd's database does not contain yet. The requests
+//! are converted to Quorate's commands.
 //!
-//! etcd updates the applied index in its database only together with a change of the keys. The first entries may
-//! therefore be in the database already; applying them again gives the same result.
+//! etcd updates the applied index in its database only when keys change. The first entries of the tail may therefore be
+//! in the database already. Applying them again gives the same result.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ enum Operation {
     LeaseGrant(LeaseGrantRequest),
     #[prost(message, tag = "9")]
     LeaseRevoke(LeaseRevokeRequest),
-    /// Imported because etcd refuses writes while an alarm is active, although they are in its log.
+    /// Alarms are imported because they affect the replay: etcd logs writes during an alarm, but refuses to apply them.
     #[prost(message, tag = "10")]
     Alarm(AlarmRequest),
     #[prost(message, tag = "1000")]
@@ -212,8 +212,8 @@ impl LogTail {
         Ok(())
     }
 
-    /// The alarms that were active before these entries. `stored` are those in the database, which may already lack an
-    /// alarm that one of the entries deactivates.
+    /// Returns the alarms that were active before these entries. `stored` holds the alarms in the database, and may
+    /// already lack an alarm that one of the entries deactivates.
     pub(crate) fn alarms_before(&self, stored: &[AlarmMember]) -> Vec<AlarmMember> {
         let mut active = stored.to_vec();
         let mut seen = stored.to_vec();
@@ -308,7 +308,7 @@ fn command_body(operation: Operation) -> Result<Body, String> {
     Ok(Body::Auth(AuthChange { change: Some(change) }))
 }
 
-/// Hashes a plain-text password. etcd 3.4 logs those, and hashes them when it applies the entry.
+/// Hashes a plain-text password. etcd 3.4 logs passwords in plain text, and hashes them when it applies the entry.
 fn hash(password: &mut String, hashed: &mut String) -> Result<(), String> {
     let password = std::mem::take(password);
     if hashed.is_empty() && !password.is_empty() {

@@ -1,8 +1,9 @@
 //! Data with which a new cluster starts: a restored backup ([`restore`]), or the data directory of an etcd ([`etcd`])
 //! whose place the member takes ([`takeover`]).
 //!
-//! Both are found in the data directory of a member that has no data of its own yet. The members of the new cluster
-//! compare their data, and the newest becomes its state; see `bootstrap/boot.rs`.
+//! Both kinds of data are looked for in the data directory of a member that has no data of its own yet. The members of
+//! the new cluster compare what they have found, and the newest data becomes the cluster's state; see
+//! `bootstrap/boot.rs`.
 //!
 //! - `data`: data that is about to be imported. `database`: reads etcd's database files and snapshots.
 //! - `etcd_log`: entries of an etcd's log that its database lacks.

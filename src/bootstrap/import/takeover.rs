@@ -10,8 +10,8 @@
 //! <wal-dir>/quorate.wal        makes an etcd refuse to start here; without it, one would begin an empty cluster
 //! ```
 //!
-//! **Invariant:** after any failure or crash, either the etcd can start here with all its data, or this member can.
-//! Once the member has taken over, the next start completes whatever is left to do ([`complete`]).
+//! **Invariant:** after any failure or crash, either etcd or this member can start in this directory with all the data.
+//! Once the member has taken over, its next start completes any remaining steps ([`complete`]).
 
 use std::fs::{self, File};
 use std::io;
@@ -40,9 +40,9 @@ struct Paths {
     staging: PathBuf,
     /// `--wal-dir`.
     wal_dir: Option<PathBuf>,
-    /// `wal_dir`, unless it is inside `member` and moves with it.
+    /// Same as `wal_dir`, but `None` if that directory is inside `member` and therefore moves with `member`.
     separate_wal_dir: Option<PathBuf>,
-    /// Where this member's log is until the switch, with `--wal-dir`.
+    /// With `--wal-dir`: the temporary location of this member's log until the switch.
     staged_wal: Option<PathBuf>,
 }
 
@@ -65,7 +65,7 @@ impl Paths {
         Paths { data_dir, member, staging, wal_dir, separate_wal_dir, staged_wal }
     }
 
-    /// `staged_wal`, unless it is inside `member` and moves with it.
+    /// Returns `staged_wal`, or `None` if that directory is inside `member` and therefore moves with `member`.
     fn separate_staged_wal(&self) -> Option<PathBuf> {
         self.separate_wal_dir.as_ref().map(|wal_dir| wal_dir.join(STAGED_LOG))
     }
@@ -95,7 +95,8 @@ impl Paths {
         match exchange(&ours, &self.member) {
             Ok(()) => {}
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                // No atomic swap on this file system, so rename twice. If this is interrupted, `complete` finishes it.
+                // This file system has no atomic swap, so rename twice. After an interruption, `complete` finishes the
+                // swap.
                 fs::rename(&self.member, &aside)?;
                 fail::fail_point!("switch_between_names");
                 if let Err(error) = fs::rename(&ours, &self.member) {
@@ -121,7 +122,8 @@ impl Paths {
         sync(wal_dir)
     }
 
-    /// Creates the archive for etcd's files, including everything that needs disk space. Returns its path.
+    /// Creates the archive directory for etcd's files, and does all archiving steps that need disk space. Returns the
+    /// path of the archive.
     fn create_archive(&self) -> io::Result<PathBuf> {
         let archive = first_free(&self.data_dir.join("etcd"), |dir| dir.join("member").exists());
         if archive.join(TAKEN).exists() {
@@ -149,7 +151,7 @@ impl Paths {
         if self.member.join(IDENTITY).exists() {
             let mut left = file_names(wal_dir)?;
             left.retain(|name| is_log_file(Path::new(name)));
-            // Move the oldest log file first: once it is gone, an etcd refuses to start on the partial log.
+            // Move the oldest log file first. Without that file, etcd refuses to start instead of using a partial log.
             left.sort();
             if !left.is_empty() {
                 fs::create_dir_all(&log_archive)?;
@@ -169,7 +171,7 @@ impl Paths {
     /// Moves all files to their final place after the switch.
     fn finish_moves(&self) -> io::Result<()> {
         self.move_log()?;
-        // The member can start even if the rest fails.
+        // The member can start even if the remaining steps fail.
         let kept = self.archive_etcd_files().and_then(|()| {
             self.separate_staged_wal()
                 .iter()
@@ -190,7 +192,7 @@ impl Paths {
 pub(crate) struct Takeover {
     paths: Paths,
     is_done: bool,
-    /// etcd's own lock: prevents an etcd from starting on the files, and another member from taking them over.
+    /// etcd's own lock. It prevents etcd from starting on these files, and another member from taking them over.
     _lock: File,
 }
 
@@ -260,7 +262,7 @@ pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
     let is_owned = paths.member.join(IDENTITY).exists();
     let earlier = paths.data_dir.join("etcd");
     if is_owned && earlier.join("member").exists() && !earlier.join(TAKEN).exists() {
-        // Write the marker that an interrupted takeover by release 0.2.0 has left out.
+        // Write the marker, which is missing if a takeover by release 0.2.0 was interrupted.
         write_marker(&earlier).map_err(failed)?;
     }
     if !is_owned
@@ -269,14 +271,15 @@ pub(crate) fn complete(config: &Config) -> Result<(), DataImportError> {
     {
         return Ok(());
     }
-    // Do nothing if the lock is taken: another process is using the directory, which opening it will report.
+    // Do nothing if another process holds the lock. The error is reported later, when the data directory is opened.
     match lock(&paths.member.join(LOCK)) {
         Ok(_lock) => paths.finish_moves().map_err(failed),
         Err(_) => Ok(()),
     }
 }
 
-/// Puts etcd's files back after an interrupted takeover by release 0.2.0, which moved them to the archive first.
+/// Puts etcd's files back after an interrupted takeover by release 0.2.0. That release began a takeover by moving the
+/// files to the archive.
 pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
     let Paths { data_dir, member, wal_dir, .. } = Paths::of(config);
     let moved = data_dir.join("etcd/member");
@@ -310,8 +313,8 @@ pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
     restore_log(&wal_dir).map_err(|error| DataImportError::new(&wal_dir, error))
 }
 
-/// Moves etcd's log back, newest file first: an etcd refuses to start if older files are missing, but would lose writes
-/// if newer ones are.
+/// Moves etcd's log back, newest file first, in case the move is interrupted. If older files are missing, etcd refuses
+/// to start. If newer files were missing, etcd would start and lose writes.
 fn restore_log(wal_dir: &Path) -> io::Result<()> {
     let moved = wal_dir.join("etcd");
     let mut left = file_names(&moved)?;
@@ -345,7 +348,7 @@ fn lock(file: &Path) -> Result<File, DataImportError> {
     }
 }
 
-/// Writes a file that makes an etcd refuse to start if it finds no log of its own in `dir`.
+/// Writes a guard file into `dir`. The file makes etcd refuse to start if it finds no log of its own there.
 fn write_guard(dir: &Path) -> io::Result<()> {
     fs::write(dir.join(GUARD), "This folder has a log of Quorate.\n")?;
     File::open(dir.join(GUARD))?.sync_all()?;
