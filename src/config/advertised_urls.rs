@@ -11,7 +11,7 @@ use super::url::{Scheme, Url};
 /// Resolves the host of a URL to at least one address, or returns the reason why this fails.
 pub type Resolve<'r> = &'r dyn Fn(&Url) -> Result<Vec<SocketAddr>, String>;
 
-/// Checks that `advertised`, the URLs of the member `name`, are the same as those `listed` in the initial cluster.
+/// Checks that the `advertised` URLs of the member `name` match the URLs `listed` for it in the initial cluster.
 pub(super) fn check(
     name: &str,
     advertised: &[Url],
@@ -25,7 +25,7 @@ pub(super) fn check(
     };
     let of_name = format!("{name}=");
     let all_advertised = lacking(advertised, &[], "");
-    // As in etcd, the error prints the advertised URLs where it claims to quote `--initial-cluster`.
+    // The error claims to quote `--initial-cluster`, but prints the advertised URLs. etcd's error does the same.
     let cluster = lacking(advertised, &[], &of_name);
     let unlisted = lacking(advertised, listed, "");
     let unadvertised = lacking(listed, advertised, &of_name);
@@ -56,7 +56,7 @@ fn same(ones: &[Url], others: &[Url], resolve: Resolve<'_>) -> Result<(), String
     };
     let ones = resolved(ones)?;
     let others = resolved(others)?;
-    // Any shared address is a match, whereas etcd compares only one address of each host.
+    // Two hosts match if they have any address in common. etcd compares only one address of each host.
     let meet = |one: &Vec<String>, other: &Vec<String>| one.iter().any(|url| other.contains(url));
     let includes = |ones: &[Vec<String>], others: &[Vec<String>]| {
         others.iter().all(|other| ones.iter().any(|one| meet(one, other)))
@@ -76,7 +76,7 @@ fn same(ones: &[Url], others: &[Url], resolve: Resolve<'_>) -> Result<(), String
     Err(format!("resolved urls: {one:?} != {other:?}"))
 }
 
-/// The URL with its IP address, if it has one, in canonical form.
+/// Formats the URL. If its host is an IP address, the address is written in canonical form.
 fn with_plain_address(url: &Url) -> String {
     match url.host().parse::<IpAddr>() {
         Ok(address) => with_address(url, SocketAddr::new(address, url.port())),
@@ -84,7 +84,7 @@ fn with_plain_address(url: &Url) -> String {
     }
 }
 
-/// The URL with each address of its host.
+/// Returns one copy of the URL for each address that its host resolves to.
 fn resolved(url: &Url, resolve: Resolve<'_>) -> Result<Vec<String>, String> {
     if matches!(url.scheme(), Scheme::Unix | Scheme::Unixs) || url.host() == "localhost" {
         return Ok(vec![url.to_string()]);

@@ -12,8 +12,9 @@ use crate::limits::{
 };
 
 impl Config {
-    /// The checks for a member without data: the initial cluster must be valid and contain this member. As in etcd,
-    /// members with data ignore these flags. `resolve` is only called if the flags refer to a host by different names.
+    /// Runs the checks for a member without data: the initial cluster must be valid and contain this member. As in
+    /// etcd, a member with data ignores the flags about the initial cluster. `resolve` is called only if the flags
+    /// refer to a host by different names.
     pub fn check_bootstrap(&self, resolve: Resolve<'_>) -> Result<(), ConfigError> {
         let cluster = &self.initial_cluster;
         // As in etcd, refuse a name that `--initial-cluster` cannot express, even in a single-member cluster.

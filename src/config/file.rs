@@ -1,8 +1,9 @@
 //! `--config-file`: etcd's YAML file with the values of flags.
 //!
-//! Settings are named after their flags. Those for TLS and sockets are in sections of their own. Lists are YAML lists,
-//! and durations are integers in nanoseconds. As in etcd, names are case-insensitive, a setting without a value counts
-//! as missing, and type errors are reported before invalid texts. Unlike in etcd, unknown settings cause a warning.
+//! Settings are named after their flags. The TLS and socket settings are in sections of their own. Lists are YAML
+//! lists, and durations are integers in nanoseconds. As in etcd, names are case-insensitive, a setting without a value
+//! counts as missing, and type errors are reported before strings that fail to parse. Unlike in etcd, unknown settings
+//! cause a warning.
 
 use serde_json::Value as Json;
 
@@ -84,7 +85,8 @@ const LISTS: [&str; 5] = [
     "peer-cert-allowed-hostname",
 ];
 
-/// Flags that are not valid as top-level settings, in addition to those that belong in a section.
+/// Flags that are not valid as top-level settings. Flags that belong in a section are not valid there either, but are
+/// not listed here.
 const NOT_IN_FILES: [&str; 6] = [
     "config-file",
     "version",
@@ -140,7 +142,7 @@ struct TypedSettings {
 /// The value of a setting.
 enum TypedValue {
     Value(Value),
-    /// A string that still has to be parsed like that of a flag.
+    /// A string that still has to be parsed like the value of a flag.
     Text(String),
 }
 
@@ -190,7 +192,7 @@ fn top_level(name: &str) -> Option<&'static Flag> {
     let flag = table::all().find(|flag| flag.name.eq_ignore_ascii_case(name))?;
     let in_section =
         SECTIONS.iter().flat_map(|section| section.settings).any(|(_, own)| *own == flag.name);
-    // Of the flags that are obsolete in etcd, only those that still work or have a new name are accepted.
+    // A flag that is obsolete in etcd is accepted only if it still works or has a new name.
     let is_obsolete =
         table::is_obsolete(flag) && !matches!(flag.support, Support::RenamedTo(_) | Support::Works);
     (!in_section && !is_obsolete && !NOT_IN_FILES.contains(&flag.name)).then_some(flag)
@@ -226,7 +228,7 @@ fn convert(flag: &Flag, value: &Json) -> Result<TypedValue, (String, &'static st
     typed.map(TypedValue::Value).ok_or_else(refused)
 }
 
-/// Parses a string like the flag would.
+/// Parses `text` as if it were the flag's value on the command line.
 fn read_text(flag: &'static Flag, text: &str) -> Result<Value, ConfigError> {
     let name = flag.name;
     match flag.kind {
@@ -250,7 +252,8 @@ fn type_error(found: &str, place: &str, wanted: &'static str) -> ConfigError {
     ConfigError::FileType { found: found.to_owned(), place: place.to_owned(), wanted }
 }
 
-/// The JSON name of the value's type. If a number was expected, includes the actual number.
+/// Returns the JSON name of the value's type. If a number was expected and the value is a number, the result also
+/// includes that number.
 fn kind_of(value: &Json, is_number_wanted: bool) -> String {
     match value {
         Json::Null => "null".to_owned(),

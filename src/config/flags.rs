@@ -1,8 +1,9 @@
 //! Flag values from arguments and the environment, by the rules of Go's `flag` package and etcd.
 //!
-//! `-name` and `--name` are the same. A value follows `=` or is the next argument; for booleans only `=` is possible.
-//! The last duplicate wins. Parsing stops at `--` or at the first non-flag argument. The variables `ETCD_*` set the
-//! remaining flags. A flag that is set both ways is an error, because one of the values would be ignored silently.
+//! `-name` and `--name` are the same. A value follows `=` or is the next argument; booleans accept only the form with
+//! `=`. If a flag is repeated, the last value wins. Parsing stops at `--` or at the first non-flag argument. The
+//! environment variables `ETCD_*` set the remaining flags. Setting a flag both on the command line and in the
+//! environment is an error, because one of the two values would be ignored silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -16,11 +17,12 @@ use super::zoo_cfg::{self, Protection};
 use super::{ConfigError, ConfigExit, feature_gates, file, help, suggest};
 use crate::logging::LogLevel;
 
-/// The variable with the default flags of a package, such as the container image. A package cannot use variables
-/// `ETCD_*` for this, because they conflict with the user's flags.
+/// The environment variable in which a package, such as the container image, passes its default flags. A package cannot
+/// use the variables `ETCD_*` for its defaults, because they would conflict with the user's flags.
 pub(super) const PACKAGED_FLAGS: &str = "QUORATE_DEFAULT_FLAGS";
 
-/// Flags whose values are never shown. A cluster's id, by which members recognise each other, follows from its token.
+/// Flags whose values are never shown. The cluster token is among them because it determines the cluster id, by which
+/// members recognise each other.
 const SECRET_FLAGS: [&str; 4] = [
     "discovery-password",
     "discovery-token",
@@ -164,7 +166,7 @@ impl Values {
         Ok(())
     }
 
-    /// Applies the flags in [`PACKAGED_FLAGS`] if none of them is set in another way.
+    /// Applies the flags in [`PACKAGED_FLAGS`]. If the user has set any of these flags, none of them is applied.
     pub(super) fn fill_from_package(&mut self, flags: &OsStr) -> Result<(), ConfigExit> {
         let words = flags.to_str().unwrap_or_default().split_whitespace().map(OsString::from);
         let packaged = Self::from_args(words)?;
@@ -202,7 +204,7 @@ impl Values {
         Ok(())
     }
 
-    /// Adds warnings for flags without effect, and returns an error if one would be unsafe to ignore.
+    /// Adds a warning for each flag that has no effect. Returns an error if ignoring a flag would be unsafe.
     pub(super) fn check_support(&mut self) -> Result<(), ConfigError> {
         let names: Vec<&'static str> = self.given.keys().copied().collect();
         for name in names {
@@ -241,7 +243,7 @@ impl Values {
         find(gate).or_else(|| find(all)).unwrap_or(known.is_on)
     }
 
-    /// Moves the value of a renamed flag to the new name, unless both are set.
+    /// Moves the value of a renamed flag from its old name to its new name, unless both names are set.
     fn rename_flag(&mut self, name: &'static str) {
         let Some(Support::RenamedTo(new_name)) = table::find(name).map(|f| f.support) else {
             return;
@@ -255,7 +257,7 @@ impl Values {
         self.warnings.push(format!("--{name} is deprecated; use --{new_name}"));
     }
 
-    /// The flags that are set, as `--name=value`. Masks secrets, and values that may contain a URL with a login.
+    /// The flags that are set, as `--name=value`. Masks secrets, and values that may contain a URL with credentials.
     pub(super) fn shown(&self) -> Vec<String> {
         let show = |(name, value): (&&str, &Value)| {
             let text = value.to_string();

@@ -44,7 +44,7 @@ pub(super) fn log_settings(values: &Values) -> Result<LogSettings, ConfigError> 
 
 /// Parses `--log-rotation-config-json`. Exactly one of `outputs` must be a file.
 ///
-/// The names of old files always have UTC times; `localtime` is ignored.
+/// The names of rotated files always contain UTC times, so the option `localtime` is ignored.
 fn rotation(text: &str, outputs: &[LogOutput]) -> Result<Rotation, ConfigError> {
     let files = outputs.iter().filter(|output| matches!(output, LogOutput::File(_))).count();
     if files != 1 {

@@ -23,8 +23,8 @@ pub struct CorruptionChecks {
     pub at_start: bool,
     /// The interval at which the leader compares the data; zero disables it.
     pub interval: Duration,
-    /// The interval at which the leader compares the data as of the last compaction, if there was a new one; zero
-    /// disables it.
+    /// The interval at which the leader checks for a new compaction and, if there was one, compares the members' data
+    /// as of that compaction. Zero disables the check.
     pub after_compaction: Duration,
 }
 
@@ -42,7 +42,7 @@ pub(super) fn corruption_checks(values: &Values) -> CorruptionChecks {
     }
 }
 
-/// The rate at which compacted history is deleted. If both are zero, it adapts to the load.
+/// The rate at which compacted history is deleted. If both fields are zero, the rate adapts to the load.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CompactionPace {
     /// The number of records to delete between pauses.
@@ -68,8 +68,9 @@ pub enum AutoCompaction {
     Revisions(i64),
 }
 
-/// As in etcd, a plain number is in hours or revisions, depending on the mode. Everything else is a duration; with the
-/// mode `revision` its nanoseconds are the number of revisions.
+/// Parses the auto-compaction flags. As in etcd, a plain number means hours or revisions, depending on the mode. Any
+/// other value is parsed as a duration. In the mode `revision`, the duration in nanoseconds is taken as the number of
+/// revisions.
 pub(super) fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     let text = values.text("auto-compaction-retention");
     let number = text.parse::<i64>().ok().filter(|number| *number >= 0);

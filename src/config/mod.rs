@@ -7,13 +7,13 @@
 //! or --config-file alone ────────┘
 //! ```
 //!
-//! Start scripts written for etcd must work unchanged, so every flag that etcd has or had is accepted. [`Config`] has
-//! the supported ones. A flag without effect causes a warning, and one that would be unsafe to ignore causes an error.
-//! Names, defaults, checks and error texts are etcd's.
+//! Start scripts written for etcd must work unchanged, so every current or former etcd flag is accepted. [`Config`]
+//! holds the supported flags. A flag without effect causes a warning, and a flag that would be unsafe to ignore causes
+//! an error. Names, defaults, checks and error texts are etcd's.
 //!
-//! **Invariant:** parsing has no side effects. It accesses no file, clock, socket or global, and never exits the
-//! process: [`ConfigExit`] has the output and the exit code. The caller passes a function that reads the
-//! `--config-file`.
+//! **Invariant:** parsing has no side effects. It accesses no file, clock, socket or global. It never exits the
+//! process, but returns the output and the exit code in [`ConfigExit`]. To read the `--config-file`, it calls a
+//! function that the caller provides.
 //!
 //! Checks that apply only to a member without data are in [`Config::check_bootstrap`]: as in etcd, a restart ignores
 //! the flags about the initial cluster.
@@ -120,12 +120,12 @@ pub struct Config {
     pub cors: Option<Vec<Url>>,
     /// `--host-whitelist`: the allowed host names in HTTP requests without TLS; `None` means any.
     pub host_whitelist: Option<Vec<String>>,
-    /// `--initial-advertise-peer-urls`: where other members reach this one. They determine its id.
+    /// `--initial-advertise-peer-urls`: the URLs at which other members reach this member. They determine its id.
     pub initial_advertise_peer_urls: Vec<Url>,
     /// `--initial-cluster`, by default this member alone.
     pub initial_cluster: InitialCluster,
-    /// Whether `--initial-cluster` was given, so that the flags identify this member. The advertised URLs are not
-    /// enough, because the member's id also depends on the cluster's token.
+    /// Whether `--initial-cluster` was given, in which case the flags identify this member. The advertised URLs alone
+    /// do not identify it, because the member's id also depends on the cluster's token.
     pub has_explicit_identity: bool,
     /// How a member without data finds the initial cluster, if not by `--initial-cluster`.
     pub discovery: Option<Discovery>,
@@ -189,7 +189,7 @@ pub struct Config {
     pub value_cache_bytes: usize,
     /// `--quorate-wal-segment-bytes`: the size of a log segment.
     pub wal_segment_bytes: u64,
-    /// `--quorate-client-memory-bytes`; with 0, it is derived from the memory available to the process.
+    /// `--quorate-client-memory-bytes`. If 0, the limit is derived from the memory available to the process.
     pub client_memory_bytes: u64,
     /// `--quorate-serving-threads`: the number of worker threads; `None` means one per core.
     pub worker_threads: Option<usize>,
@@ -230,8 +230,8 @@ pub fn flags() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 impl Config {
-    /// Parses the arguments (without the program name) and the environment. If they name a configuration file, uses
-    /// only that; `read` returns the text of a file.
+    /// Parses the arguments (without the program name) and the environment. If either names a configuration file, only
+    /// that file is used. `read` returns the text of a file.
     pub fn from_env<A, E>(
         args: impl IntoIterator<Item = A>,
         env: impl IntoIterator<Item = (E, E)>,
@@ -370,7 +370,7 @@ impl Config {
     }
 }
 
-/// As in etcd, `*` means any origin, and everything else must be URLs.
+/// Parses `--cors`. As in etcd, `*` means any origin, and every other value must be a URL.
 fn cors(values: &Values) -> Result<Option<Vec<Url>>, ConfigError> {
     match values.text("cors").as_str() {
         "*" => Ok(None),
@@ -395,8 +395,8 @@ fn initial_cluster(
         let listed = values.text("initial-cluster");
         return InitialCluster::parse(&listed).map_err(ConfigError::InitialCluster);
     }
-    // Always derive the cluster from the flags. etcd does so only if the name is not `default`; otherwise it uses
-    // `default=http://localhost:2380`, which it rejects if the member advertises other URLs.
+    // Always derive the cluster from the name and the advertised URLs. etcd does so only if the name is not `default`.
+    // For that name it uses `default=http://localhost:2380`, and then fails if the member advertises other URLs.
     let name = if name.is_empty() { "default" } else { name };
     Ok(InitialCluster::single_member(name, advertised))
 }

@@ -1,8 +1,8 @@
-//! Suggests a flag for one that is misspelled.
+//! Suggests the correct name for a misspelled flag.
 
 use super::table;
 
-/// A line that names the flag most similar to `name`; empty if none is.
+/// Returns a line that suggests the flag most similar to `name`, or an empty string if no flag is similar.
 pub(super) fn flag(name: &str) -> String {
     let listed = table::all().filter(|flag| !flag.help.is_empty());
     let nearest = listed.map(|flag| (distance(name, flag.name), flag.name)).min();

@@ -28,7 +28,7 @@ pub(super) enum Support {
     Works,
     /// The flag is accepted but has no effect. A warning gives this reason.
     Inert(&'static str),
-    /// The flag is an older name of the one given here, and is accepted with a warning.
+    /// The flag was renamed to the given name. The old name is accepted with a warning.
     RenamedTo(&'static str),
     /// Any value other than the default is refused with this reason, because ignoring the flag would be unsafe.
     Refused(&'static str),

@@ -496,7 +496,7 @@ quorate-serving-threads: 3
     );
 }
 
-/// etcd ignores such settings silently, and would run without TLS.
+/// etcd silently ignores a misplaced setting, and in this case would run without TLS.
 #[test]
 fn misplaced_setting_causes_a_warning() {
     let parsed = parse_file("cert-file: /etc/cert\npeer-transport-security: {cert: x}").unwrap();

@@ -17,7 +17,7 @@ pub struct TlsSettings {
     pub peers: TlsInfo,
     /// `--tls-min-version` and `--tls-max-version`.
     pub versions: (TlsVersion, TlsVersion),
-    /// `--cipher-suites`: the secure ones, by their full names. Empty means all.
+    /// `--cipher-suites`: the full names of the given suites, without the insecure suites. Empty means all suites.
     pub cipher_suites: Vec<String>,
     /// `--self-signed-cert-validity` of automatically created certificates, in years.
     pub self_signed_validity_years: u32,
@@ -28,11 +28,11 @@ pub struct TlsSettings {
 pub struct TlsInfo {
     /// `cert-file` and `key-file`.
     pub certificate: Option<KeyPair>,
-    /// `client-cert-file` and `client-key-file`: used for outgoing connections instead of the other pair.
+    /// `client-cert-file` and `client-key-file`: used for outgoing connections instead of `certificate`.
     pub client_certificate: Option<KeyPair>,
     /// `trusted-ca-file`: the CAs that verify the certificates of peers. Defaults to the system's CAs.
     pub trusted_ca: Option<PathBuf>,
-    /// `client-cert-auth`: whether clients must have a certificate. `trusted_ca` has the same effect.
+    /// `client-cert-auth`: whether clients must have a certificate. Setting `trusted_ca` also requires one.
     pub client_cert_auth: bool,
     /// `crl-file`: the revoked certificates.
     pub crl: Option<PathBuf>,
@@ -40,9 +40,9 @@ pub struct TlsInfo {
     pub allowed_cns: Vec<String>,
     /// `cert-allowed-hostname`: the allowed host names in the certificates of peers; empty means any.
     pub allowed_hostnames: Vec<String>,
-    /// `auto-tls`, without a given certificate: the member creates a self-signed one.
+    /// `auto-tls` is set and no certificate is given, so the member creates a self-signed certificate.
     pub auto_tls: bool,
-    /// Accept every certificate, because the automatically created ones are not signed by a CA.
+    /// Whether to accept every certificate. Needed because automatically created certificates are not signed by a CA.
     pub insecure_skip_verify: bool,
     /// Whether the address of a client must be in its certificate.
     pub verify_client_san: bool,
@@ -178,7 +178,7 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Checks that there is a certificate for each `https` URL to listen on.
+    /// Checks that a certificate is configured for each `https` URL that the member listens on.
     pub(super) fn check_urls(
         &self,
         [peers, clients, operators]: [&[Url]; 3],

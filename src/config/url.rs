@@ -1,6 +1,7 @@
 //! URLs in flags: where a member listens, and what it advertises.
 //!
-//! A URL keeps its original text, because member ids are hashes of it. The accepted forms and the errors are etcd's.
+//! A URL keeps its original text, because member ids are hashes of that text. The accepted forms and the errors are
+//! etcd's.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -97,7 +98,8 @@ impl Url {
         if !path.is_empty() {
             return Err(UrlError::Path(text.to_owned()));
         }
-        // Like Go, convert the scheme to lower case, but not the host, because ids are hashes of the text.
+        // Convert the scheme to lower case, but not the host. Member ids are hashes of this text, so it must match
+        // Go's.
         let prefix = if scheme == Scheme::Http { "http" } else { "https" };
         Ok(Self { text: format!("{prefix}://{authority}"), scheme, host, port })
     }
@@ -151,8 +153,8 @@ impl Url {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Whether a member can listen on it: IP addresses and `localhost` only, because other names could resolve to the
-    /// address of another host.
+    /// Whether a member can listen on this URL. The host must be an IP address or `localhost`, because any other name
+    /// could resolve to the address of another host.
     pub fn is_bindable(&self) -> bool {
         match self.scheme {
             Scheme::Http | Scheme::Https => {

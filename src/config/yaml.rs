@@ -1,8 +1,8 @@
 //! YAML as etcd's library parses it.
 //!
-//! The parser library produces events; the types of plain scalars are determined here. etcd uses YAML 1.1, in which
-//! `yes` is a boolean and `0x64` is a number, whereas both are strings in YAML 1.2. Only the first document is used,
-//! and the last value of a duplicate key wins.
+//! The parser library only produces events, and this module determines the types of plain scalars. etcd uses YAML 1.1,
+//! in which `yes` is a boolean and `0x64` is a number, whereas both are strings in YAML 1.2. Only the first document is
+//! used, and the last value of a duplicate key wins.
 //!
 //! Aliases are expanded, so a small text could become a huge value. Therefore the total number of values is limited.
 
@@ -50,7 +50,7 @@ pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
 }
 
 /// Rejects settings with non-ASCII whitespace next to the colon, which is common in text that was copied from web
-/// pages. YAML does not treat it as whitespace, so name and value would become a single string.
+/// pages. YAML does not treat such characters as whitespace, so the name and the value would become a single string.
 fn check_spaces(text: &str) -> Result<(), YamlError> {
     let is_foreign = |c: &char| c.is_whitespace() && !c.is_ascii();
     for (at, line) in text.lines().enumerate() {

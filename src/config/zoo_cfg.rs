@@ -1,7 +1,8 @@
-//! `--quorate-zookeeper-config`: the `zoo.cfg` of a ZooKeeper server, so that a member can take its place.
+//! `--quorate-zookeeper-config`: reads the `zoo.cfg` of a ZooKeeper server, so that a member can replace that server.
 //!
-//! The file becomes the values of `--quorate-zookeeper-urls` and `--quorate-zookeeper-settings`. Settings without
-//! effect cause warnings. Those that would be unsafe to ignore are errors, unless a flag has the same effect.
+//! The file is converted to values for `--quorate-zookeeper-urls` and `--quorate-zookeeper-settings`. A setting without
+//! effect causes a warning. A setting that would be unsafe to ignore causes an error, unless a flag has the same
+//! effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -94,7 +95,8 @@ pub(super) struct Protection {
 
 /// The settings of a file.
 struct Settings {
-    /// Each setting by its name without the prefix `zookeeper.`: the name in the file and the value.
+    /// The settings, keyed by name without the prefix `zookeeper.`. Each holds the name as written in the file, and the
+    /// value.
     by_name: BTreeMap<String, (String, String)>,
     /// The line on which each setting starts.
     lines: BTreeMap<String, usize>,
@@ -204,7 +206,7 @@ pub(super) fn read(source: &File<'_>, protection: Protection) -> Result<ZooCfg, 
 const PORTS: [&str; 4] =
     ["clientPort", "clientPortAddress", "secureClientPort", "secureClientPortAddress"];
 
-/// Refuses security settings whose protection the flags do not provide.
+/// Refuses a security setting unless the flags provide the same protection.
 fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     for name in ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.serverRequireSasl"] {
         if file.is_on(name) && !protection.of_members {
@@ -247,8 +249,8 @@ fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The address and port for clients in lines such as `server.1=host:2888:3888;127.0.0.1:2181`, if all such lines agree.
-/// The file does not say which line is this server's.
+/// Returns the client address and port from lines such as `server.1=host:2888:3888;127.0.0.1:2181`. All such lines must
+/// agree, because the file does not say which line describes this server.
 fn address_in_servers(file: &Settings) -> Option<(Option<&str>, &str)> {
     let servers = file.by_name.iter().filter(|(name, _)| name.starts_with("server."));
     let addresses = servers.filter_map(|(_, (_, server))| server.split_once(';'));

@@ -58,7 +58,8 @@ pub struct ZooKeeperSettings {
     pub connections_max: u32,
     /// `admin.…`.
     pub admin: AdminServer,
-    /// `skipACL`, `enforceQuota` and `extendedTypesEnabled`. Unlike in ZooKeeper, the last one is on by default.
+    /// `skipACL`, `enforceQuota` and `extendedTypesEnabled`. Unlike in ZooKeeper, `extendedTypesEnabled` is on by
+    /// default.
     pub rules: Rules,
     /// `DigestAuthenticationProvider.superDigest`: the digest of the user with all permissions.
     pub super_digest: Option<String>,
@@ -66,7 +67,7 @@ pub struct ZooKeeperSettings {
     pub login_config: Option<PathBuf>,
     /// `znode.container.checkIntervalMs`: how often idle containers and TTL nodes are deleted.
     pub node_check_interval: Duration,
-    /// `sessionRequireClientSASLAuth`, which overrides the next two.
+    /// `sessionRequireClientSASLAuth`, which overrides the next two fields.
     requires_sasl: bool,
     /// `enforce.auth.enabled`.
     enforces_auth: bool,
@@ -108,16 +109,16 @@ impl ZooKeeperFlags {
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
         let is_protected = values.bool("quorate-zookeeper-protected-mode");
-        // Default to `--quota-backend-bytes`, which covered znodes before release 0.4.0, so that an existing tree still
-        // fits.
+        // Default to `--quota-backend-bytes`. That flag limited znodes before release 0.4.0, so an existing tree still
+        // fits after an upgrade.
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = super::quota_bytes(super::nonzero(quota, values.int("quota-backend-bytes")));
         let bytes_max = quota.unwrap_or(u64::MAX);
         Ok(ZooKeeperFlags { listen_urls, admin_urls, settings, is_protected, bytes_max })
     }
 
-    /// Whether clients on other hosts can use the API without credentials. `requires_certificates` is whether clients
-    /// need a certificate for TLS.
+    /// Whether clients on other hosts can use the API without credentials. `requires_certificates` is set if TLS
+    /// clients need a certificate.
     pub fn is_port_open(&self, requires_certificates: bool) -> bool {
         // `ip` and `digest` verify nothing: every client has an address, and `digest` accepts any password.
         let is_verified = |scheme: &&str| matches!(*scheme, "sasl" | "x509");
@@ -173,7 +174,7 @@ impl ZooKeeperSettings {
         }
     }
 
-    /// Parses `name=value` pairs. The error is the first one that is unknown or invalid.
+    /// Parses `name=value` pairs. On failure, returns the first pair that is unknown or invalid.
     fn parse(text: &str) -> Result<Self, String> {
         let mut pairs: Vec<(&str, String)> = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -187,7 +188,7 @@ impl ZooKeeperSettings {
             }
         }
         let mut settings = ZooKeeperSettings::default();
-        // The tick time comes first, because other settings override the limits derived from it.
+        // Apply the tick time first, so that other settings can override the limits that are derived from it.
         for (name, value) in pairs.iter().filter(|(name, _)| *name == "tickTime") {
             let ticks = milliseconds(value).filter(|ms| *ms <= i32::MAX / 20);
             let tick_ms = ticks.ok_or_else(|| format!("{name}={value}"))?;
@@ -238,7 +239,7 @@ impl ZooKeeperSettings {
                 let interval_ms = milliseconds(value)?.unsigned_abs();
                 self.node_check_interval = Duration::from_millis(interval_ms.into());
             }
-            // Java reads these two without regard to case.
+            // As in Java, these two values are case-insensitive.
             "sessionRequireClientSASLAuth" => self.requires_sasl = boolean(&value.to_lowercase())?,
             "enforce.auth.enabled" => self.enforces_auth = boolean(&value.to_lowercase())?,
             "enforce.auth.schemes" => {
