@@ -1,7 +1,7 @@
 //! Admission: the one place that decides whether a command may be proposed.
 //!
-//! Every member applies every entry, and replays it after a crash. So a command that the members cannot afford is refused
-//! here, before it is in the log.
+//! Every member applies every entry, and replays it after a crash. A command that would take too much time or space
+//! must therefore be refused here, before it reaches the log.
 
 use std::future::ready;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ use crate::pb::quorate::command::command::Body;
 use crate::raft::{DiskReservation, SMALL_COMMAND_BYTES, Store};
 use crate::state::{Api, Applied, RequestError, Space, has_many_scans, properties, requests_in};
 
-/// The maximum size of a pipeline of scripts that is admitted although the member is full.
+/// A pipeline of scripts up to this size is admitted even if the member is out of memory or disk space.
 const SHORT_SCRIPTS_BYTES: u64 = 256 * 1024;
 
 /// A command that was admitted and queued.
@@ -36,9 +36,11 @@ struct Reservation {
 }
 
 impl Member {
-    /// Queues `command` if the cluster supports it and has time and space for it, and `client` is within its rate limit.
+    /// Queues `command` if the cluster supports it, it will not take too long to apply, there is space for it, and
+    /// `client` is within its rate limit.
     ///
-    /// Most commands are decided at once. The future of the others is boxed, to keep that of every write small.
+    /// Most commands are admitted or refused without waiting. For a command that has to wait, the future is boxed, so
+    /// that the future of every write stays small.
     pub(super) fn admit<'m>(
         &'m self,
         client: &'m Client,
@@ -72,7 +74,7 @@ impl Member {
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
     }
 
-    /// The space that `command` needs; `None` if that depends on the state, which is locked.
+    /// Returns the space that `command` needs, or `None` if the answer depends on the state and the state is locked.
     fn try_space(&self, command: &Body) -> Option<Space> {
         let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
         let estimate =
@@ -90,7 +92,8 @@ impl Member {
         if properties(&command).level > level || client.has_request_id() && level < V0_4 {
             return Err(Error::NotCapable);
         }
-        // A user over its limit can still release its locks, and root can still lift its own limit.
+        // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
+        // lift its own limit.
         let is_exempt = matches!(command, Body::LeaseRevoke(_) | Body::RateLimit(_));
         if !is_exempt && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)
         {
@@ -104,7 +107,8 @@ impl Member {
         Ok(Admitted { outcome, _reservation: reservation })
     }
 
-    /// Reserves `space`, and limits an open-ended command to the room that is left.
+    /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
+    /// limited to the memory and disk space that is left.
     fn reserve(&self, command: &mut Body, space: Space) -> Result<Option<Reservation>, Error> {
         if space.stored_bytes == 0 {
             return Ok(None);
@@ -113,7 +117,8 @@ impl Member {
         if space.is_open_ended {
             let memory_bytes = self.memory.room_bytes() / Space::DATA_COPIES;
             let room_bytes = memory_bytes.min(self.node.replica().disk_room_bytes());
-            // On a full member, admit short scripts but let them add nothing, so that locks can still be released.
+            // If the member is out of space, still admit short scripts, so that clients can release their locks. Such
+            // scripts may not add data.
             let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
             match reservation {
                 Ok(_) => _ = self.limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
@@ -127,7 +132,7 @@ impl Member {
     /// Reserves `space`, and room for the response to a request with an id.
     fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
-            // Blame the request id only if the command would fit without it, as every deletion does.
+            // Report `TooManyRequestIds` only if the command would fit without its request id. A deletion always fits.
             if space.stored_bytes > 0 {
                 self.reserve_fixed(space)?;
             }
@@ -146,7 +151,7 @@ impl Member {
     }
 }
 
-/// Records the refusal or the later outcome of a command, if it is `audited`.
+/// If the command is `audited`, records its refusal now or its outcome later.
 fn record(
     audited: Option<Box<AuditedWrite>>,
     admitted: Result<Admitted, Error>,

@@ -1,15 +1,17 @@
 //! Batching of proposals: decides when queued commands are written as the next log entry.
 //!
-//! A log entry costs about as much as fifty commands, independent of its contents. So commands share entries:
+//! The fixed cost of a log entry is about that of fifty commands, so commands are batched into shared entries:
 //!
-//! - If nothing is in flight and there was no other client recently, a command is proposed immediately.
-//! - While an entry is in flight, commands wait until it is done, or until there are enough to justify another entry.
-//! - Clients that got their responses together usually send their next requests together. So the next entry waits for
-//!   as many commands as the last one had, up to a time that depends on how long the last one took.
-//! - At moderate load, a cluster of several members starts entries at a minimum interval instead; see [`spacing`].
-//! - A single-member cluster only waits if its disk is slow, and then also for the commands that arrived during the
-//!   last entry. Otherwise its clients would split into two groups that alternate, and every client would wait for
-//!   two flushes.
+//! - If no entry is in flight and no other client was active recently, a command is proposed immediately.
+//! - While an entry is in flight, new commands wait until that entry completes, or until enough commands are queued to
+//!   justify another entry.
+//! - Clients that got their responses together usually send their next requests together. The next entry therefore
+//!   waits until it has as many commands as the previous entry had. The maximum wait depends on how long the previous
+//!   entry took.
+//! - At moderate load, a cluster of several members keeps a minimum interval between entries instead; see [`spacing`].
+//! - A single-member cluster waits only if its disk is slow. It then expects the commands that arrived during the
+//!   previous entry in addition to those of the returning clients. Otherwise the clients would split into two groups
+//!   that alternate, and every client would wait for two flushes.
 
 mod spacing;
 
@@ -17,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use spacing::Spacing;
 
-/// With this many queued commands, an entry is proposed even if others are in progress.
+/// With this many queued commands, an entry is proposed even if other entries are in flight.
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
 
 /// The maximum time to wait for the next commands of clients that got their responses together, so that they share an
@@ -33,20 +35,20 @@ const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 /// Backoff after a wait that gathered too few commands: skip waiting for 2, 4, … up to this many proposals.
 const BACKOFF_MAX: u32 = 64;
 
-/// Decides when queued commands are due.
+/// Decides when to propose the queued commands. Each try to write a log entry is called an attempt.
 #[derive(Debug, Default)]
 pub(super) struct Batching {
-    /// Commands of the attempts in flight.
+    /// The number of commands in the attempts that are in flight.
     in_flight: usize,
-    /// Commands of the last completed attempt, and commands that had been queued by its end.
+    /// The number of commands in the last completed attempt, and the number still queued when that attempt ended.
     last_commands: usize,
     queued_before: usize,
     spacing: Spacing,
     /// Number of commands to wait for.
     expected: usize,
-    /// When to stop waiting for them.
+    /// When to stop waiting for the expected commands.
     wait_until: Option<Instant>,
-    /// Number of attempts for which waiting is still skipped.
+    /// The number of upcoming attempts that start without waiting, because of the backoff.
     waits_to_skip: u32,
     /// Length of the current backoff.
     backoff: u32,
@@ -64,12 +66,12 @@ pub(super) enum Role {
 }
 
 impl Role {
-    /// How long the next attempt may wait for more commands if the last one took `took`.
+    /// How long the next attempt may wait for more commands. `took` is the duration of the previous attempt.
     fn max_wait(self, took: Duration) -> Duration {
         let max_wait = match self {
-            // A longer wait would mistake new clients for returning ones.
+            // With a longer wait, commands of new clients would be mistaken for commands of returning clients.
             Role::SoleMember => (took / 2).max(CLIENT_THINK_TIME).min(took),
-            // Longer than followers wait, so that their commands arrive in time.
+            // The leader waits longer than followers do, so that their forwarded commands arrive in time.
             Role::Leader => took * 2,
             Role::Follower => took,
         };
@@ -91,8 +93,8 @@ pub(super) struct FinishedAttempt {
 }
 
 impl Batching {
-    /// Whether to start an attempt now. `waiting` is the number of queued commands, `weight` their cost in plain
-    /// commands.
+    /// Whether to start an attempt now. `waiting` is the number of queued commands, and `weight` is their cost,
+    /// expressed as an equivalent number of plain commands.
     pub(super) fn is_due(&self, waiting: usize, weight: usize, now: Instant) -> bool {
         if self.in_flight > 0 {
             return weight >= PROPOSAL_COMMANDS_ENOUGH;
@@ -111,17 +113,17 @@ impl Batching {
         until.filter(|until| self.in_flight == 0 && now < *until)
     }
 
-    /// A command was queued.
+    /// Records that a command was queued.
     pub(super) fn queued(&mut self, now: Instant) {
         self.spacing.queued(now);
     }
 
-    /// An attempt with `commands` starts.
+    /// Records the start of an attempt. `commands` is the number of commands in its entry.
     pub(super) fn started(&mut self, commands: usize) {
         self.in_flight += commands;
         self.spacing.started(commands);
-        // A wait is futile if less than three quarters of the last attempt's clients return. Commands that were queued
-        // before that attempt ended do not count.
+        // A wait was futile if fewer than three quarters of the previous attempt's clients have sent another command.
+        // Commands that were already queued when that attempt ended do not count.
         let returned = commands.saturating_sub(self.queued_before);
         let is_futile = returned * 4 < self.last_commands * 3;
         match self.wait_until {
@@ -134,7 +136,7 @@ impl Batching {
         }
     }
 
-    /// An attempt is over.
+    /// Records the end of an attempt, and decides how long to wait for the commands of the next entry.
     pub(super) fn finished(&mut self, attempt: FinishedAttempt, role: Role, now: Instant) {
         let FinishedAttempt { commands, waiting, early, took } = attempt;
         self.in_flight -= commands;
@@ -154,8 +156,8 @@ impl Batching {
         }
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
-        // A sole member also waits for queued clients: waiting only for `commands` would split the clients into two
-        // alternating groups.
+        // A sole member adds the commands that are already queued to the expected number. Expecting only `commands`
+        // would split the clients into two groups that alternate.
         self.expected = if is_sole_member { all - all / 8 } else { commands };
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;
         let skips_wait = is_sole_member && self.waits_to_skip > 0;

@@ -34,8 +34,8 @@ use crate::{limits, tasks};
 /// The outcomes of an entry may take this many bytes even if the member is low on memory.
 const OUTCOME_BYTES_MIN: usize = 16 << 20;
 
-/// Builds a member in two steps. Raft is started between them, because it needs the member's observer, and the member
-/// needs raft.
+/// Builds a member in two steps. Raft is started between the steps, because raft needs the member's observer, and the
+/// member needs raft.
 pub struct MemberBuilder {
     identity: Identity,
     options: MemberOptions,
@@ -226,8 +226,8 @@ impl Observer for MemberObserver {
     }
 
     fn outcome_bytes_max(&self) -> usize {
-        // Allow a quarter of the room: an outcome is copied into its response, and each of the two buffers may have
-        // grown to twice its content.
+        // Allow a quarter of the available memory. An outcome is copied into its response, and each of the two buffers
+        // may have grown to twice the size of its content.
         usize::try_from(self.memory.room_bytes() / 4).unwrap_or(usize::MAX).max(OUTCOME_BYTES_MIN)
     }
 
@@ -265,7 +265,8 @@ impl Observer for MemberObserver {
         self.zookeeper.report(&notices);
     }
 
-    /// Records the duration of an entry. Slow ones are logged with etcd's message, which operators search for.
+    /// Records how long an entry took to apply. A slow entry is logged with etcd's message, because operators search
+    /// for that text.
     fn took(&self, proposal: &Proposal, applied: &[Applied], took: Duration) {
         self.counts.histograms.applied(proposal, applied, took);
         self.counts.usage.applied(proposal, took);
@@ -290,7 +291,7 @@ impl Observer for MemberObserver {
 
     fn snapshot_installed(&self, revision: i64) {
         self.resync_watchers(revision);
-        // Wake all blocked clients to recheck their keys, because a snapshot contains no notices.
+        // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
         self.pubsub.wake_all();
         // Disconnect subscribers, because they have missed the messages of scripts, transactions and keyspace events.
         self.pubsub.disconnect_subscribers();

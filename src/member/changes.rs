@@ -1,7 +1,7 @@
 //! The history of keys for clients: lists of changes, the revision at a time, and rollbacks.
 //!
-//! Lists and plans are made on a blocking thread, which locks the state for a few thousand keys at a time. They start
-//! again if a snapshot replaces the state, or after waiting for memory.
+//! Lists of changes and rollback plans are computed on a blocking thread, which locks the state for a few thousand keys
+//! at a time. The computation restarts if a snapshot replaces the state, or if it had to wait for memory.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::state::{
     Access, Caller, ChangeList, KeyRange, ROLLBACK_BYTES_MAX, RequestError, Response, RollbackPlan,
 };
 
-/// The memory of a response, as a multiple of its pairs: they are read, decoded, and copied into the message.
+/// The memory that a response needs, as a multiple of the size of its key-value pairs. Each pair is read, decoded, and
+/// copied into the message.
 const RESPONSE_COPIES: usize = 3;
 
 /// The result of an attempt on a blocking thread.
@@ -41,7 +42,7 @@ fn check(state: &Store, caller: &Caller, access: Access<'_>) -> Result<(), Reque
 }
 
 impl Member {
-    /// Lists changes, linearizably. `memory` reserves the response.
+    /// Lists changes, with linearizable consistency. The memory for the response is reserved in `memory`.
     ///
     /// # Errors
     /// If the client may not read the range; see also [`Member::read_barrier`].
@@ -92,7 +93,7 @@ impl Member {
     /// The last revision that was written at or before `unix_ms`.
     ///
     /// # Errors
-    /// If it is unknown; see also [`Member::read_barrier`].
+    /// If that revision is unknown; see also [`Member::read_barrier`].
     pub async fn revision_at(&self, client: &Client, unix_ms: u64) -> Result<i64, Error> {
         self.read_barrier(client.worker()).await?;
         Ok(self.read_state().await.revision_at(unix_ms)?)
@@ -118,7 +119,7 @@ impl Member {
         let (caller, planned) = (client.caller().clone(), command.clone());
         let preview =
             move |member: &Member, memory: &mut Charge| member.preview(&caller, &planned, memory);
-        // Do a local dry run first, so that all members spend time only on a rollback that changes keys.
+        // Do a local dry run first, so that a rollback that changes no keys is never proposed to the other members.
         let Preview { response, bytes: bytes_max, is_outdated } =
             self.until_done(memory, preview).await?;
         if is_outdated && !dry_run {

@@ -59,8 +59,8 @@ impl Client {
         Client { note: Some(Arc::new(note)), ..self.clone() }
     }
 
-    /// The same client, for a write that must take effect once, however often it is sent with this `id`. `content`
-    /// consists of everything that makes up the request.
+    /// The same client, for an idempotent write: the write takes effect only once, no matter how often it is sent with
+    /// this `id`. `content` must include all parts of the request.
     pub fn with_request_id(&self, id: &[u8], content: &[&[u8]]) -> Client {
         let user: &str = match &self.caller {
             Caller::User { name, .. } => name,
@@ -82,7 +82,8 @@ impl Client {
         self.address
     }
 
-    /// The [network](client_network) of the client, if it is known. Password checks take turns by network.
+    /// The [network](client_network) of the client, if it is known. Password checks are scheduled round-robin by
+    /// network.
     pub(super) fn network(&self) -> Option<IpAddr> {
         self.address.map(client_network)
     }

@@ -1,17 +1,19 @@
 //! Removes compacted history in the background, in steps that are short enough not to delay anything else.
 //!
-//! A Compact takes effect as soon as it is applied: older revisions are refused from then on. This thread frees the
-//! space afterwards, a few hundred records at a time, and lets waiting readers and the apply loop go first between two
-//! steps. It runs no faster than necessary, because removing records takes disk bandwidth and CPU from writes. At a low
-//! write rate it runs slowly, so that clients do not notice; at a high rate it speeds up, so that the history does not
-//! grow.
+//! A Compact request takes effect as soon as it is applied: reads of older revisions are refused from then on. The
+//! compactor thread frees the space afterwards, a few hundred records at a time. Between two steps, it yields to
+//! waiting readers and to the apply loop. It runs no faster than necessary, because removing records takes disk
+//! bandwidth and CPU away from writes. At a low write rate it runs slowly, so that clients do not notice it. At a high
+//! write rate it speeds up, so that the history does not grow.
 //!
 //! The storage also limits the pace, because removing scattered records is a hundred times as expensive as removing
-//! adjacent ones. Removals do not count towards the write backlog that pauses applying. They have a separate limit,
-//! which grows with that backlog, so that a compaction keeps up with clients that never pause.
+//! adjacent records. Queued removals do not count towards the write backlog, which pauses the apply loop when it grows
+//! too large. Removals have a separate limit instead. That limit grows with the write backlog, so that a compaction
+//! keeps up even with clients that write continuously.
 //!
-//! Watchers may need the storage for events that were just applied. So the deletion begins when they have received all
-//! events up to the compact revision; otherwise a compaction of all history would cancel watchers that keep up.
+//! Watchers may have to read recently applied events from the storage. The deletion therefore begins only after the
+//! watchers have received all events up to the compact revision. Otherwise a compaction of the whole history would
+//! cancel even watchers that are keeping up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,15 +31,15 @@ use crate::state::CompactStep;
 use crate::storage::{Backend, StorageError};
 use crate::tasks::{self, watch};
 
-/// The pause between steps of a compaction, in which others can use the state.
+/// The pause between the steps of a compaction, during which other threads can lock the state.
 const COMPACTION_PAUSE: Duration = Duration::from_micros(200);
 
 /// How long the deletion waits for watchers whose clients are reading. With many watchers, delivering the events of a
 /// very large deletion takes seconds.
 const WATCHERS_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// How long the deletion waits for watchers whose clients are not reading. Shorter than the timeout of a Defragment,
-/// which is expected to free the space.
+/// How long the deletion waits for watchers whose clients are not reading. This is shorter than the timeout of a
+/// Defragment request, because clients expect that request to free the space.
 const BLOCKED_WATCHERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The interval at which the deletion checks whether watchers still need the history.
@@ -46,15 +48,16 @@ const WATCHERS_POLL: Duration = Duration::from_millis(2);
 /// The write rate, in revisions per second, above which a compaction runs faster, because history would grow otherwise.
 const COMPACTION_FAST_WRITES: u64 = 10_000;
 
-/// The number of bytes of work that a compaction may queue in an otherwise idle storage. A write may have to wait for
-/// all of it.
+/// The number of bytes of work that a compaction may queue in an otherwise idle storage. A client's write may have to
+/// wait for all of that work.
 const QUEUED_BYTES_MIN: usize = 4 * 1024 * 1024;
 
 /// Whether a compaction has to wait for the storage. `background_bytes` is the compaction's queued work, and
 /// `backlog_bytes` the queued writes of clients.
 ///
-/// A removed byte counts half, so compaction of adjacent records keeps up with writes. Scattered records cost more, so
-/// compaction can fall behind on them. It catches up as they accumulate, because they then share leaves.
+/// Removing a byte is estimated at half the work of writing it, so with this limit the compaction of adjacent records
+/// keeps up with writes. Scattered records cost more to remove, so compaction can fall behind on them. It catches up as
+/// such records accumulate, because several of them then share a B-tree leaf.
 fn is_ahead(background_bytes: usize, backlog_bytes: usize) -> bool {
     background_bytes > QUEUED_BYTES_MIN + backlog_bytes / 2
 }
@@ -63,13 +66,14 @@ fn is_ahead(background_bytes: usize, backlog_bytes: usize) -> bool {
 struct Speed {
     /// Records that a step reads or removes while it locks the state.
     step_records: usize,
-    /// Minimum number of records to remove per second, if there are enough.
+    /// The minimum number of records to remove per second, as long as records remain to be removed.
     records_per_second: u64,
-    /// The time in which all records should be removed. Raises the speed if there are many.
+    /// The target time for removing all records. If there are many records, the speed is raised to meet this target.
     spread: Duration,
 }
 
-/// A step takes less than half a millisecond. At 4 µs of CPU per record, this is a fifth of a core.
+/// Used at a low write rate. A step takes less than half a millisecond. At 4 µs of CPU per record, this speed uses a
+/// fifth of a core.
 const SLOW: Speed =
     Speed { step_records: 128, records_per_second: 50_000, spread: Duration::from_secs(60) };
 
@@ -77,20 +81,22 @@ const SLOW: Speed =
 const FAST: Speed =
     Speed { step_records: 500, records_per_second: 100_000, spread: Duration::from_secs(20) };
 
-/// Used on a full disk. A step is small, because the storage needs space for a copy of each leaf that it changes.
+/// Used on a full disk. Steps are small, because the storage needs space for a copy of each B-tree leaf that it
+/// changes.
 const ON_FULL_DISK: Speed =
     Speed { step_records: 8, records_per_second: 50_000, spread: Duration::from_secs(60) };
 
 impl Speed {
-    /// The speed after `new_revisions` new revisions in the time `passed`.
+    /// Chooses the speed from the write rate: `new_revisions` revisions were written in the time `passed`.
     fn at(new_revisions: u64, passed: Duration) -> &'static Speed {
         let writes_per_second = new_revisions / passed.as_secs().max(1);
         if writes_per_second < COMPACTION_FAST_WRITES { &SLOW } else { &FAST }
     }
 
-    /// The speed that the flags set; `None` without these flags. If only one is set, the other has etcd's default.
+    /// Returns the speed set by the two compaction flags, or `None` if neither is set. If only one flag is set, the
+    /// other flag has etcd's default.
     ///
-    /// A large batch is divided into several steps, each with its share of the pause.
+    /// A large batch is divided into several steps, and the pause is divided among those steps.
     fn from_flags(flags: CompactionPace) -> Option<Speed> {
         if flags == CompactionPace::default() {
             return None;
@@ -105,8 +111,8 @@ impl Speed {
         })
     }
 
-    /// The pause after a step that removed `removed` records, which is fewer than `step_records` if the records are
-    /// large. `left` is the number of records known to still need removal.
+    /// Returns the pause after a step that removed `removed` records. That can be fewer than `step_records` if the
+    /// records are large. `left` is the number of records that are known to remain.
     fn pause(&self, removed: u64, left: u64) -> Duration {
         if left == 0 {
             return COMPACTION_PAUSE;
@@ -188,8 +194,8 @@ impl Compactor {
         Ok(if state.compaction_pending() { CompactStep::More } else { CompactStep::Pinned })
     }
 
-    /// Waits until no watcher needs events from `oldest` to `revision`. The wait is bounded, or slow watchers would
-    /// retain history forever; they are canceled later.
+    /// Waits until no watcher needs events from `oldest` to `revision`. The wait is bounded, so that slow watchers
+    /// cannot retain history forever. Watchers that are still behind after the wait are canceled later.
     async fn wait_for_watchers(&self, oldest: i64, revision: i64) {
         if oldest >= revision {
             return;
@@ -213,8 +219,8 @@ impl Compactor {
             (state.oldest_revision(), state.compact_revision())
         };
         self.wait_for_watchers(oldest, revision).await;
-        // Ends this run at `revision`. If there was a later compaction, dropping the pin starts the next run, which
-        // waits for the watchers again.
+        // Pin `revision`, so that this run deletes no history beyond it. If a later compaction is pending, dropping the
+        // pin starts the next run, which waits for the watchers again.
         let _pin = replica.state.read().pin(revision);
         let began = clock::now();
         let revision_before = replica.state.read().revision();

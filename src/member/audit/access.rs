@@ -1,6 +1,8 @@
-//! Changes of users, roles, access keys, rate limits and members, which are logged even without an audit log.
+//! Records of changes to users, roles, access keys, rate limits and members. These changes are written to the member's
+//! log even if there is no audit log.
 //!
-//! Where etcd logs the same change, the message and the fields are etcd's, because operators have alerts on them.
+//! If etcd logs the same change, the record uses etcd's message and fields, because operators have alerts that match
+//! them.
 
 use std::sync::Arc;
 
@@ -19,13 +21,13 @@ use crate::tasks;
 /// The user whose roles are logged with a change.
 pub(super) struct Roles {
     user: String,
-    /// The roles before the change, which are all that is known of a deleted user.
+    /// The user's roles before the change. They are saved because they cannot be looked up once the user is deleted.
     before: Vec<String>,
     revoked: Option<String>,
 }
 
 impl Roles {
-    /// `None` if etcd logs `change` without roles.
+    /// Captures the roles of the user that `change` affects. Returns `None` if etcd logs `change` without roles.
     pub(super) fn of(change: &Change, replica: &Replica) -> Option<Roles> {
         let (user, revoked) = match change {
             Change::UserDelete(request) => (&request.name, None),
@@ -95,7 +97,7 @@ pub(super) fn of_auth(change: &Change) -> Record {
             ("RoleDelete", "deleted a role")
         }
         Change::RoleGrantPermission(request) => {
-            // As in etcd, the message and the field call the role a user.
+            // The message and the field name say "user" although this is a role. etcd's log does the same.
             fields.text("user-name", &request.name);
             if let Some(permission) = &request.perm {
                 fields.text("permission-name", permission.perm_type().as_str_name());
@@ -119,19 +121,19 @@ pub(super) fn of_rate_limit(limit: &RateLimit) -> Record {
 }
 
 impl Note {
-    /// For the creation of the access key `id`.
+    /// The note that records the creation of the access key `id`.
     pub(in crate::member) fn access_key_created(id: &str, user: &str) -> Note {
         Note::access_key("CreateAccessKey", "created an access key", id, user)
     }
 
-    /// For the deletion of the access key `id`.
+    /// The note that records the deletion of the access key `id`.
     pub(in crate::member) fn access_key_deleted(id: &str, user: &str) -> Note {
         Note::access_key("DeleteAccessKey", "deleted an access key", id, user)
     }
 
     fn access_key(operation: &str, message: &'static str, id: &str, user: &str) -> Note {
         let mut fields = Fields::default();
-        // An operator may pass the secret instead of the id, so only the id of a key with a user is logged.
+        // Log the id only if it belongs to a user's key, because an operator may have passed the secret by mistake.
         if !user.is_empty() {
             fields.text("user-name", user).text("access-key-id", id);
         }
@@ -140,7 +142,8 @@ impl Note {
 }
 
 impl Member {
-    /// Like [`Member::change_members`], and records that `client` made the change. Dropping the future cancels neither.
+    /// Like [`Member::change_members`], but also records that `client` made the change. Dropping the future cancels
+    /// neither the change nor its record.
     ///
     /// # Errors
     /// See [`Member::change_members`].
@@ -159,7 +162,8 @@ impl Member {
             match &result {
                 Ok(reply) if is_addition => _ = record.details.id("added-peer-id", reply.added),
                 Ok(_) => {}
-                // The outcome is unknown: unlike for a command, an earlier attempt may have reached a leader.
+                // For a membership change, unlike for a command, this error leaves the outcome unknown: an earlier
+                // attempt may have reached a leader.
                 Err(error @ Error::TimeoutNoLeader) => {
                     record.outcome = Outcome::Unknown(error.to_string());
                 }

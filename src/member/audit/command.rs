@@ -1,4 +1,4 @@
-//! What is recorded of each command, and the records of etcd's API.
+//! Selects the information that is recorded for each command, and builds the records for etcd's API.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::pb::quorate::command::command::Body;
 use crate::raft::Replica;
 use crate::state::{Api, Applied, OpResult, Response, TxnResult};
 
-/// What is kept of a command until its outcome is known.
+/// The parts of a command that are kept until its outcome is known.
 pub(super) enum Write {
     /// One operation, whose keys do not depend on the outcome.
     Single(Record),
@@ -27,7 +27,8 @@ pub(super) enum Write {
 }
 
 impl Write {
-    /// `None` for commands that are not recorded: those that members propose by themselves, and renewals.
+    /// Extracts the information to record from `command`. Returns `None` for commands that are not recorded: renewals,
+    /// and commands that members propose on their own.
     pub(super) fn of(command: &Body, client: &Client, replica: &Replica) -> Option<Write> {
         let etcd = |operation: &str, fill: &dyn Fn(&mut Record)| {
             let mut record = Record::new(Api::Etcd, operation);
@@ -152,7 +153,7 @@ fn add_delete(keys: &mut List, delete: &DeleteRangeRequest) {
     });
 }
 
-/// Adds the writes of the branch that was executed or, without a `result`, of both branches.
+/// Adds the writes of the branch that was executed. If there is no `result`, adds the writes of both branches.
 fn add_txn(keys: &mut List, txn: &TxnRequest, result: Option<&TxnResult>) {
     let branches: [&[RequestOp]; 2] = match result {
         Some(result) if result.succeeded => [&txn.success, &[]],

@@ -1,7 +1,8 @@
-//! The records of DynamoDB requests, which are made from their JSON.
+//! The audit records of DynamoDB requests, which are built from the JSON of each request.
 //!
-//! A command refers to tables by id and has its keys in a private encoding, and a write whose condition fails usually
-//! gets no command at all. So a request is described before it is executed, and its [`Note`] goes with the client.
+//! A record cannot be built from the log command. A command refers to tables by id and holds its keys in a private
+//! encoding, and a write whose condition fails usually produces no command at all. The record is therefore built before
+//! the request is executed, and is attached to the client as a [`Note`].
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use super::record::{Note, Outcome, Record};
 use crate::memory::Charge;
 use crate::state::Api;
 
-/// Larger requests are described on a blocking thread, so that other clients of the worker thread do not wait.
+/// The records of larger requests are built on a blocking thread, so that the worker's other clients do not wait.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The names of the partition key and the sort key, by table.
@@ -81,7 +82,8 @@ impl Member {
         self.options.audit_log.is_some()
     }
 
-    /// Like [`Member::dynamodb`], and records a write. `source` is the operation and the JSON of `request`.
+    /// Like [`Member::dynamodb`], but also records the request if it is a write. `source` holds the operation name and
+    /// the JSON of `request`.
     ///
     /// # Errors
     /// See [`DynamoDbError`].
@@ -188,7 +190,7 @@ fn item_keys(operation: &str, json: &[u8], names: &KeyNames) -> Option<List> {
     Some(keys)
 }
 
-/// Adds the key of an item. Its other `attributes` are values, and are left out.
+/// Adds the key attributes of an item. The other `attributes` count as values, which are never recorded.
 fn add_item(keys: &mut List, action: &str, table: &str, attributes: &Attributes, names: &KeyNames) {
     // Requests may name a table by an ARN, such as `arn:aws:dynamodb:REGION:ACCOUNT:table/NAME`.
     let table = table.splitn(6, ':').nth(5).and_then(|it| it.split('/').nth(1)).unwrap_or(table);

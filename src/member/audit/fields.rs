@@ -1,4 +1,5 @@
-//! JSON for texts that clients choose: of bounded size, on one line, and harmless on a terminal.
+//! JSON encoding for strings that clients control. The output has a bounded size, stays on one line, and is safe to
+//! print on a terminal.
 
 use std::fmt::{Display, Write as _};
 
@@ -25,8 +26,8 @@ pub(super) struct List {
 }
 
 impl Fields {
-    /// Adds a string. Bytes that are not UTF-8 are added as `NAME_base64` instead. If the string is cut off,
-    /// `NAME_bytes` has its full length.
+    /// Adds a string field. If the bytes are not UTF-8, the field `NAME_base64` is added instead. If the string is
+    /// truncated, the field `NAME_bytes` gives its full length.
     pub(super) fn text(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> &mut Self {
         let bytes = bytes.as_ref();
         match str::from_utf8(bytes) {
@@ -45,12 +46,13 @@ impl Fields {
         self
     }
 
-    /// Adds an id as a hexadecimal string, as etcd prints it. Many JSON parsers round numbers of this size.
+    /// Adds an id as a hexadecimal string, as etcd prints it. A number would not do, because many JSON parsers round
+    /// 64-bit numbers.
     pub(super) fn id(&mut self, name: &str, id: u64) -> &mut Self {
         self.plain(name, format_args!("\"{id:x}\""))
     }
 
-    /// Adds a value that is valid JSON as it is displayed, such as a number.
+    /// Adds a value whose `Display` output is already valid JSON, such as a number.
     pub(super) fn plain(&mut self, name: &str, value: impl Display) -> &mut Self {
         write!(self.0, ",\"{name}\":{value}").expect("writing to a String cannot fail");
         self
@@ -85,7 +87,7 @@ impl Fields {
 }
 
 impl List {
-    /// Adds an object, whose fields `fill` adds.
+    /// Adds an object, and calls `fill` to add its fields.
     pub(super) fn object(&mut self, fill: impl FnOnce(&mut Fields) -> &mut Fields) {
         self.push(|json| {
             let mut fields = Fields::default();
@@ -104,8 +106,8 @@ impl List {
     }
 }
 
-/// Appends the start of `text` as a JSON string. Escapes more than JSON requires: everything that some program takes
-/// for the end of a line, or that changes how a terminal shows the line.
+/// Appends the start of `text` as a JSON string. Escapes more than JSON requires: also every character that some
+/// program treats as a line break, or that changes how a terminal shows the line.
 fn push_string(json: &mut String, text: &str) {
     json.push('"');
     for character in text[..text.floor_char_boundary(TEXT_BYTES_MAX)].chars() {

@@ -1,4 +1,5 @@
-//! The file of the audit log. It is reopened if it was moved, so rotation needs no signal. It survives a full disk.
+//! The file of the audit log. The file is reopened if it was moved, so log rotation needs no signal. If the disk is
+//! full, writes are retried until they succeed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,15 +18,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct AuditFile {
     path: PathBuf,
-    /// `None` if the next write has to open it.
+    /// `None` if the next write has to open the file.
     file: Option<File>,
-    /// Whether the last attempt has failed, so that a lasting failure is logged once.
+    /// Whether the last attempt failed. Used to log a persistent failure only once.
     is_failing: bool,
     counts: Arc<AuditCounts>,
 }
 
 impl AuditFile {
-    /// Opens or creates the file at `path`. A named pipe may get its reader later.
+    /// Opens or creates the file at `path`. A named pipe is not opened until the first write, because it may not have a
+    /// reader yet.
     pub(super) fn open(path: &Path, counts: Arc<AuditCounts>) -> io::Result<AuditFile> {
         let is_pipe = fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
         let file = if is_pipe { None } else { Some(open(path)?) };
@@ -60,7 +62,7 @@ impl AuditFile {
         }
     }
 
-    /// After a failure, `lines` are those that were not written completely.
+    /// Makes one attempt to write `lines`. After a failure, `lines` holds the lines that were not written completely.
     fn try_write(&mut self, lines: &mut &[u8]) -> io::Result<()> {
         if self.file.as_ref().is_some_and(|file| !is_at(file, &self.path)) {
             self.sync();
@@ -99,9 +101,10 @@ fn is_at(file: &File, path: &Path) -> bool {
     }
 }
 
-/// Opens the file for appending. Other users cannot read a new one. Terminates a line torn by a crash.
+/// Opens the file for appending. A newly created file is not readable by other users. If a crash has left an incomplete
+/// last line, appends a newline to it.
 fn open(path: &Path) -> io::Result<File> {
-    // Do not wait for the reader of a pipe: its absence is a failure that operators should see.
+    // Do not block until a pipe has a reader: a missing reader is a failure that operators should see.
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let mut file =
         OpenOptions::new().create(true).append(true).mode(0o600).custom_flags(flags).open(path)?;

@@ -1,7 +1,7 @@
-//! The audit log: a bounded queue of lines, which a thread of its own writes to the file.
+//! The audit log: a bounded queue of lines, which a dedicated thread writes to the file.
 //!
-//! **Invariant:** no request waits for the file. If the queue is full, records are dropped and counted, and a record
-//! of the gap takes their place.
+//! **Invariant:** no request waits for the file. If the queue is full, records are dropped and counted, and a single
+//! record that reports the gap is written in their place.
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -18,7 +18,7 @@ use super::file::AuditFile;
 use crate::metrics::AuditCounts;
 use crate::{clock, logging, release, tasks};
 
-/// The size of the queue, about 40,000 typical records. The thread may hold as much again.
+/// The size of the queue, about 40,000 typical records. The writer thread may hold the same amount in addition.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 
 /// Written records are synced to the disk within this time.
@@ -43,7 +43,8 @@ pub struct AuditLog {
     queued: Condvar,
     /// Notified when the thread has written the last line.
     finished: Notify,
-    /// Cloned for each request whose records are still to come.
+    /// Each request holds a clone until its records are appended, so the reference count gives the number of requests
+    /// in flight.
     in_flight: Arc<()>,
     counts: Arc<AuditCounts>,
 }
@@ -112,7 +113,7 @@ impl AuditLog {
         }
     }
 
-    /// Appends the last record, and waits until it is on the disk, at most for [`CLOSE_TIMEOUT`].
+    /// Appends the final record, and waits up to [`CLOSE_TIMEOUT`] for it to reach the disk.
     pub(super) async fn close(&self) {
         {
             let mut queue = self.queue.lock();

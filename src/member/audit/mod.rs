@@ -1,8 +1,9 @@
-//! Records who changed what: changes of access and members in the member's log, and all writes in the audit log.
+//! Records who changed what. Changes to access rights and to the membership go to the member's log, and all writes go
+//! to the audit log.
 //!
-//! A write is recorded by the member that received it, the only one that knows the client's address. The worker thread
-//! records it while returning the outcome, so neither `apply` nor a replay of the log is involved. A separate task
-//! waits for the outcome, because the client may disconnect first.
+//! A write is recorded by the member that received it, because only that member knows the client's address. The worker
+//! thread records the write when it returns the outcome, so neither `apply` nor a replay of the log is involved. A
+//! separate task waits for the outcome, so that the write is recorded even if the client disconnects first.
 //!
 //! | file | contents |
 //! |---|---|
@@ -103,13 +104,13 @@ impl AuditedWrite {
         self.finish(Err(error));
     }
 
-    /// Records the write when `outcome` arrives, and then passes it to the returned receiver.
+    /// Records the write when `outcome` arrives, and then forwards the outcome to the returned receiver.
     pub(super) fn follow(
         mut self: Box<Self>,
         outcome: oneshot::Receiver<Reply>,
     ) -> oneshot::Receiver<Reply> {
         let (sender, receiver) = oneshot::channel();
-        // The queue of the proposer limits the number of these tasks, and the request timeout their duration.
+        // These tasks are bounded: the proposer's queue limits their number, and the request timeout their duration.
         tasks::spawn("audit", async move {
             let reply = outcome.await.unwrap_or(Err(Error::Stopped));
             if let (Write::OfUser(record, roles), Ok(Applied { outcome: Ok(_), .. })) =

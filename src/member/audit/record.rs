@@ -16,7 +16,7 @@ pub(super) struct Author {
     pub(super) address: Option<IpAddr>,
 }
 
-/// How an operation ended. The texts are errors that quote nothing of the request.
+/// How an operation ended. The strings are error messages that contain no data from the request.
 #[derive(Debug, Clone)]
 pub(super) enum Outcome {
     Ok,
@@ -31,11 +31,11 @@ pub(super) struct Record {
     api: Api,
     /// The operation's name in its API.
     operation: String,
-    /// The user, for an API whose users are not those of the cluster.
+    /// The user, if the API has its own users instead of the cluster's users.
     pub(super) user: Option<String>,
     pub(super) keys: List,
     pub(super) details: Fields,
-    /// For a change of access or members: the message for the member's log if it succeeds.
+    /// For a change to access rights or to the membership: the message to write to the member's log on success.
     pub(super) message: Option<&'static str>,
     pub(super) outcome: Outcome,
 }
@@ -85,7 +85,7 @@ impl Note {
         self.record.clone()
     }
 
-    /// The record, if no command was proposed with it.
+    /// Returns the record if it has not been used for a proposed command.
     pub(super) fn unused(&self) -> Option<Record> {
         (!self.is_used.load(Relaxed)).then(|| self.record.clone())
     }
@@ -104,8 +104,8 @@ impl Record {
         }
     }
 
-    /// Logs a change of access before it is proposed, so that it leaves a trace even if this member crashes before it
-    /// learns the outcome.
+    /// Logs a change to access rights before it is proposed. That way the change leaves a trace even if this member
+    /// crashes before learning the outcome.
     pub(super) fn log_request(&self, author: &Author) {
         if self.message.is_some() {
             let fields = self.log_fields(author);

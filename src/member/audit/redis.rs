@@ -1,4 +1,5 @@
-//! The records of Redis commands: one for each command of a pipeline or a transaction that may write.
+//! The audit records of Redis commands. In a pipeline or a transaction, each command that may write gets its own
+//! record.
 
 use quorate_redis::command::{self, Group, flag};
 use quorate_redis::full_name;
@@ -12,7 +13,8 @@ use crate::state::{Api, Response};
 const READ_ONLY: [&str; 5] =
     ["config|get", "eval_ro", "evalsha_ro", "script|exists", "script|help"];
 
-/// Only these first words of errors are recorded. The rest may quote a value, and a script can return any text.
+/// The error codes that are recorded. The rest of an error message is omitted because it may quote a value. Other codes
+/// are omitted because a script can return any text as its code.
 const ERROR_CODES: [&str; 9] = [
     "BUSYGROUP",
     "BUSYKEY",
@@ -35,7 +37,7 @@ pub(super) fn records(
         match response {
             Ok(Response::Redis(Some(replies))) => match replies.get(at) {
                 Some(reply) => add_reply(&mut record, reply),
-                // The rest was deferred, and is recorded when it is proposed again.
+                // The remaining commands were deferred, and are recorded when they are proposed again.
                 None => return,
             },
             Ok(_) => record.outcome = Outcome::Failed("a watched key has changed".to_owned()),
@@ -45,7 +47,7 @@ pub(super) fn records(
     }
 }
 
-/// `None` if the command cannot change the keys or the settings.
+/// Builds the record of a command. Returns `None` if the command cannot change keys or settings.
 fn describe(RedisCommand { database, arguments }: &RedisCommand) -> Option<Record> {
     let (spec, group) = command::find(arguments.first()?)?;
     let name = full_name(spec.name, arguments);

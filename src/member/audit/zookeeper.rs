@@ -82,7 +82,7 @@ fn describe(
 
 fn add_paths(keys: &mut List, write: &Write<'_>, response: Option<&zookeeper::Response<'_>>) {
     let path: &str = match (write, response) {
-        // Only the response has the number of a sequential node.
+        // Take the path from the response, because only that path includes the number of a sequential node.
         (Write::Create(_), Some(zookeeper::Response::Created { path, .. })) => path,
         (Write::Create(create), _) => create.path,
         (

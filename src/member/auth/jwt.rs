@@ -1,4 +1,4 @@
-//! JSON Web Tokens. Anything that has the key can issue and verify them, including systems outside of the cluster.
+//! JSON Web Tokens. Any system that has the key can issue and verify these tokens, even outside of the cluster.
 //!
 //! As in etcd, a token contains the auth revision at which it was issued, and gives no access to keys once users or
 //! roles have changed.
@@ -369,8 +369,8 @@ mod tests {
         }
     }
 
-    /// Unauthenticated clients control these bytes, and no mutation may yield another valid token. Signed claims may
-    /// also contain anything, because other systems may have issued them.
+    /// Unauthenticated clients control the bytes of a token, so no mutation may yield another valid token. Correctly
+    /// signed claims may also contain anything, because other systems may have issued them.
     #[test]
     fn fuzz_jwt() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();

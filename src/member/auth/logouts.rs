@@ -1,4 +1,4 @@
-//! Tokens whose users have logged out of this member's console. They are not replicated, and not kept over a restart.
+//! Tokens whose users have logged out of this member's console. The list is not replicated, and is lost on restart.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -43,7 +43,7 @@ pub enum TokenKind {
     Simple,
     /// A signed JSON Web Token.
     Jwt(Arc<Jwt>),
-    /// None: clients authenticate with certificates.
+    /// No tokens: clients authenticate with certificates.
     Nothing,
 }
 

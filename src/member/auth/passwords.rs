@@ -1,10 +1,10 @@
 //! Hashes and checks passwords.
 //!
-//! A bcrypt hash takes tens of milliseconds by design. So a dedicated thread computes them, one at a time and with low
-//! priority.
+//! A bcrypt hash takes tens of milliseconds by design, so a dedicated thread computes the hashes, one at a time and
+//! with low priority.
 //!
-//! A password that was correct is remembered as a keyed hash, in memory only, until the user's password changes. Users
-//! who log in repeatedly therefore do not wait behind attempts to guess a password. All other checks are scheduled
+//! A correct password is cached as a keyed hash, in memory only, until the user's password changes. Users who log in
+//! repeatedly therefore do not have to queue behind password-guessing attempts. All other checks are scheduled
 //! round-robin by client address, and by user within each address:
 //!
 //! ```text
@@ -34,13 +34,13 @@ const PASSWORDS_QUEUED_MAX: usize = 1000;
 /// The maximum number of queued passwords from one address. The rest of the queue is for other clients.
 const PASSWORDS_PER_ADDRESS_MAX: usize = PASSWORDS_QUEUED_MAX / 2;
 
-/// The maximum number of different queued passwords per address and user. Nonexistent users count as one.
+/// The maximum number of distinct queued passwords per address and user. All nonexistent users count as a single user.
 const PASSWORDS_PER_USER_MAX: usize = 32;
 
 /// The nice value of the thread that hashes passwords.
 const PASSWORDS_NICE: i32 = 10;
 
-/// Used for costs that bcrypt does not support, as in etcd.
+/// The cost that is used if bcrypt does not support the configured cost, as in etcd.
 const COST_DEFAULT: u32 = 10;
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
@@ -57,7 +57,8 @@ pub(crate) struct Passwords {
     state: Arc<Mutex<CheckState>>,
 }
 
-/// The queues of the dedicated thread. Hashes have priority, because only root can request them.
+/// The queues of the dedicated thread. Hashing a new password has priority over checks, because only root can request
+/// it.
 #[derive(Debug)]
 struct Jobs {
     hashes: mpsc::Sender<HashJob>,
@@ -258,8 +259,7 @@ fn run_check(state: &Mutex<CheckState>, cost: u32) {
         let Some(digest) = queue.pop() else { return };
         // Skip a check that has already run in the turn of another address.
         let Some(check) = pending.get(&digest) else { return };
-        // Skip checks whose clients have given up. Their next attempts would have to wait for a result that is not
-        // needed.
+        // Skip a check whose clients have all given up. Running it would only delay their next attempts.
         if check.answers.iter().all(oneshot::Sender::is_closed) {
             pending.remove(&digest);
             return;
@@ -280,8 +280,9 @@ fn run_check(state: &Mutex<CheckState>, cost: u32) {
 
 /// Whether `password` matches `hash`, which is empty if there is no such user. This is slow.
 ///
-/// The response time must not reveal which users exist. So a wrong password always takes as long as with a hash of
-/// `cost`. Only hashes with a higher cost, from before `--bcrypt-cost` was lowered, take longer.
+/// The response time must not reveal which users exist. Rejecting a password therefore always takes as long as
+/// computing one hash at `cost`. The only exception is a stored hash with a higher cost, from before `--bcrypt-cost`
+/// was lowered, which takes longer.
 fn verify(password: &str, hash: &str, cost: u32) -> bool {
     if bcrypt::verify(password, hash).unwrap_or(false) {
         return true;
@@ -292,8 +293,8 @@ fn verify(password: &str, hash: &str, cost: u32) -> bool {
     false
 }
 
-/// The costs of the dummy hashes that pad a check of `hash` to the duration of a single hash of `cost`. Each increment
-/// of the cost doubles the time.
+/// Returns the costs of the dummy hashes to compute after a failed check of `hash`, so that the total time equals that
+/// of one hash at `cost`. Each increment of the cost doubles the time.
 fn padding(hash: &str, cost: u32) -> std::ops::Range<u32> {
     match hash.parse::<bcrypt::HashParts>() {
         Ok(parts) => parts.get_cost()..cost,
@@ -363,7 +364,8 @@ mod tests {
         assert!(refused > 0, "the limit per user is {}", PASSWORDS_PER_USER_MAX);
     }
 
-    /// Regression: after a restart, a few clients with wrong passwords for a user locked out those with the right one.
+    /// Regression: after a restart, a few clients with wrong passwords for a user locked out the clients that had the
+    /// right password.
     #[tokio::test]
     async fn guesses_of_one_address_do_not_lock_out_others() {
         let passwords = Passwords::new(4);

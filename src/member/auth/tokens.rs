@@ -1,8 +1,9 @@
-//! Simple tokens. Every member can verify them, and none has a list of all tokens.
+//! Simple tokens. Every member can verify any token, although no member has a list of all tokens.
 //!
-//! A token contains its user and the time when it was issued. It is signed with a key that is derived from the hash of
-//! the user's password, which all members have. So a token becomes invalid when the password changes, but survives the
-//! restart of a member. As in etcd, a token expires some time after its last use, which each member tracks separately.
+//! A token contains its user and the time when it was issued. It is signed with a key that is derived from the user's
+//! password hash, and all members have that hash. A token therefore becomes invalid when the password changes, but
+//! survives the restart of a member. As in etcd, a token expires some time after its last use. Each member tracks the
+//! last use separately.
 //!
 //! ```text
 //!   base64( time of issue on the cluster's clock, ms: 8 bytes BE | signature: 32 bytes | user ) . log index
@@ -19,8 +20,8 @@ use sha2::Sha256;
 
 use crate::state::Caller;
 
-/// The maximum number of tokens whose last use is tracked. Untracked tokens expire after their TTL even if they are
-/// used.
+/// The maximum number of tokens whose last use is tracked. An untracked token expires one TTL after it was issued, even
+/// if it is still in use.
 const TOKENS_MAX: usize = 100_000;
 
 /// The minimum time between searches for expired tokens while the cache is full.
@@ -116,7 +117,7 @@ impl TokenCache {
 
 /// A decoded token whose signature is not verified yet.
 pub(crate) struct SignedToken {
-    /// The signed data (except for the index) and the signature.
+    /// The decoded base64 part of the token: time of issue, signature and user. The signature also covers `index`.
     bytes: Vec<u8>,
     /// The log index that the issuing member had applied.
     pub(crate) index: u64,
@@ -197,7 +198,7 @@ mod tests {
         }
     }
 
-    /// Unauthenticated clients control these bytes, and no mutation may yield another valid token.
+    /// Unauthenticated clients control the bytes of a token, so no mutation may yield another valid token.
     #[test]
     fn fuzz_tokens() {
         let token = issue("alice", 5_000, 77, b"hash").into_bytes();

@@ -1,16 +1,17 @@
-//! Spaces the entries of a cluster at moderate load, so that they become fewer and fuller.
+//! Keeps a minimum interval between log entries at moderate load, so that a cluster writes fewer and larger entries.
 //!
-//! Each entry costs a message to every member, its reply and a flush on every disk. So while several clients are
-//! active, an entry starts no earlier than [`INTERVAL`] after the previous one. Three rules bound the delay:
+//! Each entry costs a round trip to every member and a flush on every disk. While several clients are active, an entry
+//! therefore starts no earlier than [`INTERVAL`] after the previous entry. Commands are held back until then; this wait
+//! is called a hold. Three rules bound the delay:
 //!
-//! - With few clients, a member holds no command for longer than [`FEW_CLIENTS_DELAY_MAX`], plus the resolution of
-//!   timers.
-//! - The hold ends once all clients are waiting. Their number is estimated as the highest number of concurrent commands
-//!   in recent entries. For clients that send again after each response, that is exact. For independent clients, it
-//!   grows with the arrival rate. If commands stop arriving early in a hold, the estimate was too high and is lowered.
-//! - Spacing ends if holds gather no second command, and then starts again only after a backoff.
+//! - With few clients, no command is held for longer than [`FEW_CLIENTS_DELAY_MAX`], plus the resolution of timers.
+//! - A hold ends once all clients have a command queued. The number of clients is estimated as the highest number of
+//!   concurrent commands during recent entries. The estimate is exact for closed-loop clients, which send a new command
+//!   after each response. For clients that send independently of responses, the estimate grows with the arrival rate.
+//!   If commands stop arriving early in a hold, the estimate was too high and is lowered.
+//! - If holds keep ending with only one command, spacing is switched off, and resumes only after a backoff.
 //!
-//! A single client never has concurrent commands, so it is not held.
+//! A single client never has concurrent commands, so its commands are never held.
 
 use std::time::{Duration, Instant};
 
@@ -22,13 +23,13 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(6);
 const FEW_CLIENTS: usize = 8;
 const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// The estimate of the number of clients covers one to two times this many entries.
+/// The number of entries per window. The number of clients is estimated from the current and the previous window.
 const WINDOW_ENTRIES: u32 = 32;
 
-/// Spacing ends after at most this many consecutive holds of a single command.
+/// Spacing is switched off after at most this many consecutive holds that gather only one command.
 const CREDIT_MAX: u32 = 4;
 
-/// After spacing has ended, concurrent commands are ignored for 2, 4, … up to this many entries.
+/// After spacing is switched off, it stays off for 2, 4, … up to this many entries, even if commands are concurrent.
 const BACKOFF_MAX: u32 = 64;
 
 /// Decides whether, and for how long, commands are held for the next entry.
@@ -38,9 +39,10 @@ pub(super) struct Spacing {
     peaks: [usize; 2],
     /// Number of entries in the current window.
     entries: u32,
-    /// Rises with each hold that gathers commands, and falls with each that does not.
+    /// Incremented by each hold that gathers several commands, and decremented by each hold that gathers only one. At
+    /// zero, spacing is switched off.
     credit: u32,
-    /// Length of the current backoff, and the number of its entries that are left.
+    /// The length of the current backoff in entries, and the number of those entries that remain.
     backoff: u32,
     entries_to_skip: u32,
     hold: Option<Hold>,
@@ -70,7 +72,8 @@ impl Spacing {
         self.peaks[0].max(self.peaks[1])
     }
 
-    /// Records an entry during which `concurrent` commands were waiting for their results, including its own.
+    /// Records a completed entry. `concurrent` is the number of commands that were waiting for their results while the
+    /// entry was in flight, including the entry's own commands.
     pub(super) fn record(&mut self, concurrent: usize) {
         self.hold = None;
         if self.entries_to_skip > 0 {
@@ -99,13 +102,13 @@ impl Spacing {
         }
     }
 
-    /// When the hold ends. If no command is queued, this is the earliest end for a command that arrives later, so a
-    /// timer that is set now is never late.
+    /// Returns when the hold ends. If no command is queued yet, assumes that one arrives at `now`. A later arrival
+    /// cannot make the hold end sooner, so a timer that is set to the returned time never fires too late.
     pub(super) fn hold_end(&self, now: Instant) -> Option<Instant> {
         self.hold.map(|hold| hold.end(hold.arrivals.map_or(now, |(first, _)| first)))
     }
 
-    /// An entry with `commands` starts.
+    /// Records the start of an entry. `commands` is the number of commands in it.
     pub(super) fn started(&mut self, commands: usize) {
         let Some(hold) = self.hold.take() else { return };
         let Some((first, last)) = hold.arrivals else { return };
@@ -135,7 +138,7 @@ mod tests {
 
     /// The resolution of the simulated time.
     const TICK: Duration = Duration::from_micros(100);
-    /// The duration of an entry, and of a run of one second.
+    /// The duration of an entry and the duration of a one-second run, both in ticks.
     const ENTRY_TICKS: u32 = 13;
     const RUN_TICKS: u32 = 10_000;
 
@@ -248,7 +251,7 @@ mod tests {
         assert!(run.held <= TICK * RUN_TICKS / 20, "{run:?}");
     }
 
-    /// Regression: after a single extra command, all later entries waited for one more client than there was.
+    /// Regression: after a single extra command, all later entries waited for one client too many.
     #[test]
     fn occasional_writer_costs_returning_clients_one_hold() {
         const WRITES: u32 = 10;
