@@ -12,12 +12,12 @@
 //! <wal-dir>/{LOCK,IDENTITY,wal/}  the same files for a log outside of the data directory
 //! ```
 //!
-//! **Invariant:** a member never starts with the files of another member, of another program or of a newer format, nor
-//! with an empty log and an existing identity. In these cases it refuses to start, and the error says what to do.
+//! **Invariant:** a member refuses to start if the files belong to another member or program, have a newer format, or
+//! contain an identity but an empty log. The error tells the operator what to do.
 //!
-//! `IDENTITY` has the feature level that is required to read the other files, and is read before them. It is updated
-//! before anything of a new level is written. `IDENTITY` and `CURRENT` are replaced atomically (write a temporary file,
-//! fsync it, rename it, fsync the directory), so that a crash leaves the old or the new file.
+//! `IDENTITY` records the feature level that is required to read the other files, so it is read first. It is updated
+//! before any data of a new level is written. `IDENTITY` and `CURRENT` are replaced atomically (write a temporary file,
+//! fsync it, rename it, fsync the directory), so that a crash leaves either the old or the new file.
 //!
 //! This module does not read the log or the state. It only provides their paths.
 
@@ -35,8 +35,8 @@ use rustix::fs::FlockOperation;
 use crate::identity::Identity;
 use crate::level::{self, ClusterVersion, Level, UnsupportedLevel};
 
-/// The latest format of the data directory. It is 1 until the cluster rises above feature level 0; see
-/// [`crate::level`].
+/// The latest format of the data directory. A directory stays in format 1 until its cluster rises above feature level
+/// 0; see [`crate::level`].
 pub const FORMAT: u32 = 2;
 
 const LOCK: &str = "LOCK";
@@ -61,8 +61,8 @@ pub struct DataDir {
     locks: Arc<Vec<File>>,
 }
 
-/// An empty directory for a snapshot, see [`DataDir::switch_to`]. Dropping it removes the directory, so close its files
-/// first, and drop it where blocking is allowed.
+/// An empty directory for receiving a snapshot; see [`DataDir::switch_to`]. Dropping this value removes the directory,
+/// so close the files in it first, and drop it only where blocking is allowed.
 #[derive(Debug)]
 pub struct StagingDir {
     generation: u64,
@@ -86,7 +86,7 @@ impl Drop for StagingDir {
         if self.is_adopted {
             return;
         }
-        // Truncate first: a failed storage keeps its files open, so unlinking them would not free their space.
+        // Truncate first: a storage that has failed keeps its files open, so unlinking alone would not free the space.
         truncate_files(&self.path);
         if let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
@@ -103,8 +103,8 @@ impl DataDir {
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let member = data_dir.join("member");
         create_private(data_dir)?;
-        // `snap` belongs to an etcd whose database is missing; otherwise it would have been imported (see
-        // `bootstrap/import`). If IDENTITY exists, `snap` is ignored, because that etcd was started here by mistake.
+        // An etcd directory with a database would have been imported (see `bootstrap/import`), so `snap` means that
+        // etcd's database is missing. If IDENTITY exists, ignore `snap`: an etcd was started here by mistake.
         if member.join("snap").exists() && !member.join(IDENTITY).exists() {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
@@ -149,7 +149,7 @@ impl DataDir {
         if let Some(found) = self.identity {
             return check_owner(&self.member.join(IDENTITY), found, expected);
         }
-        // Claim the log's directory first, so that after a crash in between only the same member can claim both.
+        // Claim the log's directory first. After a crash between the two claims, only the same member can finish them.
         if let Some(home) = &self.wal_home {
             match read_identity_file(&home.join(IDENTITY))? {
                 Some(stored) => {
@@ -172,8 +172,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records a new cluster version before any file that requires it is written, so that older releases refuse the
-    /// directory. The recorded version never goes back.
+    /// Records a new cluster version, so that older releases refuse the directory. Call it before writing any file that
+    /// requires that version. The recorded version never decreases.
     pub fn record_version(&mut self, cluster_version: ClusterVersion) -> Result<(), DataDirError> {
         let is_newer = cluster_version.level > self.cluster_version.level
             || (cluster_version.incarnation != 0
@@ -220,8 +220,8 @@ impl DataDir {
         self.state_dir().join(state_name(self.current))
     }
 
-    /// Creates an empty directory for a snapshot. It is removed when it is dropped, or after a crash at the next start,
-    /// unless it is passed to [`DataDir::switch_to`].
+    /// Creates an empty directory for a snapshot. Unless it is passed to [`DataDir::switch_to`], the directory is
+    /// removed on drop or, after a crash, at the next start.
     pub fn new_staging_dir(&self) -> Result<StagingDir, DataDirError> {
         let mut generation = self.current + 1;
         loop {
@@ -241,8 +241,8 @@ impl DataDir {
     /// Makes a staging directory the current state, atomically and durably. Its files must be fsynced. They may stay
     /// open, because only CURRENT changes. The previous state stays until [`DataDir::remove_stale_states`].
     pub fn switch_to(&mut self, mut staging: StagingDir) -> Result<(), DataDirError> {
-        // From here on, dropping `staging` keeps the directory, because CURRENT may name it even if a later step fails.
-        // If CURRENT does not name it, the next start removes it.
+        // From here on, dropping `staging` must keep the directory, because CURRENT may name it even if a later step
+        // fails. If CURRENT does not name the directory, the next start removes it.
         staging.is_adopted = true;
         sync_dir(&staging.path)?;
         sync_dir(&self.state_dir())?;
@@ -256,8 +256,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Removes the states that were replaced by snapshots. Call it when they are closed. Staging directories stay,
-    /// because they can still become the current state.
+    /// Removes the states that were replaced by snapshots. Call it after those states are closed. Staging directories
+    /// are kept, because they can still become the current state.
     pub fn remove_stale_states(&mut self) -> Result<(), DataDirError> {
         while let Some(generation) = self.replaced.last() {
             remove_state(&self.state_dir().join(state_name(*generation)))?;
@@ -426,7 +426,7 @@ fn read_identity_file(path: &Path) -> Result<Option<StoredIdentity>, DataDirErro
     Ok(Some(stored))
 }
 
-/// Checks the first three lines only, because later feature levels may change the others.
+/// Checks only the first three lines, because later feature levels may change the other lines.
 fn check_level(path: &Path, text: &str) -> Result<(), DataDirError> {
     let mut lines = text.lines().skip(1);
     let level = field(lines.next(), "level ").and_then(|level| level.parse().ok()).map(Level);
@@ -446,7 +446,7 @@ fn open_state(state: &Path, claimed: bool) -> Result<u64, DataDirError> {
     let path = state.join(CURRENT);
     let damaged = |reason| DataDirError::Damaged { path: path.clone(), reason };
     match fs::read_to_string(&path) {
-        // Use CURRENT only if there is an identity. Otherwise the state is left from an interrupted restore.
+        // Use CURRENT only if there is an identity. Otherwise the state is left over from an interrupted restore.
         Ok(text) if claimed => {
             let name = text.strip_suffix('\n').unwrap_or_default();
             let generation = field(Some(name), STATE_PREFIX)
@@ -543,8 +543,8 @@ fn lock(dir: &Path) -> Result<File, DataDirError> {
     Ok(file)
 }
 
-/// Creates a directory and its parents with mode 0700. Existing directories are unchanged. The new names are durable
-/// when this returns. Otherwise a power failure could remove the directory of a log, and the log with it.
+/// Creates a directory and its parents with mode 0700. Existing directories are unchanged. The new entries are fsynced
+/// before this returns, or else a power failure could remove the log's directory and the log with it.
 fn create_private(path: &Path) -> Result<(), DataDirError> {
     if path.is_dir() {
         // Fail early if the user may not read the directory.

@@ -1,8 +1,8 @@
 //! `quorate demo`: three members with temporary data in one terminal.
 //!
-//! Each member is a process of its own, so that it can be killed to watch a failover; it is restarted after a few
-//! seconds. Ctrl-C stops all of them and deletes the data. If the demo itself is killed, the kernel terminates its
-//! members.
+//! Each member is a separate process, so that the user can kill a member and watch the failover. A killed member is
+//! restarted after a few seconds. Ctrl-C stops all members and deletes the data. If the demo itself is killed, the
+//! kernel terminates its members.
 
 use std::env;
 use std::ffi::OsString;
@@ -26,7 +26,7 @@ const PARENT: &str = "QUORATE_DEMO";
 
 const MEMBERS: usize = 3;
 
-/// Ports for clients, members and Redis clients. Others are used if one of them is taken.
+/// Each member's client, peer and Redis ports. If any of these ports is taken, the demo uses free ports instead.
 const PORTS: [[u16; 3]; MEMBERS] = [[2379, 2380, 6379], [22379, 22380, 6380], [32379, 32380, 6381]];
 
 /// The interval at which signals and processes are checked.
@@ -158,7 +158,7 @@ impl Demo {
         command.arg(format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"));
         command.arg(format!("--initial-cluster={cluster}"));
         command.arg(format!("--quorate-redis-urls=redis://127.0.0.1:{redis}"));
-        // Use a separate process group, so that only the demo receives Ctrl-C. It then stops its members.
+        // Use a separate process group, so that only the demo receives Ctrl-C. The demo then stops its members.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         member.process = Some(command.spawn()?);
         member.down = 0;
@@ -275,7 +275,7 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.log"))
 }
 
-/// The usual ports, or free ones if another program has one of them.
+/// Returns the default ports, or free ports if another program is using any of the defaults.
 fn ports() -> io::Result<Vec<[u16; 3]>> {
     let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     if PORTS.iter().flatten().all(|port| bind(*port).is_ok()) {
@@ -288,7 +288,7 @@ fn ports() -> io::Result<Vec<[u16; 3]>> {
     Ok(ports.chunks_exact(3).map(|ports| [ports[0], ports[1], ports[2]]).collect())
 }
 
-/// How the user can start quoratectl: by name, or by its path if only that works.
+/// The command with which the user can start quoratectl: its name if that is enough, otherwise its path.
 fn quoratectl() -> String {
     let name = "quoratectl";
     let folders = env::var_os("PATH").unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Member and cluster ids.
 //!
-//! Both are hashes, so that all members of a new cluster compute the same ids from their flags. They must be the same
-//! as in etcd, because operators also use them with etcd's tools. This module only computes ids; `data_dir` stores
-//! them.
+//! Both ids are hashes, so that all members of a new cluster compute the same ids from their flags. The ids must equal
+//! those that etcd computes, because operators also use them with etcd's tools. This module only computes ids;
+//! `data_dir` stores them.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -34,8 +34,8 @@ impl MemberId {
         Self(first_eight_bytes(hash_of_urls(peer_urls).chain_update(token)))
     }
 
-    /// The id of a member that is added to an existing cluster at `unix_seconds`. A second later, the same URLs result
-    /// in another id, so that the id of a removed member is not used again.
+    /// The id of a member that is added to an existing cluster at `unix_seconds`. The time is part of the hash, so that
+    /// a member that is added later with the same URLs does not reuse the id of a removed member.
     pub fn of_added_member<U: AsRef<str>>(peer_urls: &[U], unix_seconds: u64) -> Self {
         // As in etcd, the time replaces the token.
         let hash = hash_of_urls(peer_urls).chain_update(unix_seconds.to_string());

@@ -5,8 +5,8 @@
 //!
 //! # Map of the code
 //!
-//! A request passes the layers from top to bottom. Each layer imports only those below it, which `tests/tidy.rs`
-//! checks.
+//! A request passes through the layers from top to bottom. Each layer imports only the layers below it; `tests/tidy.rs`
+//! checks this.
 //!
 //! | layer | contents |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Limits that several modules use or that depend on each other, and the defaults and bounds of flags. A limit with a
-//! single user is defined next to that user.
+//! Limits that several modules use or that depend on each other, and the defaults and bounds of flags. A limit that is
+//! used in only one place is defined there instead.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use quorate_wal::LOG_RECORD_BYTES_MAX;
 /// The maximum number of commands in a log entry.
 pub const PROPOSAL_COMMANDS_MAX: usize = 1024;
 
-/// The maximum size of a log entry, except for a single larger command.
+/// The maximum size of a log entry. An entry with a single command may be larger.
 pub const PROPOSAL_BYTES_MAX: usize = 512 * 1024;
 
 /// The default of `--max-request-bytes`: larger writes are refused with etcd's error.
 pub const REQUEST_BYTES_MAX_DEFAULT: usize = 1_572_864;
 
-/// The maximum of `--max-request-bytes`. etcd has no maximum, but here a larger command would not fit into the proposal
-/// queue, and one above [`LOG_RECORD_BYTES_MAX`] would not fit into the log.
+/// The maximum of `--max-request-bytes`. etcd has no maximum. In Quorate, a larger command would not fit into the
+/// proposal queue, and a command above [`LOG_RECORD_BYTES_MAX`] would not fit into the log.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const _: () = assert!(REQUEST_BYTES_MAX <= PROPOSALS_QUEUED_BYTES_MAX);
@@ -26,16 +26,17 @@ const _: () = assert!(LOG_RECORD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX / 2);
 /// The default of `--max-txn-ops`: a Txn with more compares or operations is refused.
 pub const TXN_OPS_MAX_DEFAULT: usize = 128;
 
-/// The maximum nesting of Txns; deeper ones are refused by the API. The protobuf decoder stops at a depth of 100. Each
-/// Txn uses two levels, and a forwarded log entry has six more around its request.
+/// The maximum nesting depth of Txns; the API refuses deeper nesting. The bound comes from the protobuf decoder, which
+/// stops at 100 levels. Each Txn uses two levels, and a forwarded log entry wraps its request in six more.
 pub const TXN_DEPTH_MAX: usize = 40;
 
-/// A keep-alive is answered from memory if the latest replicated renewal of its lease is not older than this. Therefore
-/// a new leader extends all leases by this time.
+/// A keep-alive is answered from memory if the latest replicated renewal of its lease is not older than this. A new
+/// leader does not know about such keep-alives, so it extends all leases by this time.
 pub const LEASE_SLACK: Duration = Duration::from_secs(1);
 
-/// While there are leases, the leader checks at this interval whether it has written an entry with a timestamp, and
-/// writes one if not. That bounds how far the next leader's clock can lag.
+/// While there are leases, the leader checks at this interval whether it has recently written an entry with a
+/// timestamp, and writes such an entry if not. The next leader's clock starts at the last timestamp, so this interval
+/// bounds how far that clock can lag.
 pub const LEASE_STAMP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay before keep-alives of leases that are about to expire are checked again.
@@ -94,25 +95,25 @@ pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection between members.
 pub const PEER_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The maximum number of bytes waiting to be written to the storage. At this limit applying pauses, and soon proposing
-/// does too.
+/// The maximum number of bytes waiting to be written to the storage. At this limit the member stops applying entries,
+/// and the backpressure soon stops new proposals as well.
 pub const STORAGE_BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The time in which the next frame of a snapshot must arrive. The sender adds the transmission time of the frame.
+/// The timeout for the next frame of a snapshot. On the sending side, the frame's transmission time is added to it.
 pub const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// After a snapshot, the log is retained for its receiver as long as the receiver's lag shrinks by a tenth within this
-/// time. Meanwhile the log grows on disk.
+/// After a snapshot is sent, the log is retained for the receiver as long as the receiver keeps catching up: its lag
+/// must shrink by a tenth within each period of this length. Meanwhile the log grows on disk.
 pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 
-/// The log is kept for receivers of snapshots up to this multiple of [`LOG_RETAINED_BYTES_MAX`], if there is enough
-/// disk space. Beyond it they need another snapshot.
+/// The log that is retained for receivers of snapshots may grow to this multiple of [`LOG_RETAINED_BYTES_MAX`], if
+/// there is enough disk space. A receiver that falls further behind needs another snapshot.
 pub const LOG_PINNED_TIMES_MAX: u64 = 16;
 
 /// The interval at which the need for a checkpoint is checked.
 pub const CHECKPOINT_POLL: Duration = Duration::from_millis(500);
 
-/// The maximum size of the log that is kept for slow followers. Beyond it they get a snapshot.
+/// The maximum size of the log that is kept for slow followers. A follower that falls further behind gets a snapshot.
 pub const LOG_RETAINED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The removal of expired keys and outdated records pauses while the storage backlog exceeds this size. The pause is
@@ -125,12 +126,13 @@ pub const MAINTENANCE_BACKLOG_POLL: Duration = Duration::from_millis(2);
 /// The number of records per step of a hash, during which the state is locked.
 pub const HASH_STEP_RECORDS: usize = 1000;
 
-/// The maximum size of recent events in memory for watchers that have fallen behind. Older ones are read from the
-/// storage. Also the maximum size of events queued for a slow worker thread; beyond it, its watchers fall behind.
+/// The maximum size of the recent events that are kept in memory for watchers that have fallen behind. Older events are
+/// read from the storage. The same limit applies to the events that are queued for a slow worker thread. If that queue
+/// exceeds the limit, the thread's watchers fall behind.
 pub const WATCH_WINDOW_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum size of queued events per watch stream. Beyond it, its watchers fall behind, and catch up once the
-/// client has read half of the queue.
+/// The maximum size of queued events per watch stream. If the queue exceeds this size, the stream's watchers fall
+/// behind. They catch up once the client has read half of the queue.
 pub const WATCH_QUEUE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The number of events after which a catch-up step ends. All events of a revision stay together.
@@ -139,7 +141,8 @@ pub const WATCH_CHUNK_EVENTS_MAX: usize = 1000;
 /// The total size of key-value pairs, including previous ones, after which a catch-up step ends.
 pub const WATCH_CHUNK_BYTES_MAX: usize = 512 * 1024;
 
-/// The maximum number of pairs of a watcher and an event that are collected at once, unless one watcher has more.
+/// The maximum number of matches (pairs of a watcher and an event) that are collected at once. The limit can be
+/// exceeded only if a single watcher has more matches.
 pub const WATCH_MATCHES_MAX: usize = 1_000_000;
 
 /// The default of `--watch-progress-notify-interval`.
@@ -151,11 +154,12 @@ pub const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 /// The size of the storage's cache. Recent values are cached by the state.
 pub const STORAGE_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The timeout for the first request on an HTTP connection, and for the next one with HTTP/1. Longer than the ten
-/// minutes for which load balancers keep idle connections, because a request that races with the close is lost.
+/// How long an HTTP connection may wait for its first request and, with HTTP/1, for each further request. It exceeds
+/// the ten minutes for which load balancers keep idle connections, so that the load balancer closes the connection
+/// first. If the member closed it first, a request sent at that moment would be lost.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(660);
 
-/// The maximum size of entries that are read at a time, except for a single larger one.
+/// The maximum total size of the log entries that are read at a time. A single larger entry is still read.
 pub const LOG_READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// The default of `--quota-backend-bytes`: above it, writes are refused with the NOSPACE alarm.
@@ -190,7 +194,7 @@ pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(ZOOKEEPER_REQUEST_BYTES_MAX <= REQUEST_BYTES_MAX / 2);
 
-/// The maximum size of what a Redis client writes to the log at a time. Larger commands are refused.
+/// The maximum number of bytes that a Redis client can write to the log at a time. Larger commands are refused.
 pub const REDIS_REQUEST_BYTES_MAX: usize = 80 * 1024 * 1024;
 
 const _: () = assert!(REDIS_REQUEST_BYTES_MAX <= PROPOSALS_QUEUED_BYTES_MAX);

@@ -5,9 +5,9 @@
 //! {"level":"info","ts":"2026-11-22T04:52:48.519296Z","caller":"server/mod.rs:42","msg":"ready","name":"n1"}
 //! ```
 //!
-//! Events come from [`tracing`]. Spans are not logged, because the hot path has none. Events of other crates are logged
-//! from level warn on, or from info if the level is debug. Each line is written in a single call by the thread that
-//! logs, so lines are never interleaved.
+//! Events come from [`tracing`]. Spans are not logged, because the hot path has no spans. Events of other crates are
+//! logged only at level warn and above, or at info and above if the log level is debug. The thread that logs an event
+//! writes the whole line in a single call, so lines are never interleaved.
 //!
 //! | file | content |
 //! |---|---|
@@ -15,8 +15,9 @@
 //! | `journal` | output to the systemd journal |
 //! | `date` | calendar dates |
 //!
-//! Fields are escaped but not redacted, so code must never log tokens or the values of keys. The field `json_fields`
-//! is inserted as it is: its text is `,"key":value` for fields that [`tracing`] cannot express, such as arrays.
+//! Fields are escaped but not redacted, so code must never log tokens or the values of keys. The field `json_fields` is
+//! inserted verbatim. It holds text of the form `,"key":value`, for fields that [`tracing`] cannot express, such as
+//! arrays.
 
 mod date;
 mod journal;
@@ -87,7 +88,7 @@ pub struct LogSettings {
     pub level: LogLevel,
     /// The format of a line.
     pub format: LogFormat,
-    /// Each line is written to all of them.
+    /// Each line is written to all of these outputs.
     pub outputs: Vec<LogOutput>,
     /// How the log file is rotated, if it is.
     pub rotation: Option<Rotation>,
@@ -236,7 +237,7 @@ pub fn timestamp() -> impl fmt::Display {
 /// The keys that every line has.
 const OWN_KEYS: [&str; 4] = ["level", "ts", "caller", "msg"];
 
-/// The fields of an event: the message, and all others as `,"key":value` in order.
+/// The fields of an event: the message, and all other fields in order, each as `,"key":value`.
 #[derive(Default)]
 struct Fields {
     message: String,
@@ -309,7 +310,7 @@ impl fmt::Display for Caller<'_> {
     }
 }
 
-/// The time since 1970 in Go's format `2006-01-02T15:04:05.999999Z0700` and in UTC, without trailing zeros.
+/// Formats a time since 1970 in UTC, in Go's format `2006-01-02T15:04:05.999999Z0700`, without trailing zeros.
 struct Timestamp(Duration);
 
 impl fmt::Display for Timestamp {

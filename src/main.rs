@@ -89,7 +89,8 @@ fn log_start(config: &Config) {
 
 /// Re-raises the signal that stopped the server, so that the parent process sees it in the exit status.
 ///
-/// As in etcd, PID 1 of a container exits with 0, because the kernel does not deliver the signal to it.
+/// If the server is PID 1 of a container, the kernel does not deliver the signal. The server then exits with 0, as etcd
+/// does.
 fn terminate_by(signal: i32) -> ExitCode {
     if std::process::id() != 1 {
         // Returns only on failure.
@@ -122,9 +123,9 @@ const NO_PROGRAMS: &str = "/nonexistent";
 /// Re-executes the process with a `PATH` that contains no programs, unless that is already the case. The process id
 /// stays the same.
 ///
-/// sled runs the program `sync` whenever it opens a database, which also happens under load. That flushes all file
-/// systems of the machine and can take many seconds. Quorate's storage syncs sled's files itself, and nothing else in
-/// the server runs programs.
+/// This keeps sled from running the program `sync`, which it does whenever it opens a database, even while the server
+/// is under load. `sync` flushes all file systems of the machine and can take many seconds. The change is safe, because
+/// Quorate's storage syncs sled's files itself, and nothing else in the server runs programs.
 fn hide_sync_program() {
     if std::env::var_os("PATH").is_some_and(|path| path == NO_PROGRAMS) {
         return;
@@ -145,8 +146,8 @@ fn hide_sync_program() {
     drop(command.exec());
 }
 
-/// Names the main thread after `argv[0]`, because `exec` has named it after the executable. Scripts for etcd can then
-/// find a Quorate that was started through a link named `etcd`.
+/// Names the main thread after `argv[0]`, because `exec` has named it after the executable. If Quorate was started
+/// through a link named `etcd`, scripts written for etcd can then find the process by that name.
 fn set_thread_name() {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
     let name = name.as_deref().and_then(Path::file_name);

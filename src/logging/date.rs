@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use time::OffsetDateTime;
 
-/// The calendar repeats every 400 years. Whole cycles are counted separately, because `time` stops at the year 9999.
+/// The calendar repeats every 400 years. Whole cycles are counted separately, because the crate `time` supports only
+/// years up to 9999.
 const CYCLE_SECONDS: u64 = 146_097 * 86_400;
 
 /// A date and time.
@@ -18,7 +19,7 @@ pub(super) struct Date {
 }
 
 impl Date {
-    /// The date and time `passed` after the start of 1970.
+    /// The date and time at `passed` after the Unix epoch.
     pub(super) fn after_1970(passed: Duration) -> Date {
         let seconds = passed.as_secs();
         let in_cycle = (seconds % CYCLE_SECONDS).cast_signed();

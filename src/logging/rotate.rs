@@ -1,9 +1,9 @@
 //! Log rotation: `--enable-log-rotation`.
 //!
-//! A full file is renamed with the current time, `etcd.log` to `etcd-2026-12-18T20-15-00.000.log`. Another thread then
-//! removes old files and compresses the others, so that logging does not wait for it. Names and rules are those of
-//! etcd, so that scripts find the files. If a file cannot be renamed, logging continues in the same file, so that no
-//! line is lost.
+//! When a file is full, the current time is added to its name: `etcd.log` becomes `etcd-2026-12-18T20-15-00.000.log`. A
+//! separate thread then removes the oldest files and compresses the remaining rotated files, so that logging does not
+//! wait for this work. Names and rules are the same as in etcd, so that existing scripts find the files. If a file
+//! cannot be renamed, logging continues in the same file, so that no line is lost.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -24,7 +24,7 @@ use crate::{clock, tasks};
 pub struct Rotation {
     /// The maximum size of a file.
     pub bytes_max: u64,
-    /// Older files are removed; zero disables this.
+    /// Files older than this are removed; zero means no age limit.
     pub age_max: Duration,
     /// The number of old files to keep; 0 keeps all.
     pub files_max: usize,
@@ -98,8 +98,9 @@ impl OldFiles {
         (format!("{}-", part(self.path.file_stem())), end)
     }
 
-    /// Renames the full file, and returns a new one. The full file is no longer at `path` if another program has moved
-    /// it, or if an earlier rotation renamed it but could not open a new one.
+    /// Renames the full file, and returns a new file. It is not an error if the full file is no longer at `path`:
+    /// another program may have moved it, or an earlier rotation may have renamed it and then failed to open a new
+    /// file.
     fn rotate(&self, full: &File) -> io::Result<File> {
         let (start, end) = self.name();
         let name = format!("{start}{}{end}", timestamp(Duration::from_millis(clock::unix_ms())));
