@@ -136,12 +136,12 @@ pub struct GroupId {
     pub sequence: u64,
 }
 
-/// Receives what the raft layer applies and decides.
+/// Callbacks through which the raft layer reports applied entries, their results and failures.
 ///
 /// Called on the raft thread, or on the thread that applies a long entry or installs a snapshot. Must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// Whether requests on this member await the outcomes of a group. If not, the outcomes omit the data that only a
-    /// client would read.
+    /// Whether requests on this member await the outcomes of a group. If no request does, the outcomes omit the data
+    /// that only a client would read.
     fn awaits(&self, group: GroupId) -> bool;
     /// The memory that the outcomes of the next entry may take.
     fn outcome_bytes_max(&self) -> usize;
@@ -151,15 +151,17 @@ pub trait Observer: Send + Sync + 'static {
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>);
     /// The events of one entry, in order. Called after the outcomes of the entry's commands are reported.
     fn changed(&self, events: Vec<Event>);
-    /// One entry changed too many keys to list its events. The history has them, up to `revision`.
+    /// Reports that one entry changed too many keys to list its events. The events up to `revision` can be read from
+    /// the history.
     fn events_omitted(&self, revision: i64);
     /// Notifications about Redis keys that one entry changed. Called before its outcomes are reported.
     fn redis_notices(&self, notices: Vec<quorate_redis::Notice>);
-    /// What one entry changed in ZooKeeper's tree. The state is locked: readers see the change only afterwards.
+    /// Reports what one entry changed in ZooKeeper's tree. Called while the state is still locked, so no reader has
+    /// seen the change yet.
     fn zookeeper_notices(&self, notices: Vec<quorate_zookeeper::Notice>);
     /// Reports how long one entry took to apply, excluding the wait for the state's lock. `applied` has the results.
     fn took(&self, commands: &Proposal, applied: &[Applied], took: Duration);
-    /// A snapshot replaces the state, which is still locked.
+    /// Called when a snapshot replaces the state, while the state is still locked.
     fn state_replaced(&self);
     /// A snapshot replaced the state, which is now at `revision`.
     fn snapshot_installed(&self, revision: i64);

@@ -50,7 +50,7 @@ pub struct NodeParts {
     pub observer: Arc<dyn Observer>,
     /// Whether the disk shows an earlier start.
     pub is_restart: bool,
-    /// What other members learn about an entry that crashes members.
+    /// What this member reports to other members about an entry that crashes members.
     pub entry_status: Arc<EntryStatus>,
 }
 
@@ -63,7 +63,7 @@ pub struct Leadership {
     pub leader: Option<u64>,
     /// Whether this member is the leader.
     pub is_leader: bool,
-    /// Whether this member is a learner, and not one that is about to become a voter.
+    /// Whether this member is a learner. False if it was added as a voter and is only waiting for its promotion.
     pub is_learner: bool,
     /// Whether this member was added as a voter but is not promoted yet.
     pub is_joining: bool,
@@ -72,10 +72,10 @@ pub struct Leadership {
 /// The result of the last check of this member's progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Health {
-    /// This member has not applied committed entries within the bound.
+    /// This member has not applied committed entries within the time limit.
     pub is_stalled: bool,
-    /// Clients should use another member: this one has had no leader for three election timeouts, or has stalled. The
-    /// only member of a cluster always serves, because its state cannot be stale.
+    /// Clients should use another member, because this member has stalled or has had no leader for three election
+    /// timeouts. The only member of a cluster always stays in service, because its state cannot be stale.
     pub is_out_of_service: bool,
 }
 
@@ -97,8 +97,9 @@ pub struct Node {
     pub(super) membership_change: tokio::sync::Mutex<AppendRate>,
     member_id: u64,
     /// Set if this member restarts as the sole voter. If its disk was restored from an old copy, there may be other
-    /// voters that it does not know. So it delays its campaign to give them time to call: a leader sends heartbeats,
-    /// and members without a leader contact all others.
+    /// voters that it does not know about. So it delays its campaign to give such voters time to call it. They call
+    /// whether or not they have a leader: a leader sends heartbeats, and a member without a leader contacts all other
+    /// members.
     pub(super) delays_campaign: bool,
     pub(super) purge_point: Arc<PurgePoint>,
     pub(super) options: NodeOptions,
@@ -294,7 +295,7 @@ impl Node {
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(deadline.into()) => return None,
-                // Both senders live as long as `self`, so either result means: check again.
+                // Both senders live as long as `self`, so `changed` cannot fail. Just check again.
                 _ = applied.changed() => {}
                 _ = leadership.changed() => {}
             }
@@ -411,13 +412,13 @@ impl Node {
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(WriteError::NotAppended),
                 Ok(Err(_)) | Err(_) => Err(WriteError::Unknown),
             },
-            // Once another member leads, the outcome is unknown: it may commit or overwrite the entry.
+            // Once another member leads, the outcome is unknown: the new leader may commit or overwrite the entry.
             () = self.wait_other_leader(self.member_id) => Err(WriteError::Unknown),
         }
     }
 
-    /// Sends the encoded `group` to `to`, which proposes it if it still leads in that term. The caller notifies
-    /// `applied` when this member has applied the group.
+    /// Sends the encoded `group` to the leader `to`, which proposes the group if it still leads in the term given in
+    /// `to`. The caller notifies `applied` when this member has applied the group.
     pub async fn forward(
         &self,
         group: Bytes,
@@ -425,8 +426,8 @@ impl Node {
         applied: &Notify,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A request sent to a silent leader might still arrive, leaving its outcome unknown. So do not send it; the
-        // caller waits and retries.
+        // Do not forward to a leader that has gone silent: the request might still arrive, so its outcome would be
+        // unknown. The caller waits and retries instead.
         let leader = self.leader().filter(|leader| *leader == to.member && !self.is_leader());
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
         let version = self.peers.version();
@@ -452,7 +453,8 @@ impl Node {
     /// Waits until a write of unknown outcome is either applied here or certainly lost. Returns false if that is still
     /// unknown at `deadline`.
     pub async fn wait_settled(&self, write: SentWrite, deadline: Instant) -> bool {
-        // Give up below level 2: the leader may run an earlier release, which appends writes in any term.
+        // Below feature level 2, a write is never certainly lost: the leader may run an earlier release, which appends
+        // a forwarded write in any term.
         if self.peers.version().cluster_version().level < V0_3 {
             return false;
         }

@@ -1,7 +1,7 @@
 //! Encodes and decodes large groups on another thread.
 //!
-//! A command with millions of arguments takes about a second for both. On the raft thread, that would delay heartbeats
-//! and cause an election. The new leader could not renew leases until it had applied the command.
+//! Encoding and decoding a command with millions of arguments takes about a second. On the raft thread, that would
+//! delay heartbeats and cause an election. The new leader could not renew leases until it had applied the command.
 
 use bytes::Bytes;
 use prost::Message;
@@ -16,7 +16,7 @@ use crate::tasks;
 /// Messages up to this size are encoded and decoded on the raft thread.
 pub(super) const INLINE_BYTES_MAX: usize = 4 << 20;
 
-/// Encodes the first group of `proposal`, which has about `bytes`, to forward it.
+/// Encodes the first group of `proposal` for forwarding. `bytes` is the approximate size.
 pub(crate) async fn encode_first_group(
     proposal: &mut Proposal,
     bytes: usize,
@@ -25,11 +25,11 @@ pub(crate) async fn encode_first_group(
     if bytes <= INLINE_BYTES_MAX {
         return Ok(encode(proposal));
     }
-    // Boxed, because it is rare.
+    // Boxed, because this path is rare.
     Box::pin(on_other_thread(proposal, encode)).await
 }
 
-/// Encodes the groups of `proposal` in advance if their `bytes` are too many for the raft thread.
+/// Encodes the groups of `proposal` in advance if their size, `bytes`, is too large to encode them on the raft thread.
 pub(crate) async fn encode_if_large(
     level: Level,
     proposal: &mut Proposal,
@@ -54,7 +54,7 @@ pub(super) async fn decode_group(encoded: Bytes) -> Result<Group, Status> {
     decoded.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Lends `proposal` to another thread. Not cancel-safe: it would leave `proposal` empty.
+/// Lends `proposal` to another thread. Not cancel-safe: cancellation would leave `proposal` empty.
 async fn on_other_thread<T: Send + 'static>(
     proposal: &mut Proposal,
     work: impl FnOnce(&mut Proposal) -> T + Send + 'static,

@@ -33,7 +33,7 @@ pub fn encode(level: Level, proposal: &Proposal) -> Bytes {
     encode_with_room(level, proposal, 0).freeze()
 }
 
-/// Like [`encode`], into a buffer with `room` more bytes.
+/// Like [`encode`], but the buffer has spare capacity for `room` more bytes.
 fn encode_with_room(level: Level, proposal: &Proposal, room: usize) -> BytesMut {
     let level = u64::from(level.0);
     let bytes = 1 + encoded_len_varint(level) + proposal.encoded_len();
@@ -46,14 +46,15 @@ fn encode_with_room(level: Level, proposal: &Proposal, room: usize) -> BytesMut 
     payload
 }
 
-/// A payload that still lacks its times, so that they can be taken right before it is appended.
+/// An encoded payload without its timestamps. They are added later, so that the clocks can be read right before the
+/// entry is appended.
 pub(crate) struct EncodedGroups {
     level: Level,
     payload: BytesMut,
 }
 
 impl EncodedGroups {
-    /// Encodes the groups of `proposal` for a cluster at `level`, and clears its times.
+    /// Clears the timestamps of `proposal`, and encodes its groups for a cluster at `level`.
     pub(super) fn new(level: Level, proposal: &mut Proposal) -> EncodedGroups {
         /// Two varints with their tags.
         const TIMES_BYTES_MAX: usize = 22;
@@ -61,10 +62,11 @@ impl EncodedGroups {
         EncodedGroups { level, payload: encode_with_room(level, proposal, TIMES_BYTES_MAX) }
     }
 
-    /// The payload of `proposal`, whose groups must not have changed. `None` if it was encoded for another level.
+    /// Adds the timestamps of `proposal` and returns the complete payload. The groups of `proposal` must not have
+    /// changed since they were encoded. Returns `None` if they were encoded for a level other than `level`.
     pub(super) fn finish(mut self, level: Level, proposal: &Proposal) -> Option<Bytes> {
         let Proposal { time_unix_ms, time_of_day_ms, groups: _ } = *proposal;
-        // Protobuf allows fields in any order.
+        // The timestamps can follow the groups, because protobuf allows fields in any order.
         Proposal { time_unix_ms, time_of_day_ms, groups: Vec::new() }.encode_raw(&mut self.payload);
         (level == self.level).then(|| self.payload.freeze())
     }
@@ -74,7 +76,7 @@ impl EncodedGroups {
 /// cluster's level after a `RaiseLevel` command; the level is unchanged if a downgrade was enabled in the meantime.
 ///
 /// # Errors
-/// If the entry is malformed, requires a higher level than `known`, or raises the cluster to one.
+/// If the entry is malformed, requires a level above `known`, or raises the cluster's level above `known`.
 pub fn decode(
     known: Level,
     index: u64,

@@ -1,15 +1,16 @@
 //! The read index: the index that must be applied before a linearizable read, and its confirmation by a majority.
 //!
 //! A read may use any state that contains every write acknowledged before the read began. The leader's committed index
-//! covers those writes, provided that the member still was the leader at some moment after the read began (Ongaro's
-//! dissertation, section 6.4). There are three proofs, cheapest first:
+//! covers those writes, provided that the member was still the leader at some moment after the read began (Ongaro's
+//! dissertation, section 6.4). The exchange that confirms this is called a *read round*. There are three ways to prove
+//! leadership, cheapest first:
 //!
-//! 1. This member is the only one and has applied everything that it acknowledged: no round at all, see
+//! 1. This member is the only member and has applied everything that it acknowledged. No round is needed; see
 //!    [`SoleMember`](super::SoleMember).
 //! 2. A majority of the voters still holds the leader's vote, so there is no later leader. Members check that with
-//!    [`ConfirmRequest`]s, two small frames on a stream that stays open. A follower's request counts as its own
-//!    confirmation: with three members, every read needs one round trip.
-//! 3. Otherwise the leader confirms itself with a round of heartbeats.
+//!    [`ConfirmRequest`]s, which cost two small frames on a stream that stays open. A follower's request to the leader
+//!    also counts as that follower's confirmation. So with three members, every read needs one round trip.
+//! 3. Otherwise the leader confirms its leadership with a round of heartbeats.
 //!
 //! **Invariant:** each voter looks up its vote after the read began. The leader reads the vote and the committed index
 //! from openraft, which alone knows what is committed. Followers use their last saved vote, which is safe because a
@@ -61,7 +62,8 @@ impl UnconfirmedIndex {
     }
 }
 
-/// The index that `first` or `second` returns. `second` begins if `first` fails or takes longer than `hedge_delay`.
+/// Returns the first index that either future yields. `second` starts only if `first` fails or takes longer than
+/// `hedge_delay`.
 async fn first_index(
     first: impl Future<Output = Option<u64>>,
     hedge_delay: Duration,
@@ -90,8 +92,8 @@ impl Node {
         let hedge_delay = round.hedge_delay(self.election_timeout() / 4);
         if leadership.is_leader {
             let confirmed = self.confirmed_read_index(&round.members, hedge_delay);
-            // Wait twice the hedge delay before sending heartbeats, so that the other voters get as much time as the
-            // preferred ones.
+            // Wait twice the hedge delay before falling back to heartbeats: one delay for the preferred voters, and one
+            // for the remaining voters.
             return first_index(confirmed, 2 * hedge_delay, self.heartbeat_read_index(timeout))
                 .await;
         }
@@ -100,9 +102,9 @@ impl Node {
         first_index(self.read_index_from(leader), hedge_delay, requested).await
     }
 
-    /// The read index of this leader, confirmed by as few voters as possible. Requests go to the `preferred` ones
-    /// first, and to all others if one of those fails or takes longer than `hedge_delay`. `None` if no majority
-    /// confirms it.
+    /// Returns the read index of this leader, confirmed by as few voters as possible. Requests go to the `preferred`
+    /// voters first. If one of those requests fails or takes longer than `hedge_delay`, all remaining voters are asked
+    /// as well. Returns `None` if no majority confirms the index.
     async fn confirmed_read_index(&self, preferred: &[u64], hedge_delay: Duration) -> Option<u64> {
         let me = self.member_id();
         let read = self.raft().with_raft_state(move |state| UnconfirmedIndex::of(me, state));
@@ -157,8 +159,8 @@ impl Node {
         }
     }
 
-    /// Requests the read index from `leader`. The request counts as this member's confirmation; `None` if that does not
-    /// suffice.
+    /// Requests the read index from `leader`. The request counts as this member's confirmation. Returns `None` if the
+    /// request fails, or if this member and the leader do not form a majority.
     async fn read_index_from(&self, leader: u64) -> Option<u64> {
         let vote = self.replica().log.saved_vote()?;
         if vote.leader_id.node_id != leader {

@@ -39,7 +39,7 @@ pub struct Replica {
     pub(crate) state_dir: Arc<dyn StateDir>,
     pub(crate) disk: DiskAccount,
     pub(crate) peers: Arc<Peers>,
-    /// Held while a snapshot is received: one at a time.
+    /// Held while a snapshot is being received, so that only one is received at a time.
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
     /// The storage that a snapshot replaced, until its files are removed.
@@ -128,7 +128,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The state has reached `cluster_version`. From now on every call to other members carries it.
+    /// Publishes that the state has reached `cluster_version`. Every later call to another member carries this version.
     pub(crate) fn publish_version(&self, cluster_version: ClusterVersion) {
         let version = self.peers.version();
         let before = version.cluster_version();
@@ -155,7 +155,8 @@ impl Replica {
     /// Whether a member that acknowledged entry `index` certainly belongs to this incarnation of the cluster.
     ///
     /// The first entries of two incarnations can have the same leader, term and index. A member of the other
-    /// incarnation then acknowledges them as entries that it already has.
+    /// incarnation would acknowledge such entries, believing that it already has them. So only an entry that was sent
+    /// together with the incarnation id counts.
     pub(crate) fn identifies_incarnation(&self, index: u64) -> bool {
         !self.lacks_incarnation() && index > self.last_unidentified_index.load(Ordering::Acquire)
     }
@@ -176,7 +177,7 @@ impl Replica {
         self.set_auth_revision(state.auth().active_revision());
     }
 
-    /// A snapshot has replaced the state and the membership.
+    /// Updates the replica after a snapshot has replaced the state and the membership.
     pub(crate) fn state_replaced(
         &self,
         cluster_version: ClusterVersion,
@@ -192,7 +193,7 @@ impl Replica {
         self.auth_revision.load(Ordering::Acquire)
     }
 
-    /// Must be called before a client gets the response to the change.
+    /// Publishes a new auth revision. Must be called before a client gets the response to the change of users or roles.
     pub(crate) fn set_auth_revision(&self, revision: u64) {
         self.auth_revision.store(revision, Ordering::Release);
     }
@@ -205,7 +206,7 @@ impl Replica {
         self.applied.send_replace(at.index);
     }
 
-    /// The state up to entry `index` is durable.
+    /// Records that the state is durable up to entry `index`.
     pub(crate) fn set_checkpointed(&self, index: u64) {
         self.checkpointed.fetch_max(index, Ordering::AcqRel);
     }
@@ -228,12 +229,13 @@ impl Replica {
         self.log.accepts(bytes <= SMALL_COMMAND_BYTES).then(|| self.disk.reserve(bytes))?
     }
 
-    /// The most that further commands can store without using the reserve. Makes no system call.
+    /// The maximum number of bytes that further commands can store without using the disk reserve. Makes no system
+    /// call.
     pub fn disk_room_bytes(&self) -> u64 {
         self.disk.room_bytes()
     }
 
-    /// Whether the storage waits for disk space. Applying pauses, too, once its backlog is full.
+    /// Whether the storage is waiting for disk space. Once the storage's backlog is full, applying entries pauses too.
     pub fn is_storage_paused(&self) -> bool {
         self.disk.state.is_paused()
     }

@@ -1,7 +1,8 @@
 //! The async runtime for openraft: tokio, with our own tasks and random numbers.
 //!
-//! openraft's tasks are spawned like all others, so that they have names, a panic in one stops the member, and in a
-//! simulation they belong to the member's scope. Its random numbers come from the generator that the simulation seeds.
+//! openraft's tasks are spawned like all other tasks: they have names, a panic in any of them stops the member, and in
+//! a simulation they belong to the member's scope. openraft's random numbers come from the generator that the
+//! simulation seeds.
 
 use std::convert::Infallible;
 use std::future::Future;

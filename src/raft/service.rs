@@ -56,13 +56,13 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     ) -> BoxFuture<'_, Option<LeaseTimeToLiveReply>>;
     /// Delivers a pub/sub message to this member's Redis clients and returns how many received it.
     fn publish(&self, request: PublishRequest) -> BoxFuture<'_, u64>;
-    /// This member's Redis clients have missed messages that were published on another member.
+    /// Reports that this member's Redis clients have missed messages that were published on another member.
     fn missed_messages(&self);
     /// The channels and patterns to which this member's Redis clients are subscribed.
     fn subscriptions(&self) -> Subscriptions;
     /// Records that Redis keys were read on another member.
     fn record_reads(&self, read: &[u32]);
-    /// What other members need to know about this one for Redis clients and keys.
+    /// The status of this member's Redis clients and keys, as reported to other members.
     fn redis_status(&self) -> RedisStatusReply;
     /// The checksum of the history up to `revision`, if it can be computed.
     fn hash(self: Arc<Self>, revision: i64) -> BoxFuture<'static, Option<HashReply>>;
@@ -70,9 +70,9 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
 
 /// The gRPC service `Peer` of one member.
 ///
-/// It is served before the member takes part in the cluster: members of a new cluster find out from each other that it
-/// is new, and restarting members find out what they may have lost. Calls other than `Standing`, `Recall` and
-/// `FateOfEntry` are refused until [`PeerService::set_node`].
+/// The service starts before the member takes part in the cluster. That lets the members of a new cluster find out from
+/// each other that the cluster is new, and lets restarting members find out what they may have lost. Calls other than
+/// `Standing`, `Recall` and `FateOfEntry` are refused until [`PeerService::set_node`] is called.
 pub struct PeerService {
     peers: Arc<Peers>,
     bootstrap_status: BootstrapStatus,
@@ -88,7 +88,7 @@ struct Running {
 }
 
 impl PeerService {
-    /// A member with data must not be served before [`PeerService::set_log`].
+    /// Creates the service. If the member has data, call [`PeerService::set_log`] before serving any request.
     pub fn new(peers: Arc<Peers>) -> Arc<Self> {
         let log = OnceLock::new();
         let running = OnceLock::new();
@@ -96,12 +96,12 @@ impl PeerService {
         Arc::new(PeerService { peers, bootstrap_status, entry_status, log, running })
     }
 
-    /// What other members learn about an entry that crashes members.
+    /// What this member reports to other members about an entry that crashes members.
     pub fn entry_status(&self) -> &Arc<EntryStatus> {
         &self.entry_status
     }
 
-    /// What other members learn about the start of the cluster.
+    /// What this member reports to other members about the start of the cluster.
     pub fn bootstrap_status(&self) -> &BootstrapStatus {
         &self.bootstrap_status
     }
@@ -180,8 +180,9 @@ impl Peer for PeerService {
             Some((request, appends))
         });
         let answers = running.node.raft().stream_append(requests);
-        // Defer replies that report no progress, which usually acknowledge a new commit index. The leader does not wait
-        // for them. Below level 2, defer nothing: earlier releases measure the round-trip time with these replies.
+        // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
+        // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
+        // with these replies.
         let mut last_matched = None;
         let peers = Arc::clone(&self.peers);
         let answers = defer(answers, move |answer| match answer {
@@ -392,8 +393,8 @@ impl Peer for PeerService {
     ) -> Result<Response<MembersReply>, Status> {
         let running =
             self.running.get().ok_or_else(|| Status::unavailable("the member is starting"))?;
-        // Respond only if this member is up to date. Without a leader it is unknown whether the newest change is
-        // committed, and the caller may need exactly that change.
+        // Respond only if this member is up to date. Without a leader, this member cannot tell whether the newest
+        // membership change is committed, and the caller may depend on that change.
         if !running.node.is_up_to_date(limits::JOIN_REQUEST_TIMEOUT / 2).await {
             return Err(Status::unavailable("the member cannot confirm that it is up to date"));
         }
@@ -487,9 +488,10 @@ impl Peer for PeerService {
 impl Node {
     /// Refuses a leader whose log contradicts what is committed here.
     ///
-    /// openraft assumes that all entries up to its committed index are equal. So a member that encounters another
-    /// incarnation of its cluster, before either has an incarnation id, would keep its own old entries and append those
-    /// of the other.
+    /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
+    /// the leader belongs to another incarnation of the cluster, which goes unnoticed until both sides have an
+    /// incarnation id. Without this check, the member would keep its own old entries and append the other incarnation's
+    /// entries to them.
     ///
     /// # Errors
     /// If there is a contradiction, which is also logged.
@@ -554,15 +556,16 @@ impl AppendRequests {
         let log = &self.node.replica().log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if !self.has_committed {
-            // Cap the commit index, which openraft keeps even if it refuses the entries. If the leader's disk is old,
-            // this log may end before that index, and entries up to it that are appended later would never be applied.
+            // Cap the commit index, because openraft keeps it even if it refuses the entries. If the leader's disk is
+            // old, this log may end before the leader's commit index. Entries that are later appended up to that index
+            // would then never be applied.
             request.leader_commit = request.leader_commit.min(log.committed());
         }
         self.node.leader_contact().record();
         self.peers.contacted_by(self.sender);
         if std::mem::take(&mut self.is_first) {
-            // Requests of earlier streams may still be waiting for the disk. Read no more until they are done, or a
-            // leader that keeps reconnecting would fill the memory.
+            // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done.
+            // Otherwise a leader that keeps reconnecting would exhaust this member's memory.
             self.node.wait_queue_drained().await.ok()?;
         }
         Some(request)

@@ -1,10 +1,11 @@
 //! Snapshots: sent and received as a stream, without a copy of the data and with a few MiB of memory on each side.
 //!
-//! The leader streams its state in frames with checksums. A large state travels as blocks of the storage's files, which
+//! The leader streams its state in frames with checksums. A large state is sent as blocks of the storage's files, which
 //! neither side has to decode. Otherwise the frames contain records, which members of all releases understand. In both
-//! cases the receiver writes to a new, staged storage. It verifies the number of frames and their checksums, makes the
-//! data durable and opens it, and then switches to it atomically. If the stream breaks or a process crashes before
-//! that, the old state is unchanged. The incomplete data is deleted at once, or at the next start after a crash.
+//! cases the receiver writes to a new, staged storage. The receiver verifies the number of frames and their checksums,
+//! makes the staged storage durable, opens it, and then switches to it atomically. If the stream breaks or a process
+//! crashes before the switch, the old state is unchanged. The incomplete data is deleted at once, or at the next start
+//! after a crash.
 //!
 //! - `send`: the leader's side
 //! - `receive`: the follower's side, up to a state that can be installed
@@ -94,7 +95,7 @@ impl<T: Send + 'static> Drop for DropInBackground<T> {
     }
 }
 
-/// Makes everything applied so far durable. The result tells openraft up to where the log may be purged.
+/// Makes everything applied so far durable. The result tells openraft how far the log may be purged.
 pub(crate) async fn checkpoint(replica: &Arc<Replica>) -> Result<Snapshot, io::Error> {
     let (meta, backend) = {
         let state = replica.state.read_async().await;
@@ -128,7 +129,7 @@ fn meta_of(state: &Store) -> Result<SnapshotMeta, io::Error> {
     Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
-/// The checksum of a frame with `block`, after a frame with the checksum `previous`.
+/// Computes the checksum of a frame that contains `block`. `previous` is the checksum of the preceding frame.
 fn block_checksum(previous: u32, block: &FileBlock) -> u32 {
     let parts = [block.name.as_bytes(), &block.offset.to_be_bytes(), &block.data];
     parts.into_iter().fold(previous, crc32c::crc32c_append)

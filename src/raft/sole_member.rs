@@ -10,9 +10,10 @@ use crate::state::Position;
 
 /// Tracks whether this member is the only one of its cluster and has applied everything that it ever acknowledged.
 ///
-/// In that case a read of the applied state is linearizable without a round: no other member can commit or acknowledge
-/// a write, and this one acknowledges a write only after applying it. The log store reports each membership entry
-/// *before* it can be replicated, so local reads stop before another member can act on a new membership.
+/// In that case a read of the applied state is linearizable without a read round: no other member can commit or
+/// acknowledge a write, and this member acknowledges a write only after applying it. The log store reports each
+/// membership entry *before* the entry can be replicated, so local reads stop before another member can act on a new
+/// membership.
 #[derive(Debug)]
 pub struct SoleMember {
     member_id: u64,
@@ -60,20 +61,21 @@ impl SoleMember {
         }
     }
 
-    /// A membership took effect in the log, committed or not. It is empty if a truncation removed the last one.
+    /// Records that a membership has taken effect in the log, whether or not it is committed. `stored` is empty if a
+    /// truncation has removed the last membership entry.
     pub(super) fn membership_changed(&self, stored: &StoredMembership) {
         let mut membership = self.membership.lock();
         self.can_read.store(false, Ordering::SeqCst);
         membership.is_known = true;
         membership.index = stored.log_id().as_ref().map_or(0, |log_id| log_id.index());
         let voters: BTreeSet<u64> = stored.voter_ids().collect();
-        // Learners count as well: one may apply a committed entry before this member does.
+        // Learners count as well, because a learner may apply a committed entry before this member does.
         let has_one_member = stored.nodes().count() == 1;
         membership.is_sole_member =
             has_one_member && voters.len() == 1 && voters.contains(&self.member_id);
     }
 
-    /// This member is about to save `vote`. If the vote is for another member, that member may then commit writes.
+    /// Called before this member saves `vote`. If the vote is for another member, that member may then commit writes.
     pub(super) fn voted(&self, vote: &Vote) {
         let own = Some(vote.leader_id.term).filter(|_| vote.leader_id.node_id == self.member_id);
         let mut membership = self.membership.lock();
@@ -83,7 +85,7 @@ impl SoleMember {
         }
     }
 
-    /// The entry at `at` was applied.
+    /// Records that the entry at `at` was applied.
     pub(super) fn applied(&self, at: Position) {
         if self.can_read.load(Ordering::Relaxed) {
             return;

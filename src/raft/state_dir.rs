@@ -24,7 +24,7 @@ pub trait StateDir: Send + Sync + 'static {
     /// Creates a directory next to the current storage, for the files of another member's storage.
     ///
     /// # Errors
-    /// If the disk fails, or if there is none.
+    /// If the disk fails, or if this implementation does not store its state on disk.
     fn stage_files(&self) -> Result<StagedFiles, StorageError> {
         Err(StorageError::new("receiving files", io::ErrorKind::Unsupported.into()))
     }
@@ -69,8 +69,8 @@ pub struct StagedFiles {
     pub adopt: Adopt,
 }
 
-/// Makes a staged storage the current one, atomically and durably. Its content must be durable already. If this is
-/// dropped instead, the storage's directory is deleted.
+/// Makes a staged storage the current storage, atomically and durably. The staged content must be durable already. If
+/// the closure is dropped without being called, the staged storage's directory is deleted.
 pub type Adopt = Box<dyn FnOnce() -> Result<(), StorageError> + Send + Sync>;
 
 /// Storages in sled within a data directory.

@@ -2,8 +2,8 @@
 //!
 //! Most entries are applied on the raft thread within microseconds. An entry that may take long, such as a script or
 //! the deletion of many keys, is applied on another thread, and the state is *busy* meanwhile. A client may also hold a
-//! read lock for long. Heartbeats, votes and read confirmations continue in both cases: code on the raft thread takes
-//! the lock with [`StateLock::read_async`] and [`StateLock::write_async`], or uses the [`StateSummary`].
+//! read lock for a long time. Heartbeats, votes and read confirmations continue in both cases, because code on the raft
+//! thread takes the lock with [`StateLock::read_async`] and [`StateLock::write_async`], or uses the [`StateSummary`].
 //!
 //! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. Once the
 //! writer has waited for a while, new client reads wait for it; see [`StateLock::read_for_client`].
@@ -15,8 +15,8 @@
 //! | any, if the work can be skipped | `try_read` |
 //! | blocking thread | `read`, `write`; `read_long` for a client's read that may take seconds |
 //!
-//! **Invariant:** only the raft thread makes the state busy, and only while the current task awaits. So a task on that
-//! thread that has found the state idle may read it until its next `await`.
+//! **Invariant:** only the raft thread makes the state busy, and that thread runs one task at a time. So once a task on
+//! the raft thread has found the state idle, it may read the state until its next `await`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,8 +32,8 @@ use crate::pb::etcdserverpb::{AlarmMember, Member};
 use crate::storage::Backend;
 use crate::tasks::Scope;
 
-/// How long the raft thread blocks on a contended lock, which is usually released within microseconds. On timeout, it
-/// lets other tasks run for equally long before it tries again.
+/// How long the raft thread blocks on a contended lock, which is usually released within microseconds. After a timeout,
+/// the thread lets other tasks run for the same duration before it tries again.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The state and its lock. Write-locked only to apply entries, to install a snapshot and for bounded steps of
@@ -54,7 +54,7 @@ pub struct StateLock {
     summary: Mutex<Option<Arc<StateSummary>>>,
 }
 
-/// What can be read of the state while it is busy.
+/// The part of the state that remains readable while the state is busy.
 #[derive(Debug, Clone)]
 pub struct StateSummary {
     /// The lowest revision that can be read.
@@ -160,8 +160,8 @@ impl StateLock {
         self.state.read()
     }
 
-    /// Runs `read` on a thread that may block. It may compute for long, but must not wait for the disk: a hung disk would
-    /// then be mistaken for expensive work; see [`StateLock::is_held_up`].
+    /// Runs `read` on a thread that may block. `read` may compute for a long time, but must not wait for the disk.
+    /// Otherwise a hung disk would be mistaken for expensive work; see [`StateLock::is_held_up`].
     pub fn read_long<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
         let state = self.read();
         self.long_reads.fetch_add(1, Ordering::AcqRel);
@@ -176,7 +176,7 @@ impl StateLock {
         self.state.write()
     }
 
-    /// Whether this is the raft thread, and would wait for an expensive entry.
+    /// Whether the caller is on the raft thread and would have to wait for an expensive entry.
     fn would_block_raft(&self) -> bool {
         // Always false in the simulation, which runs all threads of a member on one thread.
         self.is_busy()
@@ -239,7 +239,8 @@ impl StateLock {
         self.is_busy.load(Ordering::Acquire)
     }
 
-    /// Whether entries are delayed by expensive work: one is being applied on another thread, or waits for a long read.
+    /// Whether expensive work delays entries: an entry is being applied on another thread, or is waiting for a long
+    /// read.
     pub fn is_held_up(&self) -> bool {
         self.is_busy() || self.long_reads.load(Ordering::Acquire) > 0 && !self.is_readable()
     }
@@ -279,8 +280,8 @@ impl StateLock {
         self.backend.lock().backlog_bytes()
     }
 
-    /// The size of the database as etcd's clients see it, to which `--quota-backend-bytes` applies: the storage without
-    /// the other data models, which have limits of their own. Never waits.
+    /// The size of the database as etcd's clients see it. `--quota-backend-bytes` applies to this size. It excludes the
+    /// other data models, which have limits of their own. Never waits.
     pub fn size_bytes(&self) -> u64 {
         self.backend().size_bytes()
     }
@@ -383,8 +384,8 @@ mod tests {
         StateLock::new(State::open(backend, Options { value_cache_bytes: 0 }).unwrap())
     }
 
-    /// Regression: a worker thread that locked the state just after a long script had begun was blocked until its end,
-    /// and so were all clients of the thread.
+    /// Regression: a worker thread that locked the state just after a long script had begun was blocked until the
+    /// script ended, and so were all clients of the thread.
     #[test]
     fn long_entry_does_not_block_worker_threads() {
         let lock = empty();

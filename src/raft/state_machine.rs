@@ -37,7 +37,7 @@ const WORKERS_TIMEOUT: Duration = Duration::from_millis(50);
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
     marker: Option<Arc<ReplayMarker>>,
-    /// The last entry that was in the log at the start.
+    /// The last entry that was in the log at startup.
     last_replayed: Option<u64>,
     /// The commands that all members have agreed to skip.
     skipped: Option<SkipEntry>,
@@ -120,8 +120,8 @@ impl StateMachine {
             }
             self.replica.state.begin_long_apply(&state)
         };
-        // Let tasks that have just found the state idle finish their reads. They would otherwise block their worker
-        // threads, and all keep-alives on them, for as long as the entry takes.
+        // Let tasks that have just found the state idle finish their reads. Otherwise they would block on the lock for
+        // as long as the entry takes, and stall their worker threads and all keep-alives on those threads.
         drop(tokio::time::timeout(WORKERS_TIMEOUT, self.replica.observer.workers_yielded()).await);
         let replica = Arc::clone(&self.replica);
         let applied = tasks::spawn_blocking(move || {
@@ -135,8 +135,9 @@ impl StateMachine {
     /// Applies the first entry of a leader's term.
     async fn apply_blank(&self, at: Position) -> io::Result<()> {
         let mut state = self.replica.state.write_async().await;
-        // Exclude the time without a leader from the clock. While there are leases, a leader writes timestamps
-        // regularly, so an older last timestamp means that there was no leader to renew them.
+        // Exclude the time without a leader from the cluster clock. While leases exist, a leader writes timestamps
+        // regularly. So if the last timestamp is older than expected, the cluster had no leader, and clients could not
+        // renew their leases.
         if at.leader == self.replica.peers.member_id() && state.leases().next().is_some() {
             let age_ms_max = 2 * limits::LEASE_STAMP_INTERVAL.as_millis() as u64;
             self.replica.clock.limit(state.time_unix_ms() + age_ms_max, clock::now());
@@ -156,7 +157,7 @@ impl StateMachine {
         self.replica.record_version(cluster_version).await.map_err(to_io_error)
     }
 
-    /// Members that are missing from the new membership are removed permanently.
+    /// Applies a membership entry. Members that are missing from the new membership are removed permanently.
     async fn apply_membership(&self, stored: &StoredMembership) -> io::Result<()> {
         let at = position(&stored.log_id().expect("it comes from an entry"));
         let mut state = self.replica.state.write_async().await;
@@ -244,7 +245,7 @@ fn apply_commands(
     Ok(())
 }
 
-/// Removes the `skipped` commands from `proposal`, and returns the numbers of the others.
+/// Removes the `skipped` commands from `proposal`, and returns the original numbers of the remaining commands.
 fn remove_skipped(proposal: &mut Proposal, skipped: Option<&SkipEntry>) -> Vec<u32> {
     let mut kept = Vec::new();
     let mut number = 0;

@@ -1,4 +1,4 @@
-//! The time of day that a leader puts into its entries, for the stamps of revisions.
+//! The time of day that a leader puts into its entries. It is stored in the stamp (time and author) of each revision.
 
 use std::time::Instant;
 
@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 
 use crate::clock;
 
-/// The time on which the members' wall clocks last agreed, advanced by monotonic time. So a jump of this member's wall
-/// clock has no effect unless the others confirm it.
+/// The last time of day on which the members' wall clocks agreed, plus the monotonic time that has elapsed since. So a
+/// jump of this member's wall clock has no effect unless the other members confirm it.
 #[derive(Debug, Default)]
 pub(crate) struct TimeOfDay {
     agreed: Mutex<Option<(Instant, u64)>>,
@@ -19,12 +19,12 @@ impl TimeOfDay {
         *self.agreed.lock() = Some((clock::now(), unix_ms));
     }
 
-    /// Whether the members have agreed since this one started.
+    /// Whether the members have agreed on a time since this member started.
     pub(crate) fn is_agreed(&self) -> bool {
         self.agreed.lock().is_some()
     }
 
-    /// The current time in milliseconds. Until the members have agreed, it is that of this member's wall clock.
+    /// The current time in milliseconds. Until the members have agreed on a time, this member's wall clock is used.
     pub(crate) fn unix_ms(&self) -> u64 {
         let Some((at, unix_ms)) = *self.agreed.lock() else { return clock::unix_ms() };
         let elapsed = clock::now().saturating_duration_since(at);

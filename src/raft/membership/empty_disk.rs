@@ -1,22 +1,28 @@
 //! Decides whether a member without data is new or has lost its data, and how its cluster starts.
 //!
 //! A member that lost its data has forgotten its votes and the entries that it acknowledged. If it ran again with the
-//! same id, it could help to elect a leader that lacks acknowledged entries. So it first queries the other members.
-//! etcd does that as well, but trusts the response of any single member. Here, a member with a log confirms with a
-//! majority that its own data is current, before it reports another member as new.
+//! same id, it could help to elect a leader that lacks acknowledged entries. So a member without data first asks the
+//! other members whether it has run before. etcd does that as well, but trusts the response of any single member. Here,
+//! a member that has a log reports the caller as new only after confirming with a majority that its own data is
+//! current.
 //!
-//! Members of a new cluster have no log and respond that they are blank. If some members are silent, a majority of such
-//! responses suffices after a timeout, because a new cluster may start without a minority.
+//! Members of a new cluster have no log and respond that they are *blank*. If some members do not respond, the caller
+//! waits for a timeout and then accepts a majority of blank responses, because a new cluster may start while a minority
+//! of its members is missing.
 //!
 //! **Limit:** members that lost their data regard themselves as new if no member with data can be reached before the
-//! timeout. The cluster that they form has another incarnation id, see `peers/version.rs`.
+//! timeout. The cluster that they then form has a different incarnation id (the random id that a cluster gets when it
+//! is formed); see `peers/version.rs`.
 //!
-//! Members may have data to start with, a [`BaseSnapshot`]. The newest one is used. Only its owner decides this, and
-//! the others wait until the owner has made it the state of the cluster. Acknowledged writes of an etcd cluster are on
-//! a majority of its members. So once a member has a base snapshot, only members with one count towards the majority.
+//! Members may have imported data to start with, a [`BaseSnapshot`]. The cluster starts from the newest base snapshot.
+//! Only the member that owns that snapshot makes this decision. The other members wait until the owner has made the
+//! snapshot the state of the cluster. If any member has a base snapshot, only members that have one count towards the
+//! majority. The reason is that every acknowledged write of an etcd cluster is stored on a majority of its members, so
+//! a majority of the base snapshots contains all those writes.
 //!
-//! **Invariant:** two members that can reach each other do not decide differently. Each request contains the caller's
-//! base snapshot. A member decides only if it has considered all callers, and reports its decision to later ones.
+//! **Invariant:** two members that can reach each other do not decide differently. Each request describes the caller's
+//! base snapshot. A member decides only after it has taken all callers so far into account, and it reports its decision
+//! to later callers.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -35,11 +41,13 @@ use crate::raft::membership::bootstrap_plan::{BaseSnapshot, BootstrapPlan, Boots
 use crate::raft::node::Node;
 use crate::raft::peers::{Peers, failure_reason};
 
-/// The time, in election timeouts, for which blank members wait for a member that does not respond. Then they start the
-/// cluster without it. The time is long, because the silent member may be the only one that still has data.
+/// The time, in election timeouts, for which blank members wait for a member that does not respond. After that, they
+/// start the cluster without the silent member. The wait is long, because that member may be the only one that still
+/// has data.
 const HANGING_ELECTION_TIMEOUTS: u32 = 5;
 
-/// The wait for a silent member that has newer data than this one, and may already have made it the cluster's state.
+/// The wait for a silent member that has newer data than this member. The silent member may already have made its data
+/// the state of the cluster.
 const NEWER_DATA_ELECTION_TIMEOUTS: u32 = 60;
 
 /// The wait for a member whose host refuses connections, which shows that the member is not running.
@@ -55,7 +63,7 @@ enum Finding {
     Undecided,
 }
 
-/// What another member knows about this one, and how a new member starts.
+/// Another member's response: what it knows about this member, and how a new member should start.
 type Answer = (Standing, BootstrapPlan);
 
 /// The data that a member without a log can start from.
@@ -63,7 +71,8 @@ type Answer = (Standing, BootstrapPlan);
 pub struct InitialData {
     /// Its imported data, if any.
     pub base: Option<BaseSnapshot>,
-    /// `--force-new-cluster`: the majority is lost for good, so a member with a base snapshot does not wait for it.
+    /// Set by `--force-new-cluster`. The majority is permanently lost, so a member with a base snapshot does not wait
+    /// for a majority.
     pub is_forced: bool,
 }
 
@@ -193,7 +202,7 @@ struct Round<'a> {
     answers: &'a [Option<Answer>],
     /// This member's base snapshot.
     own: Option<BaseSnapshot>,
-    /// Whether a member has a base snapshot, or had one in its last response.
+    /// Whether any member has a base snapshot. For a silent member, its last response counts.
     has_base: bool,
     /// Whether to keep waiting for silent members.
     waits_for_silent: bool,
@@ -313,8 +322,8 @@ fn is_refused(status: &Status) -> bool {
 /// Whether `log` belongs to a cluster that has not started. Such a log contains no entry of a leader, but may contain
 /// the initial membership or the end of a base snapshot.
 ///
-/// Votes are ignored. The first members of a new cluster vote before the others have started. If voting made them
-/// non-blank, the early and the late members would wait for each other.
+/// Votes are ignored, because the first members of a new cluster vote before the remaining members have started. If a
+/// vote made a member non-blank, the early and the late members would wait for each other.
 pub(in crate::raft) fn is_blank(log: &LogStore) -> bool {
     log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
 }
@@ -340,7 +349,8 @@ impl Node {
         state.is_imported().then(|| BaseSnapshot::adopted(state.cluster_version().incarnation))
     }
 
-    /// Whether this member applies everything that was committed before the call within `timeout`.
+    /// Waits up to `timeout` for this member to apply everything that was committed before the call. Returns whether it
+    /// has caught up.
     pub(in crate::raft) async fn is_up_to_date(&self, timeout: Duration) -> bool {
         let Some(index) = self.read_index(timeout / 2).await else { return false };
         let mut applied = self.replica().applied();
@@ -379,7 +389,7 @@ mod tests {
         Round { answers, own, has_base, waits_for_silent, needs_majority: true }
     }
 
-    /// The findings of a member with the base snapshot `own`, at once and after the timeout.
+    /// The findings of a member with the base snapshot `own`, before and after the timeout.
     fn findings_with(own: Option<BaseSnapshot>, answers: &[Option<Answer>]) -> [Finding; 2] {
         let has_base = own.is_some() || answers.iter().flatten().any(|(_, it)| it.base.is_some());
         [true, false]

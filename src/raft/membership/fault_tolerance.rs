@@ -1,4 +1,4 @@
-//! How many more members may fail, and which ones are behind. The leader knows both from its heartbeats.
+//! Reports how many more members may fail, and which members are behind. The leader derives both from its heartbeats.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,8 @@ impl Node {
     pub(in crate::raft) fn best_successor(&self) -> Option<u64> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        // In a joint configuration, use the new voters: a member that is being removed should not lead.
+        // In a joint configuration, choose from the new set of voters, because a member that is being removed should
+        // not lead.
         let voters = metrics.membership_config.get_joint_config().last()?;
         let active = self.active_members(&metrics);
         let replication = metrics.replication.iter().flatten();
@@ -100,7 +101,7 @@ impl Node {
     }
 }
 
-/// Selects the next leader among `voters`, given with their last log entries.
+/// Selects the next leader among `voters`. Each voter is given with its last log entry.
 fn select_successor(
     voters: impl Iterator<Item = (u64, u64)>,
     active: &BTreeSet<u64>,

@@ -1,12 +1,13 @@
 //! `--force-new-cluster`: turns this member into a cluster of its own after the majority was lost.
 //!
-//! The last entries of the log may be acknowledged and exist nowhere else, so they are kept. After them, the member
-//! writes a membership that contains only itself. The other members count as removed: if one returns, it is refused and
-//! cannot take its old place.
+//! The last entries of the log may have been acknowledged and may exist nowhere else, so they are kept. After them, the
+//! member appends a membership that contains only itself. The other members count as removed: if one of them returns,
+//! it is refused and cannot rejoin under its old id.
 //!
-//! The flag is easily left behind in a configuration file. So the member refuses to start, rather than remove the
-//! others, if its cluster works without it or has newer entries, or if its last start also used the flag. Without that
-//! last check, the first member to start after a power failure would remove the others.
+//! It is easy to leave the flag in a configuration file by mistake. To avoid removing the other members by accident,
+//! the member refuses to start in three cases: the cluster works without it, another member has newer entries, or its
+//! previous start also used the flag. Without the last check, the first member to start after a power failure would
+//! remove all other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +30,8 @@ use crate::raft::types::{Entry, LogId, Vote};
 use crate::state::Position;
 use crate::{clock, limits};
 
-/// How many election timeouts to wait for the running members to elect a leader if they have none. This member may have
-/// been their leader until it was restarted.
+/// How many election timeouts to wait for the running members to elect a leader. They may lack a leader only because
+/// this member was their leader until it was restarted.
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
 /// Why a member does not become a cluster of its own.
@@ -75,8 +76,8 @@ enum PeerStatus {
     HasLeader,
 }
 
-/// Advances `log` to where `state` ends. The state is ahead after a restore, and after a crash during the installation
-/// of a leader's snapshot. Usually Raft does this when it starts.
+/// Advances `log` to the last entry that `state` has applied. The state is ahead of the log after a restore, and after
+/// a crash during the installation of a leader's snapshot. Normally, Raft advances the log itself when it starts.
 async fn skip_to_state(log: &LogStore, state: &Store) -> Result<(), StartError> {
     let Some(Position { index, term, leader }) = state.applied() else { return Ok(()) };
     if log.last_index().is_some_and(|last| last >= index) {
@@ -90,7 +91,7 @@ async fn skip_to_state(log: &LogStore, state: &Store) -> Result<(), StartError> 
 /// Checks that the other members cannot continue without this one.
 ///
 /// # Errors
-/// If they can, if they have newer entries, or if the flag was left in the configuration.
+/// If the other members can continue or have newer entries, or if the flag was left in the configuration.
 pub async fn check_others_stopped(
     peers: &Peers,
     connector: &dyn Connector,
@@ -179,8 +180,8 @@ pub async fn force_new_cluster(
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
-    // Choose a term above that of the minimum log id too. With a log below that id, the member would never campaign,
-    // and no other member is left to send more entries.
+    // The new term must also be above the term of the minimum log id (see `recovery/rejoin.rs`). A member does not
+    // campaign until its log reaches that id, and no other member is left to send it the missing entries.
     let logged = last.max(log.min_log_id()).map_or(0, |last| last.leader_id.term);
     let term = voted.max(logged) + 1;
     let leader_id = LeaderId { term, node_id: member };

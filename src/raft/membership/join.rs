@@ -41,7 +41,8 @@ pub struct FoundCluster {
 /// `--initial-cluster`, by name. Retries until a member responds.
 ///
 /// # Errors
-/// If the member was not added, after a timeout that covers pending changes and name resolution.
+/// If the member was not added. The error is returned only after a timeout, which gives a pending membership change
+/// time to complete and host names time to become resolvable.
 pub async fn find_cluster(
     connector: &dyn Connector,
     name: &str,
@@ -69,9 +70,9 @@ pub async fn find_cluster(
     }
 }
 
-/// Looks once for a new member in the running cluster that has the peer URLs of the member `name`, but a different id
-/// from `initial`. If there is one, this member was replaced after it had lost its data. Its flags still describe a new
-/// cluster, as those of a Kubernetes StatefulSet always do.
+/// Checks, without retrying, whether this member was replaced after it had lost its data. That is the case if the
+/// running cluster has a new member with the peer URLs of the member `name`, but with a different id than in `initial`.
+/// The flags of a replaced member may still describe a new cluster, as the flags in a Kubernetes StatefulSet always do.
 pub async fn find_replacement(
     connector: &dyn Connector,
     name: &str,
@@ -98,7 +99,7 @@ pub async fn find_members(
     newest_members(connector, name, listed).await.1.nodes()
 }
 
-/// The newest membership known to the members that are `listed` besides `name`, once one of them responds.
+/// Returns the newest membership known to the `listed` members other than `name`. Retries until one of them responds.
 async fn newest_members(
     connector: &dyn Connector,
     name: &str,
@@ -139,8 +140,8 @@ enum NoMembership {
     NoLeader,
 }
 
-/// The newest membership that the members at `urls` know. Asks all of them, because a slow one may not know yet that a
-/// member was added.
+/// Returns the newest membership that the members at `urls` know. Asks all of them, because a lagging member may not
+/// know yet that a member was added.
 async fn request_newest(
     connector: &dyn Connector,
     urls: &[&str],
@@ -288,7 +289,7 @@ mod tests {
         for started in [1, 2] {
             assert_eq!(found(b, &members(&all, started)).await, Some(3));
         }
-        // A slow member does not know the new one yet.
+        // A lagging member does not know the new member yet.
         assert_eq!(found(b, &members(&all[..2], 2)).await, None);
     }
 

@@ -1,4 +1,4 @@
-//! Logs the loss and the recovery of the majority: one line each, on every running member.
+//! Logs the loss and the recovery of the majority. Every running member logs one line for each of these events.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::raft::node::Node;
 const ELECTION_TIMEOUTS: u32 = 2;
 
 impl Node {
-    /// Runs until the node stops.
+    /// Logs whenever the majority is lost or recovered. Runs until the node stops.
     pub(in crate::raft) async fn report_majority(self: Arc<Self>) {
         let mut has_leader = self.watch_has_leader();
         // Wait for a leader first: a new cluster has no majority to lose.

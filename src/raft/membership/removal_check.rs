@@ -1,8 +1,9 @@
 //! Lets a member without a leader find out whether it was removed.
 //!
-//! The leader no longer sends requests to removed members. A removed voter finds out when it requests votes, but a
-//! learner requests none and would wait forever. These calls also let a sole voter whose disk was restored from an old
-//! copy detect that the cluster has grown since; see `peers/stale_disk.rs`.
+//! The leader sends no requests to removed members. A removed voter learns of its removal when it requests votes, but a
+//! learner never requests votes and would wait forever. So a member without a leader calls the other members
+//! periodically. These calls also let a sole voter whose disk was restored from an old copy detect that the cluster has
+//! grown since; see `peers/stale_disk.rs`.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ impl Node {
             let others = peers.others();
             let asked =
                 others.iter().map(|other| peers.standing(*other, None, election_timeout / 4));
-            // Discard the results: every response to a removed member reports the removal, see
+            // The results are not needed. Any response to a removed member reports the removal, which is handled in
             // `peers/removed_members.rs`.
             drop(join_all(asked).await);
         }

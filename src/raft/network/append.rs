@@ -1,4 +1,4 @@
-//! The append stream: log entries on their way to one follower, pipelined.
+//! The append stream, which sends log entries to one follower with pipelining.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::raft::types::TypeConfig;
 /// is closed, so that a hung follower cannot prevent the log from being purged.
 const APPEND_ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The maximum number of unacknowledged appends per follower. Others are queued in openraft.
+/// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// The maximum size of unacknowledged appends, except for a single larger one.
+/// The maximum total size of unacknowledged appends. An append that exceeds this size on its own is still sent.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 * 1024 * 1024;
 
 type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -45,8 +45,9 @@ struct InFlightAppend {
     /// When it was sent or, if later, when it became the oldest one in flight.
     since: Instant,
     bytes: usize,
-    /// Whether this is a heartbeat: an empty append at the start of a stream. It does not wait for the disk, and its
-    /// acknowledgement is not deferred, so it measures the round-trip time.
+    /// Whether this append is a heartbeat, that is, an empty append at the start of a stream. The follower acknowledges
+    /// a heartbeat without waiting for its disk and without deferring the reply, so heartbeats measure the round-trip
+    /// time.
     is_probe: bool,
 }
 
@@ -56,7 +57,8 @@ impl InFlightAppends {
         self.appends.push_back(InFlightAppend { since: now, bytes, is_probe });
     }
 
-    /// Removes the oldest append. The timeout of the next one starts only now, because it was queued behind the oldest.
+    /// Removes the oldest append. The timeout of the next append starts only now, because that append was queued behind
+    /// the oldest.
     fn acknowledged(&mut self, now: Instant) -> Option<InFlightAppend> {
         let oldest = self.appends.pop_front();
         if let Some(next) = self.appends.front_mut() {
@@ -84,8 +86,8 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft's backoff delays the requests in `input`, but not this call. So wait for the first request, or
-            // an unreachable member would be called in a busy loop.
+            // Wait for the first request before opening the stream. openraft's backoff delays only the requests in
+            // `input`, so without this wait an unreachable member would be called in a busy loop.
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let input = stream::iter([first]).chain(input);
             let mut client = self.client()?;
@@ -129,7 +131,7 @@ impl SendWindow {
         SendWindow { messages, bytes: Semaphore::new(APPEND_BYTES_IN_FLIGHT_MAX) }
     }
 
-    /// A message that is larger than the whole window occupies all of it.
+    /// The part of the window that a message of `bytes` occupies. An oversized message occupies the whole window.
     fn share(bytes: usize) -> usize {
         bytes.min(APPEND_BYTES_IN_FLIGHT_MAX)
     }
@@ -141,16 +143,16 @@ impl SendWindow {
         Some(())
     }
 
-    /// A message of `bytes` was acknowledged.
+    /// Returns the permits of an acknowledged message of `bytes` to the window.
     fn release(&self, bytes: usize) {
         self.messages.add_permits(1);
         self.bytes.add_permits(SendWindow::share(bytes));
     }
 }
 
-/// The response reader's handle on the window. Dropping it ends the request stream, because no acknowledgement will
-/// return permits any more. Otherwise hyper, which keeps polling the request stream, would keep the call and its
-/// connection open.
+/// The response reader's handle on the window. Dropping the handle ends the request stream, because without the reader
+/// no acknowledgement can return permits to the window. If the request stream stayed open, hyper would keep polling it,
+/// and the call and its connection would never close.
 struct WindowCloser(Arc<SendWindow>);
 
 impl Drop for WindowCloser {
@@ -284,8 +286,8 @@ mod tests {
         assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
     }
 
-    /// Other appends are not measured: those with entries wait for the follower's disk, and the acknowledgements of
-    /// later empty ones are deferred.
+    /// Only heartbeats are measured. Appends with entries wait for the follower's disk, and the follower defers its
+    /// acknowledgements of later empty appends.
     #[test]
     fn round_trip_is_measured_by_heartbeats() {
         let now = clock::now();

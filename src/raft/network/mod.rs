@@ -68,8 +68,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// A client for one member. openraft creates one each for appends, heartbeats and snapshots, and a new one for each
-/// vote. Votes use channels that [`Peers`] keeps.
+/// A client for one member. openraft creates separate clients for appends, heartbeats and snapshots, and a new client
+/// for each vote request. Vote requests use long-lived channels that [`Peers`] keeps.
 pub(crate) struct NetworkClient {
     peers: Arc<Peers>,
     purge_point: Arc<PurgePoint>,
@@ -109,7 +109,7 @@ impl NetworkClient {
         }
     }
 
-    /// The member has responded.
+    /// Records that the member has responded.
     fn succeeded(&self) {
         self.metrics.set_reachable();
         self.peers.mark_reachable(self.target);
@@ -122,7 +122,7 @@ impl NetBackoff<TypeConfig> for NetworkClient {
     }
 }
 
-/// How long the slowest supported connection takes for `bytes`.
+/// How long the slowest supported connection takes to transfer `bytes`.
 fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis(bytes as u64 * 1000 / PEER_BYTES_PER_SECOND_MIN)
 }

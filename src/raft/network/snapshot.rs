@@ -96,7 +96,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 let member = format!("{:x}", self.target);
                 let reason = status.message();
                 tracing::warn!(member, reason, "sending a database snapshot was canceled");
-                // Stops retaining the log during the pause. The next attempt pins it again.
+                // Unpin the log, so that it can be purged during the pause. The next attempt pins it again.
                 drop(transfer);
                 let pause = tokio::time::timeout(SNAPSHOT_RETRY, cancel);
                 match pause.await {
@@ -124,14 +124,15 @@ impl NetworkClient {
     }
 }
 
-/// Whether the stream stalled or ended early, or the receiver could not use it. Sending files again may fail in the
-/// same way.
+/// Whether the snapshot stream stalled or ended early, or the receiver could not use it. In these cases, a retry that
+/// sends the state as files again may fail in the same way.
 fn is_rejected(status: &Status) -> bool {
     use tonic::Code::{Aborted, DeadlineExceeded, Internal, InvalidArgument};
     matches!(status.code(), Aborted | DeadlineExceeded | Internal | InvalidArgument)
 }
 
-/// How long the receiver of `frame` may take until it requests the next frame or, after the last, responds.
+/// How long the receiver of `frame` may take to request the next frame. After the last frame, this is the time that it
+/// may take to respond.
 fn frame_timeout(frame: &SnapshotFrame) -> Duration {
     match &frame.body {
         Some(Body::Footer(_)) => SNAPSHOT_INSTALL_TIMEOUT,

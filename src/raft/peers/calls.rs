@@ -30,7 +30,8 @@ impl Peers {
         request
     }
 
-    /// Records whether `target` could be reached, based on a call that a running member always answers in time.
+    /// Records whether `target` is reachable, based on `result`. Use this only for calls that a running member always
+    /// answers in time.
     fn record<T>(&self, target: u64, result: Result<T, tonic::Status>) -> Result<T, tonic::Status> {
         match &result {
             Err(status) if is_unanswered(status) => self.mark_unreachable(target, status),
@@ -100,8 +101,8 @@ impl Peers {
         Ok(client.lease_time_to_live(request).await?.into_inner())
     }
 
-    /// Queries `target` for what it knows about this member, and for the plan to bootstrap a new member. `base` is this
-    /// member's base snapshot.
+    /// Asks `target` what it knows about this member, and how a new member should bootstrap. `base` is this member's
+    /// base snapshot.
     pub(crate) async fn standing(
         &self,
         target: u64,
@@ -150,8 +151,8 @@ impl Peers {
         Ok(self.record(target, client.tell(request).await)?.into_inner().receivers)
     }
 
-    /// Tells `target` that it has missed pub/sub messages. Returns whether it has responded; members before 0.4.0 ignore
-    /// the report.
+    /// Tells `target` that it has missed pub/sub messages. Returns whether `target` has responded. Releases before
+    /// 0.4.0 ignore the report.
     pub async fn report_missed(&self, target: u64, timeout: Duration) -> bool {
         let Ok(channel) = self.channel(target) else { return false };
         let request = self.request_within(timeout, target, RedisStatusRequest { has_missed: true });
@@ -180,7 +181,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Requests what `target` reports to other members about its Redis clients and keys.
+    /// Requests the status of the Redis clients and keys of `target`.
     ///
     /// # Errors
     /// If the member does not respond in time, or its release does not support the request.
@@ -264,7 +265,8 @@ impl Peers {
                     || status.code() == Code::FailedPrecondition
                     || was_never_sent(&status) =>
             {
-                // The group is certainly not in the log: the leader said so, refused this member, or was never reached.
+                // The group is certainly not in the log: the leader reported that it had not appended the group,
+                // refused this member, or was never reached.
                 Err(WriteError::NotAppended)
             }
             Err(_) => Err(WriteError::Unknown),

@@ -1,7 +1,7 @@
 //! Coalesces the small writes of a connection.
 //!
-//! The HTTP/2 library writes the headers, the message and the end of a call separately, each in its own poll. That
-//! would cost three system calls and wake the other member three times.
+//! The HTTP/2 library writes the headers, the message and the end of a call separately, each in its own poll. Without
+//! coalescing, a call would cost three system calls and wake the other member three times.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The maximum total size of the small writes that are coalesced into one.
 const PEER_COALESCED_BYTES_MAX: usize = 16 * 1024;
 
-/// A stream that buffers small writes until a poll of the connection adds no more.
+/// A stream that buffers small writes, and sends them once the connection has been polled without writing anything new.
 #[derive(Debug)]
 pub(super) struct CoalescingStream<S> {
     stream: S,
@@ -84,7 +84,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if std::mem::take(&mut self.has_grown) {
-            // Let everything that is ready run first, as it may write more.
+            // Yield before flushing, because other tasks that are ready may write more.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }

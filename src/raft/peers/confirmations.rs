@@ -1,7 +1,7 @@
 //! Streams on which this member requests confirmations of its vote from other members, see `raft/read_index.rs`.
 //!
-//! All requests of one member to another share a stream, so that a read round costs two small frames instead of a call
-//! with headers.
+//! All requests from one member to another share a stream. So a read round (the check that a majority still follows the
+//! leader) costs two small frames instead of a call with headers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::raft::codec;
 use crate::raft::types::Vote;
 use crate::tasks;
 
-/// The minimum time that a read round waits for the preferred members before it sends requests to the others as well.
-/// On slow connections it waits for two round trips.
+/// The minimum time that a read round waits for the preferred members before it sends requests to the remaining members
+/// as well. On slow connections, the round waits for two round trips instead.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// One stream to each member that has received a request.
@@ -35,13 +35,13 @@ pub(crate) struct Confirmations {
 pub(crate) struct ConfirmedRound {
     /// The members that have confirmed the vote. The next round prefers them.
     pub(crate) members: Vec<u64>,
-    /// The longest round trip to one of them.
+    /// The longest round trip to any of these members.
     pub(crate) round_trip: Duration,
 }
 
 impl ConfirmedRound {
-    /// How long the next round waits for the same members before it sends requests to the others. Capped at `limit`,
-    /// but never less than [`HEDGE_DELAY_MIN`].
+    /// How long the next round waits for the members that confirmed this round, before it sends requests to the
+    /// remaining members. Capped at `limit`, but never less than [`HEDGE_DELAY_MIN`].
     pub(crate) fn hedge_delay(&self, limit: Duration) -> Duration {
         (2 * self.round_trip).min(limit).max(HEDGE_DELAY_MIN)
     }
@@ -52,7 +52,7 @@ struct RequestStream {
     pending: Arc<Mutex<PendingRequests>>,
 }
 
-/// Requests without a reply. There are at most as many as read rounds in flight.
+/// Requests that are waiting for a reply. Their number is at most the number of read rounds in flight.
 #[derive(Default)]
 struct PendingRequests {
     last_sequence: u64,
@@ -61,7 +61,7 @@ struct PendingRequests {
 }
 
 impl Confirmations {
-    /// Drops the stream to `member`, which was removed or has new addresses. The next request opens another.
+    /// Drops the stream to `member`, which was removed or has new addresses. The next request opens a new stream.
     pub(crate) fn close(&self, member: u64) {
         self.streams.lock().remove(&member);
     }

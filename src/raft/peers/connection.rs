@@ -28,8 +28,8 @@ const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum amount of unsent data that the kernel buffers.
 ///
-/// HTTP/2 pings wait behind this data. With the kernel's default, a snapshot over a link of less than 450 KiB/s delayed
-/// them beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer never completed.
+/// HTTP/2 pings are queued behind this data. With the kernel's default, a snapshot over a link of less than 450 KiB/s
+/// delays the pings beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer never completes.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Why there is no connection to a member.
@@ -56,7 +56,7 @@ pub type TransportError = Box<dyn Error + Send + Sync>;
 
 /// Creates connections to other members.
 pub trait Connector: Send + Sync + 'static {
-    /// A connection to `member` at `url`, which is established with the first call.
+    /// Creates a lazy connection to `member` at `url`: it is established by the first call.
     ///
     /// # Errors
     /// If the URL is invalid.
@@ -194,9 +194,9 @@ impl Service<Uri> for Dialer {
 
 /// Refuses a TCP connection to itself.
 ///
-/// If no process listens on a local port, the kernel may choose the same port as the source of the connection. TCP then
-/// treats it as a simultaneous open and connects the socket to itself. Closing it normally would block the port for a
-/// minute for the member that needs it.
+/// When a socket connects to a local port on which no process listens, the kernel may choose that same port as the
+/// source port. TCP treats this as a simultaneous open and connects the socket to itself. A normal close would leave
+/// the port in `TIME_WAIT` for a minute, during which the member that needs the port could not bind it.
 fn reject_self_connection(stream: &TcpStream) -> io::Result<()> {
     if stream.local_addr()? != stream.peer_addr()? {
         return Ok(());

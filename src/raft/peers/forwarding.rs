@@ -1,10 +1,10 @@
-//! The stream on which a busy follower forwards its groups to the leader.
+//! The stream on which a busy follower forwards its groups (batches of commands) to the leader.
 //!
 //! A group on the stream costs one frame instead of a call with headers and a response. The leader defers its replies,
-//! because the follower usually learns of the success earlier, by applying the group.
+//! because the follower usually does not need them: it learns that a group has succeeded when it applies the group.
 //!
-//! The stream is only an optimisation: groups are sent as single calls unless it is open. It does not open to a leader
-//! that cannot be reached, refuses this member or runs an earlier release.
+//! The stream is only an optimisation. While no stream is open, each group is sent as a separate call. No stream is
+//! opened if the leader cannot be reached, refuses this member or runs an earlier release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,8 @@ struct ForwardStream {
 
 #[derive(Default)]
 struct PendingGroups {
-    /// Set while the stream takes groups. When it is dropped, the leader sends the remaining replies and ends the call.
+    /// Set while the stream accepts groups. When this sender is dropped, the leader sends the remaining replies and
+    /// ends the call.
     requests: Option<mpsc::UnboundedSender<ForwardRequest>>,
     last_sequence: u64,
     replies: BTreeMap<u64, oneshot::Sender<ForwardOutcome>>,
@@ -99,8 +100,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends `group` on the stream to `leader`. If the stream is not open, returns the group, and opens the stream if
-    /// that is worthwhile.
+    /// Sends `group` on the stream to `leader`. If no stream is open, hands the group back as the error, and opens a
+    /// stream for later groups if this member is busy enough.
     fn send(
         &self,
         leader: LeaderTerm,
@@ -126,8 +127,8 @@ impl Forwarder {
     }
 }
 
-/// Closes the stream if the caller gives up on its group. Also cancels it unless other groups are waiting, so that the
-/// leader drops the group if it still can.
+/// Closes the stream if the caller gives up on its group. If no other group awaits a reply, the guard also cancels the
+/// call, so that the leader drops the group unless it has already proposed it.
 struct CancelOnDrop(Option<Arc<ForwardStream>>);
 
 impl Drop for CancelOnDrop {
@@ -186,7 +187,7 @@ impl ForwardStream {
         }
     }
 
-    /// Returns `group` if the stream is not open.
+    /// Sends `group`, or hands it back as the error if the stream is not open.
     fn send(
         &self,
         group: Bytes,
@@ -214,7 +215,7 @@ impl ForwardStream {
         }
     }
 
-    /// Takes no more groups.
+    /// Stops accepting groups.
     fn close(&self) {
         self.pending.lock().requests = None;
     }

@@ -1,4 +1,4 @@
-//! Counts the bytes that other members send to this one and receive from it.
+//! Counts the bytes of the calls that other members make to this member, in both directions.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -19,7 +19,7 @@ pub struct MeteredService<S> {
 }
 
 impl<S> MeteredService<S> {
-    /// Counts for the members known to `peers`.
+    /// Wraps `service`. Bytes are counted only for the members known to `peers`.
     pub fn new(service: S, peers: Arc<Peers>) -> Self {
         MeteredService { service, peers }
     }

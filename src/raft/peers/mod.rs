@@ -103,8 +103,8 @@ struct VoteChannel {
 }
 
 impl VoteChannel {
-    /// Whether to use this connection for the next vote. A connection that has been silent for longer than it takes to
-    /// connect may be dead.
+    /// Whether to use this connection for the next vote request. If the connection has been silent for longer than
+    /// connecting can take, it may be dead.
     fn is_usable(&self, now: Instant) -> bool {
         let is_new = now.saturating_duration_since(self.created_at) < PEER_VOTE_CHANNEL_TIMEOUT;
         is_new || self.was_answered()
@@ -116,15 +116,15 @@ impl VoteChannel {
     }
 }
 
-/// Selects the URL for the next call: the `last` one or, if it has failed, the one after it.
+/// Selects the URL for the next call: the `last` URL or, if that has failed, the next URL in the list.
 fn select_url<'u>(urls: &'u [String], last: &str, has_failed: bool) -> &'u str {
     let at = urls.iter().position(|url| url == last);
     &urls[at.map_or(0, |at| at + usize::from(has_failed)) % urls.len()]
 }
 
 impl Peers {
-    /// Starts without other members. `supported` is the highest feature level that this release supports, or appears to
-    /// support in simulations.
+    /// Creates an instance that knows no other members yet. `supported` is the highest feature level that this release
+    /// supports; simulations may pass a different level.
     pub fn new(
         supported: Level,
         identity: Identity,
@@ -187,13 +187,13 @@ impl Peers {
         }
     }
 
-    /// The ids of the other members that this one knows.
+    /// The ids of the other members that this member knows.
     pub(crate) fn others(&self) -> Vec<u64> {
         let addresses = self.addresses.read();
         addresses.keys().copied().filter(|id| *id != self.member_id).collect()
     }
 
-    /// Replaces the known members. Returns those that are gone or have new URLs.
+    /// Replaces the known members. Returns the members that were removed or have new URLs.
     pub(crate) fn set_members<'a>(
         &self,
         members: impl Iterator<Item = (u64, &'a [String])>,
@@ -271,8 +271,8 @@ impl Peers {
         self.reachability.is_unreachable(target)
     }
 
-    /// The members in `all`, except this one and those that could not be reached a moment ago. For callers that can do
-    /// without a member, and should not wait for one that is down.
+    /// The members in `all`, except this member and any member that was recently unreachable. For callers that do not
+    /// need a response from every member, and should not wait for a member that is down.
     pub(crate) fn responsive(&self, all: Vec<MemberRole>) -> Vec<u64> {
         let own = self.member_id;
         let now = clock::now();
@@ -280,7 +280,7 @@ impl Peers {
         ids.filter(|id| *id != own && !self.reachability.is_skipped(*id, now)).collect()
     }
 
-    /// Records that `target` can be reached, and logs it if it could not before.
+    /// Records that `target` is reachable. Logs the change if `target` was unreachable before.
     pub(crate) fn mark_reachable(&self, target: u64) {
         if self.reachability.clear(target) {
             self.metrics_of(target).set_reachable();
@@ -293,7 +293,7 @@ impl Peers {
         self.reachability.was_contacted_by(member, clock::now());
     }
 
-    /// Logs the problem `what` with `member` and its reason `why`, at a limited rate.
+    /// Logs a problem with `member`, with rate limiting. `what` names the problem, and `why` gives its reason.
     pub(crate) fn log_problem(&self, member: u64, what: &'static str, why: &str) {
         let now = clock::now();
         let mut logged = self.logged_problems.lock();
@@ -417,7 +417,8 @@ pub(crate) fn unavailable(error: PeerError) -> tonic::Status {
     tonic::Status::unavailable(error.to_string())
 }
 
-/// Why a call failed: the innermost cause. The message of a failed connection is only "transport error".
+/// Returns the innermost cause of a failed call. The status alone is not informative: for a failed connection, its
+/// message is only "transport error".
 pub(crate) fn failure_reason(status: &tonic::Status) -> String {
     let mut reason = status.message().to_owned();
     let mut cause = status.source();
@@ -474,7 +475,7 @@ mod tests {
         }
     }
 
-    /// The peers of member 2, which knows member 3 at `urls`, and the network.
+    /// Returns the `Peers` of member 2, which knows member 3 at `urls`, together with the recording network.
     fn peers(urls: &[&str]) -> (Arc<Peers>, Arc<RecordingNetwork>) {
         let network = Arc::new(RecordingNetwork::default());
         let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(2) };
@@ -542,7 +543,7 @@ mod tests {
         assert!(page.contains(&line("etcd_network_disconnected_peers_total", 1)), "{page}");
     }
 
-    /// Regression: the console showed a member that was starting as one that responds.
+    /// Regression: the console showed a member as responding while that member was still starting.
     #[tokio::test]
     async fn page_with_an_error_status_is_an_error() {
         let (peers, _) = peers(&["http://a"]);

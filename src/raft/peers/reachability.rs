@@ -1,15 +1,16 @@
 //! Which members cannot be reached.
 //!
-//! Callers that can do without a member skip it for a while after a failed call. This tracking cannot rely on
-//! openraft's calls: a follower makes none, except to campaign.
+//! After a call to a member has failed, callers that do not depend on that member skip it for a while. This tracking
+//! cannot rely on openraft's calls, because on a follower openraft calls other members only to campaign.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a member is skipped after a failed call, unless it calls this one. This is longer than a leader takes to
-/// notice unacknowledged appends, so the leader skips a silent member without gaps.
+/// How long a member is skipped after a failed call, unless it calls this member in the meantime. A leader notices
+/// unacknowledged appends in less than this time. So on a leader, the next failure renews the period before it ends,
+/// and a silent member stays skipped.
 const SKIP_TIME: Duration = Duration::from_secs(5);
 
 /// The members whose last call failed, with the time until which they are skipped.
@@ -19,17 +20,18 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
-    /// A call to `member` has failed. Returns true if the call before had not failed.
+    /// Records that a call to `member` has failed. Returns true if the previous call had not failed.
     pub(super) fn call_failed(&self, member: u64, now: Instant) -> bool {
         self.failed.lock().insert(member, now + SKIP_TIME).is_none()
     }
 
-    /// A call to `member` has succeeded, or the member was removed. Returns whether the call before had failed.
+    /// Clears the failure of `member`, after a successful call or the member's removal. Returns whether the previous
+    /// call had failed.
     pub(super) fn clear(&self, member: u64) -> bool {
         self.failed.lock().remove(&member).is_some()
     }
 
-    /// `member` has sent a message, so the next call will probably succeed.
+    /// Records that `member` has sent a message, which means that the next call to it will probably succeed.
     pub(super) fn was_contacted_by(&self, member: u64, now: Instant) {
         if let Some(skipped_until) = self.failed.lock().get_mut(&member) {
             *skipped_until = now;
@@ -41,7 +43,7 @@ impl Reachability {
         self.failed.lock().contains_key(&member)
     }
 
-    /// Whether a caller that can do without `member` should skip it.
+    /// Whether a caller that does not depend on `member` should skip it.
     pub(super) fn is_skipped(&self, member: u64, now: Instant) -> bool {
         self.failed.lock().get(&member).is_some_and(|skipped_until| now < *skipped_until)
     }

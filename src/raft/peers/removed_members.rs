@@ -1,8 +1,9 @@
 //! Remembers which members were removed from the cluster, and notifies them.
 //!
-//! The leader sends nothing more to a removed member, usually not even the entry that removes it. So every other member
-//! refuses the requests of a removed member, which then stops. Its id is refused forever: a member that lost its data
-//! and returned with the same id would have forgotten its votes.
+//! The leader sends nothing more to a removed member, usually not even the entry that removes it. Instead, the removed
+//! member finds out through its own requests: every other member refuses them, and the removed member then stops. Its
+//! id is refused forever, because a member that lost its data and returned with the same id would have forgotten its
+//! votes.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +61,7 @@ impl RemovedMembers {
         status
     }
 
-    /// Checks whether the response of another member reports that this one was removed.
+    /// Checks whether the response of another member reports that this member was removed.
     pub(super) fn check_response(&self, headers: &HeaderMap) {
         if headers.contains_key(REMOVED) {
             self.is_removed.send_replace(true);

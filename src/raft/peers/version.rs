@@ -1,8 +1,9 @@
 //! The feature levels and the cluster incarnation that members exchange with every call.
 //!
 //! Cluster and member ids are derived from flags. If members lose their disks and form the cluster again with the same
-//! flags, it has the same ids, and a member that kept its data would mix with the new cluster. The incarnation id is a
-//! random number that is chosen when a cluster is formed, and tells the two apart.
+//! flags, the new cluster has the same ids as the old one. A member that kept its old data would then be accepted into
+//! the new cluster. The incarnation id prevents that: it is a random number that is chosen when a cluster is formed,
+//! and so distinguishes the two clusters.
 //!
 //! **Invariant:** members with different incarnation ids never exchange data. A member without an incarnation id is
 //! accepted, because it receives the id with the log.
@@ -37,7 +38,7 @@ pub struct PeerVersion {
     others: Mutex<BTreeMap<u64, Level>>,
     /// The last refusal of each member that was logged, and when.
     logged: Mutex<BTreeMap<u64, (String, Instant)>>,
-    /// A member of another incarnation that has called; 0 for none.
+    /// The id of a member of another incarnation that has called this member; 0 if there was no such call.
     foreign_member: watch::Sender<u64>,
 }
 
@@ -98,7 +99,7 @@ impl PeerVersion {
     /// Checks whether a call of `member` with `metadata` may be served.
     ///
     /// # Errors
-    /// If the member does not support the cluster's feature level, uses one that this release does not support, or
+    /// If the member does not support the cluster's feature level, uses a level that this release does not support, or
     /// belongs to another incarnation of the cluster. Each case is logged.
     pub(crate) fn check(&self, member: u64, metadata: &MetadataMap) -> Result<(), Status> {
         let supported = number(metadata, SUPPORTED_LEVEL);
@@ -129,7 +130,7 @@ impl PeerVersion {
         Err(Status::new(Code::FailedPrecondition, refusal))
     }
 
-    /// Completes with the id of a member of another incarnation, once one has called.
+    /// Waits until a member of another incarnation has called, and returns its id.
     pub(crate) async fn foreign_member(&self) -> u64 {
         let mut calls = self.foreign_member.subscribe();
         // The sender lives as long as `self`.

@@ -13,8 +13,8 @@ use crate::pb::quorate::peer as pb;
 use crate::raft::codec::{self, CodecError};
 use crate::raft::types::{LogId, TypeConfig, Vote};
 
-/// An upper bound for terms and indexes that no real cluster reaches. A saved term never decreases, so accepting the
-/// largest possible term would prevent all further elections.
+/// An upper bound for terms and indexes that no real cluster reaches. Without a bound, a member could accept the
+/// largest possible term. A saved term never decreases, so no further election would be possible.
 const NUMBER_LIMIT: u64 = 1 << 62;
 
 /// Validates a term or an index.
@@ -45,8 +45,8 @@ pub(crate) fn leader_vote_from_pb(vote: Option<pb::Vote>, from: u64) -> Result<V
     Ok(vote)
 }
 
-/// Checks that the entries follow each other and `previous`, that their terms never decrease and do not exceed the
-/// leader's, and that each term has a single leader.
+/// Checks that the entries are consecutive and start right after `previous`. Also checks that their terms never
+/// decrease and do not exceed the leader's term, and that each term has a single leader.
 fn check_entries(
     vote: &Vote,
     previous: Option<&pb::LogId>,
@@ -109,8 +109,8 @@ pub(crate) fn append_request_from_pb(
     })
 }
 
-/// The checksum protects entries on the network: damage that TCP's 16-bit checksum misses would otherwise be written to
-/// this member's log with a valid checksum.
+/// Computes the checksum that protects an entry on the network. Without it, damage that TCP's 16-bit checksum misses
+/// would be written to this member's log, where the entry would get a valid checksum.
 fn checksum(entry: &pb::Entry) -> u32 {
     let pb::LogId { term, leader, index } = entry.log_id.unwrap_or_default();
     let head = [term, leader, index].map(u64::to_le_bytes).concat();
@@ -285,7 +285,7 @@ mod tests {
         }
     }
 
-    /// A damaged entry would make this member's log differ from the others' forever.
+    /// A damaged entry would make this member's log differ permanently from the logs of the other members.
     #[test]
     fn damaged_entry_is_refused() {
         let log_id = Some(pb::LogId { term: 5, leader: LEADER, index: 0 });

@@ -1,16 +1,19 @@
 //! Gets a cluster past a log entry that crashes its members.
 //!
 //! A member that crashed while replaying an entry logs that entry at its next start, and tries again. If the operator
-//! starts the members with `--quorate-skip-entry`, each asks all others what became of the entry before it starts Raft:
+//! starts the members with `--quorate-skip-entry`, each member asks all other members what became of the entry, before
+//! it starts Raft:
 //!
-//! - If one has **applied** it, its commands may have been acknowledged. The others take that member's snapshot.
-//! - If **every** member has crashed in it or never received it, no client got a response. All skip the same commands.
+//! - If any member has **applied** the entry, its commands may have been acknowledged. The other members install that
+//!   member's snapshot.
+//! - If **every** member has either crashed in the entry or never received it, no client got a response. All members
+//!   skip the same commands.
 //!
-//! A member that has the entry but no record of a crash in it tries it first: it may have applied and acknowledged it,
-//! and then have been killed before its state was flushed.
+//! A member that has the entry, but no record of a crash in it, first tries to apply the entry. That member may have
+//! applied and acknowledged the entry earlier, and then been killed before its state was flushed.
 //!
-//! **Invariant:** nothing after a skipped entry is applied before the state is durable. The log is then purged beyond
-//! the entry, so that no member ever replays it, including those that join later.
+//! **Invariant:** no entry after a skipped entry is applied before the state is durable. The log is then purged beyond
+//! the skipped entry, so that no member ever replays it, not even a member that joins later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +34,7 @@ use crate::raft::types::LogId;
 use crate::raft::{codec, snapshot};
 use crate::{clock, limits};
 
-/// The timeout of a request to another member, and the delay before all are asked again.
+/// The timeout of a request to another member, and the delay before all members are asked again.
 const POLL: Duration = Duration::from_millis(500);
 
 /// What this member tells the others about the entry that it was asked to skip.
@@ -44,7 +47,8 @@ impl EntryStatus {
         *self.0.lock() = Some((skip.clone(), EntryFateReply { fate: fate.into(), entry }));
     }
 
-    /// The reply to a member that was asked to skip `asked`. `applied` is this member's applied index if Raft runs.
+    /// The reply to a member that was told to skip the entry `asked`. `applied` is this member's applied index if Raft
+    /// is running.
     pub(crate) fn reply(&self, asked: &SkipEntry, applied: Option<u64>) -> EntryFateReply {
         let own = self.0.lock().clone().filter(|(own, _)| own == asked).map(|(_, reply)| reply);
         match own {
@@ -60,7 +64,8 @@ impl EntryStatus {
 /// Logs where the last process crashed, and how to get past that entry. `skip` is the current value of the flag.
 pub(in crate::raft) fn report_crash(crash: Crash, skip: Option<&SkipEntry>) {
     let Crash { entry, command } = crash;
-    // Keep the commands that are already skipped: an entry may have several that crash, found one after the other.
+    // Keep the commands that are already skipped. An entry may contain several commands that crash, and they are found
+    // one at a time.
     let known = skip.filter(|skip| skip.index == entry.index).map(|skip| &skip.commands[..]);
     let mut commands = [known.unwrap_or_default(), &[command]].concat();
     commands.sort_unstable();
@@ -93,7 +98,8 @@ enum Decision {
     WaitFor(Vec<u64>),
 }
 
-/// This member's own fate, which may depend on the `replies` of the others. `in_log` is the entry in its log.
+/// Determines the fate of the entry on this member, which may depend on the `replies` of the other members. `in_log` is
+/// the id of the entry that this member's log has at that index.
 fn own_fate(
     has_crashed: bool,
     in_log: Option<LogId>,
@@ -137,8 +143,8 @@ fn decide(own: EntryFate, replies: &[(u64, EntryFateReply)]) -> Decision {
     }
 }
 
-/// Agrees with all other members on what happens to the entry `skip`, and takes a snapshot if necessary. Returns whether
-/// its commands are skipped. `crash` is where the last process has crashed.
+/// Agrees with all other members on what happens to the entry `skip`, and installs another member's snapshot if
+/// necessary. Returns whether the entry's commands are skipped. `crash` is where the previous process crashed.
 pub(in crate::raft) async fn agree(
     replica: &Arc<Replica>,
     status: &EntryStatus,

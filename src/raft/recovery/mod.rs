@@ -3,7 +3,8 @@
 //! - `rejoin`: a restarted member finds out which entries it must have before it may vote
 //! - `regression`: the leader finds out that a running follower has lost entries
 //! - `replay_marker`: records in which command a member has crashed
-//! - `crashing_entry`: the members agree to skip that command, or to take the snapshot of one that has applied it
+//! - `crashing_entry`: the members agree to skip that command, or to install the snapshot of a member that has applied
+//!   it
 //! - `past_entry`: serves that snapshot, and purges the entry
 
 pub(super) mod crashing_entry;

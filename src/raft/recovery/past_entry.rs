@@ -1,5 +1,5 @@
-//! Recovery from a log entry that crashes members. A member that has applied the entry serves its snapshot to those
-//! that have not, and purges the entry from its log, so that no member replays it.
+//! Recovery from a log entry that crashes members. A member that has applied the entry serves its snapshot to the
+//! members that have not. It also purges the entry from its log, so that no member replays the entry.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ impl Node {
         let Some((last, current)) = current.filter(|(last, _)| last.index >= index) else {
             return Err(Status::failed_precondition("this member has not applied the entry"));
         };
-        // Make up a vote, because the header has the same form as a leader's. The receiver discards the vote.
+        // Use a dummy vote, because the snapshot header has the same format as when a leader sends it. The receiver
+        // discards the vote.
         let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.member_id() };
         let sent =
             snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, false);
@@ -35,7 +36,8 @@ impl Node {
         Ok(frames)
     }
 
-    /// Purges the log up to the entry `index` once it is applied, whatever other members may still need.
+    /// Purges the log up to the entry `index` once that entry is applied, even if other members still need the purged
+    /// entries.
     pub(in crate::raft) async fn purge_crashing_entry(self: Arc<Self>, index: u64) {
         if self.replica.applied().wait_for(|applied| *applied >= index).await.is_err() {
             return;

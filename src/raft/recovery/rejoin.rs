@@ -2,13 +2,13 @@
 //!
 //! If a disk was restored from an older copy or lost the end of its log, the member has forgotten votes and entries
 //! that it acknowledged. It could then help to elect a leader that lacks acknowledged writes. So before the member
-//! takes part, each of the others reports its saved vote and its last committed entry. The leader also reports the last
-//! entry that the member had acknowledged. The highest of these entries is the member's *minimum log id*. It votes only
-//! for candidates whose log reaches this entry. Every restarted member does this, so it does not matter which ones were
-//! restored.
+//! takes part in the cluster, every other member reports its saved vote and its last committed entry. The leader also
+//! reports the last entry that the restarted member had acknowledged. The highest of these entries is the restarted
+//! member's *minimum log id*. The member votes only for candidates whose log reaches this entry. Every restarted member
+//! runs the check, so there is no need to know which disks were restored.
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
-//! own log does. The minimum log id is stored with the vote, so it survives restarts.
+//! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
 //!
 //! **Limit:** the member waits for silent members no longer than an election timeout. If it starts with an old disk and
 //! without a response from the leader, it does not notice that the disk is old.
@@ -42,8 +42,8 @@ use crate::raft::{Store, codec};
 /// The delay before a restarting member retries unanswered requests.
 const REJOIN_RETRY: Duration = Duration::from_millis(20);
 
-/// The maximum number of terms that [`skip_terms`] skips. Large enough that two starts from the same copy hardly ever
-/// skip the same number.
+/// The maximum number of terms that [`skip_terms`] skips. The actual number is random. The range is large enough that
+/// two starts from the same copy of a disk hardly ever skip the same number of terms.
 const TERMS_SKIPPED_MAX: u64 = 1 << 16;
 
 /// Runs the rejoin check with the other members in `log` and `state`, for at most `timeout`, and saves the result in
@@ -72,8 +72,8 @@ pub async fn rejoin_check(
     save_replies(log, &replies).await.map_err(|error| failed(&error))
 }
 
-/// The newest membership in `log` or `state`. Also passes the state's membership to `log`, which lacks any membership
-/// that arrived in a snapshot.
+/// Returns the newest membership in `log` or `state`. Also passes the state's membership to `log`, because the log has
+/// no entry for a membership that arrived in a snapshot.
 pub(in crate::raft) fn newest_membership(
     log: &LogStore,
     state: &Store,
@@ -84,8 +84,8 @@ pub(in crate::raft) fn newest_membership(
     Ok(log.membership().unwrap_or(applied))
 }
 
-/// Keeps a sole voter, whose disk may be a copy, from leading in a term in which it led before. Otherwise its learners
-/// would mistake new entries for ones that they already have.
+/// Skips a random number of terms, so that a sole voter whose disk may be an old copy does not lead again in a term in
+/// which it led before. If it reused a term, its learners would mistake new entries for entries that they already have.
 async fn skip_terms(log: &LogStore, me: u64) -> io::Result<()> {
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
     let term = voted + fastrand::u64(1..=TERMS_SKIPPED_MAX);
@@ -132,8 +132,8 @@ async fn request_replies(
     }
 }
 
-/// Extracts the preliminary reply of a new leader from `status`. A final reply may never come: the leader may need the
-/// restarting member to commit an entry of its term.
+/// Extracts the preliminary reply of a new leader from `status`. A final reply may never come: the leader must first
+/// commit an entry of its own term, and may need the restarting member for that.
 fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
     let details = Some(status.details()).filter(|details| !details.is_empty());
     RejoinReply::decode(details?).ok()
@@ -177,8 +177,8 @@ impl Node {
     /// What this member knows about the restarting member `from`, whose log ends with `last`.
     ///
     /// # Errors
-    /// If this member is a new leader. It knows everything that is committed only after committing an entry of its own
-    /// term. The details of the error contain what it knows so far.
+    /// If this member is a new leader. A new leader knows which entries are committed only after it has committed an
+    /// entry of its own term. The details of the error contain a preliminary reply with what it knows so far.
     pub(in crate::raft) async fn rejoin_reply_for(
         &self,
         from: u64,
@@ -193,8 +193,8 @@ impl Node {
         }
         let acknowledged = self.acknowledged_by(from);
         if acknowledged > last {
-            // This allows a single conflict. The restarting member accepts no appends yet, so the first conflict will
-            // be the one about its lost entries.
+            // The permission covers only one conflict, which is enough: the restarting member accepts no appends yet,
+            // so the first conflict will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
         let mut reply = rejoin_reply(log, self.member_id());
@@ -270,7 +270,8 @@ impl Node {
 
 impl Node {
     /// Handles the conflicts that [`ConflictReporter`](super::regression::ConflictReporter) reports. Conflicts are
-    /// normal after an election; they are a log regression if the follower had acknowledged the missing entry.
+    /// normal after an election. A conflict is a log regression only if the follower had acknowledged the missing
+    /// entry.
     pub(in crate::raft) async fn handle_log_regressions(
         self: Arc<Self>,
         mut conflicts: mpsc::UnboundedReceiver<Conflict>,
@@ -302,9 +303,10 @@ impl Node {
 
 /// What the member `me` knows from its `log` alone.
 ///
-/// A sole voter reports nothing: the others are learners, which do not vote before they have caught up. If they are in
-/// fact voters, the disk of `me` is old. In that case `me` may have committed entries on its own since the restore, and
-/// members that were made to wait for those entries could never vote again.
+/// A sole voter reports nothing. According to its log, the other members are learners, which do not vote before they
+/// have caught up. If they are in fact voters, the disk of `me` is an old copy, and `me` may have committed entries on
+/// its own since the restore. Reporting those entries would make the other members wait for them, and those members
+/// could never vote again.
 pub(in crate::raft) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
     if log.is_stale() || log.is_sole_voter(me) {
         return RejoinReply::default();

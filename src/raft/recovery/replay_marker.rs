@@ -1,8 +1,8 @@
 //! A file that names the command that is being replayed, so that the next start knows where the process crashed.
 //!
-//! A member that crashes in an entry applies it again after its restart. So only the entries that are in the log at the
-//! start are recorded, and later ones cost nothing. The file is not flushed: it has to survive the process, not the
-//! machine.
+//! A member that crashes in an entry replays that entry after its restart. So it is enough to record the entries that
+//! are already in the log at startup, and entries that arrive later have no overhead. The file is not flushed, because
+//! it only has to survive a crash of the process, not of the machine.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -108,7 +108,7 @@ pub(super) fn read_header(
     Ok((vote, SnapshotMeta { last_log_id, last_membership }))
 }
 
-/// Runs `work` on a thread that may block. Its error ends the transfer, and the leader starts another one.
+/// Runs `work` on a thread that may block. An error ends the transfer, and the leader then starts a new transfer.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, Status> {

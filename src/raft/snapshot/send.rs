@@ -1,9 +1,9 @@
 //! Turns the leader's state into the frames of a snapshot.
 //!
-//! Records are read at the position that openraft was given, while the history is pinned against compaction. Files are
-//! captured once the receiver is connected, because that takes a flush, and an unreachable receiver is retried every
-//! second. So the files may contain more entries than openraft assumes. openraft then sends those entries again, as it
-//! does after a lost response.
+//! Records are read at the log position that was reported to openraft, while the history is pinned against compaction.
+//! Files are captured later, once the receiver is connected. Capturing them requires a flush, which would otherwise be
+//! repeated every second while an unreachable receiver is retried. As a result, the files may contain more entries than
+//! openraft assumes. openraft then sends those entries again, as it does after a lost response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,11 +36,12 @@ const SNAPSHOT_FRAME_BYTES: usize = 512 * 1024;
 /// are expensive, because each starts a new scan and discards what the storage has read ahead.
 const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// A smaller state is sent as records, which takes less than a second and needs no flush.
+/// A state below this size is sent as records, which takes less than a second and needs no flush.
 const FILES_BYTES_MIN: u64 = 16 << 20;
 
-/// Streams the frames of `snapshot` at the speed of the `receiver`, as records unless it `accepts_files`. The returned
-/// transfer must be kept until the receiver has responded.
+/// Streams the frames of `snapshot` as fast as the `receiver` reads them. The state is sent as files only if
+/// `accepts_files` is set, and otherwise as records. The returned transfer must be kept until the receiver has
+/// responded.
 pub(crate) fn send_snapshot(
     receiver: u64,
     vote: Vote,
@@ -131,7 +132,8 @@ impl FrameStream {
 
 /// Reads the state and builds frames.
 pub(super) struct FrameReader {
-    /// Also pins the history while files are sent: a compaction would replace many of their blocks.
+    /// Kept even while files are sent, because it pins the history. A compaction would replace many blocks of the
+    /// files.
     pub(super) reader: SnapshotReader,
     pub(super) backend: Arc<Box<dyn Backend>>,
     /// If set, these are sent instead of the records of `reader`.
@@ -160,7 +162,7 @@ impl FrameReader {
         Ok(Chunk { frames: VecDeque::from([footer]), reader: None })
     }
 
-    /// The next frames with records; none at the end.
+    /// The next frames with records; empty once all records have been read.
     fn read_records(&mut self) -> Result<VecDeque<SnapshotFrame>, StorageError> {
         let pairs = self.reader.next_chunk(&*self.backend, SNAPSHOT_READ_BYTES)?;
         let mut frames = VecDeque::new();
@@ -192,7 +194,7 @@ impl FrameReader {
     }
 }
 
-/// The next frames with blocks, which are counted in `footer`; none at the end.
+/// The next frames with blocks; empty once all blocks have been read. The frames are counted in `footer`.
 fn read_blocks(
     files: &mut FileExport,
     footer: &mut SnapshotFooter,

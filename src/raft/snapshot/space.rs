@@ -12,12 +12,12 @@ use quorate_space::{Claim, Volume, Writer};
 use crate::clock;
 use crate::storage::StorageError;
 
-/// The space that must be available for each frame. It is several times the frame size, so that commands are not
-/// refused because of a snapshot that does not fit.
+/// The space that must be available for each frame. It is several times the frame size, so that a snapshot that does
+/// not fit is aborted while there is still room for commands.
 const FRAME_BYTES: u64 = 8 << 20;
 
-/// How long snapshots are refused after one did not fit, unless space was freed. Without this delay, the same transfer
-/// would start again at once.
+/// After a snapshot did not fit, further snapshots are refused for this long, unless space is freed. Without this
+/// delay, the same transfer would start again at once.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The disk space for incoming snapshots.
@@ -31,7 +31,7 @@ pub(crate) struct SnapshotSpace {
 struct Transfer {
     /// Free disk space when it began.
     free_bytes: u64,
-    /// If it did not fit: when the next one may begin.
+    /// Set if the snapshot did not fit: the earliest time for the next transfer.
     retry_at: Option<Instant>,
 }
 
@@ -40,7 +40,8 @@ impl SnapshotSpace {
         SnapshotSpace { volume, last: Mutex::default() }
     }
 
-    /// Begins a transfer. Returns false if the last one did not fit and this one would not either.
+    /// Begins a transfer. Returns false if the previous snapshot did not fit, too little space has been freed since,
+    /// and the retry delay has not passed.
     pub(super) fn begin(&self) -> bool {
         let free_bytes = self.volume.measure();
         let mut last = self.last.lock();

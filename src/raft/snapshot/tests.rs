@@ -1,4 +1,4 @@
-//! The bytes of a snapshot stream, compared with the fixture of format 1, and failed transfers.
+//! Compares the bytes of a snapshot stream with the fixture of format 1, and tests failed transfers.
 
 use bytes::Bytes;
 use prost::Message;
@@ -61,7 +61,8 @@ fn store_in(backend: Box<dyn Backend>) -> Store {
     state
 }
 
-/// The frames between header and footer, and the footer. They contain records unless there are `files`.
+/// Returns the frames between header and footer, and the footer itself. The frames contain blocks if `files` is set,
+/// and otherwise records.
 fn frames_of(state: &Store, files: Option<FileExport>) -> (Vec<Body>, SnapshotFooter) {
     let mut reader = Some(FrameReader {
         reader: SnapshotReader::new(state),
@@ -152,8 +153,8 @@ fn snapshot_ahead_of_leader_is_refused() {
     );
 }
 
-/// Regression: each failed transfer left a directory with up to the whole state until the next successful one. The
-/// leader retries at once, so the disk filled up.
+/// Regression: each failed transfer left behind a directory, which could be as large as the whole state and was only
+/// deleted after the next successful transfer. The leader retries at once, so the disk filled up.
 #[test]
 fn failed_transfer_of_records_leaves_no_files() {
     check_transfers(&store(), None);
@@ -166,7 +167,7 @@ fn failed_transfer_of_blocks_leaves_no_files() {
     check_transfers(&state, Some(state.backend().export_files(0).unwrap()));
 }
 
-/// Lets transfers of `state` fail in several ways, and then one succeed.
+/// Makes transfers of `state` fail in several ways, and then runs a successful transfer.
 fn check_transfers(state: &Store, files: Option<FileExport>) {
     let meta = meta_of(state).unwrap();
     let has_files = files.is_some();
