@@ -9,7 +9,7 @@ pub const CLUSTER_VERSION: &str = "3.7.0";
 /// The storage version that Status reports.
 pub const STORAGE_VERSION: &str = "3.7.0";
 
-/// The release of Redis that is reported to clients: the last one that all client libraries know.
+/// The release of Redis that is reported to clients. It is the newest release that all client libraries know.
 pub const REDIS: &str = "7.2.4";
 
 /// The release of ZooKeeper that is reported to clients. They derive the supported features from it.

@@ -53,8 +53,8 @@ use signals::Signals;
 /// How long a removed member continues to run, so that its clients get their responses.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a stopping member waits for client connections to close: once before it refuses writes, and once before it
-/// exits. Watches never end, so they delay a shutdown by twice this time.
+/// How long a stopping member waits for client connections to close. It waits twice: before it refuses writes, and
+/// again before it exits. Watches never end on their own, so they delay a shutdown by twice this time.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum number of threads for blocking tasks, per runtime.
@@ -229,7 +229,7 @@ impl Server {
     }
 }
 
-/// A function that reports an error from which the member cannot recover, and the receiver of the reason.
+/// Returns a callback for reporting an unrecoverable error, and a receiver that gets the reported reason.
 fn fatal_errors() -> (impl Fn(&str) + Send + Sync, watch::Receiver<Option<String>>) {
     let (fatal, failed) = watch::channel(None);
     let on_fatal = move |reason: &str| {
@@ -251,7 +251,7 @@ async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout
 /// Waits until all client connections have closed, at most for [`CONNECTIONS_PAUSE`]. A connection closes once its last
 /// response is sent.
 async fn connections_ended(stop: &watch::Sender<bool>) {
-    // Give up after the timeout: the remaining connections have endless calls, or clients that do not read.
+    // Give up after the timeout. The remaining connections have calls that never end, or clients that do not read.
     drop(tokio::time::timeout(CONNECTIONS_PAUSE, stop.closed()).await);
 }
 
@@ -265,13 +265,14 @@ fn data_lost(member: &Member, other: u64) -> ExitReason {
     ExitReason::Code(ExitCode::FAILURE)
 }
 
-/// Exits the process without a graceful shutdown, which could still acknowledge requests.
+/// Exits the process immediately. A graceful shutdown is not safe here, because it could still acknowledge requests.
 fn exit_at_once(reason: &str) -> ! {
     tracing::error!(%reason, "unrecoverable error; exiting");
     std::process::exit(tasks::EXIT_STORAGE_FAILED)
 }
 
-/// Serves metrics and health, also while the member still waits for its cluster. Takes over from `starting`.
+/// Serves the metrics and health endpoints, even while the member is still waiting for its cluster. Takes over from
+/// `starting`.
 fn accept_metrics(
     dispatcher: &Arc<Dispatcher>,
     listeners: Vec<Listener>,
@@ -311,8 +312,8 @@ async fn accept_clients(
     tracing::error!("the task that publishes the client URLs has failed; exiting");
 }
 
-/// Logs with etcd's messages that this member was removed from its cluster. Then waits, so that the response to the
-/// removal can still be sent. If a supervisor restarts the member, it exits in the same way.
+/// Logs, with etcd's messages, that this member was removed from its cluster. Then pauses, so that the response to the
+/// removal request can still be sent. If a supervisor restarts the member, the member exits in the same way.
 async fn removed() -> ExitCode {
     tracing::warn!("the member has been permanently removed from the cluster");
     tracing::warn!("the data-dir used by this member must be removed");
@@ -338,7 +339,8 @@ fn initial_membership(config: &Config) -> InitialMembership {
     let joins = config.initial_cluster_state == ClusterState::Existing;
     match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
         Some(membership) => InitialMembership { joins, ..membership },
-        // Use a placeholder: the member either has data, which determines its identity, or will be refused.
+        // Use a placeholder. If the member has data, the data determines its identity. Otherwise its start will be
+        // refused.
         None => InitialMembership {
             identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
             members: BTreeMap::new(),
@@ -516,7 +518,7 @@ fn default_workers() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Raises the limit of open files, which includes connections, to the hard limit. As in Go.
+/// Raises the soft limit on open files, which includes connections, to the hard limit, as Go's runtime does.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

@@ -11,8 +11,8 @@ use nix::sys::signal::SigSet;
 use rustix::process::Signal as Number;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals that terminate a process by default, but are sent by log rotation, supervisors and the like without that
-/// intention. Go's runtime ignores the same ones, and so does etcd.
+/// Signals that terminate a process by default, although log rotation, supervisors and similar tools send them without
+/// meaning to terminate it. Go's runtime, and therefore etcd, ignores the same signals.
 const IGNORED: [Number; 9] = [
     Number::USR1,
     Number::USR2,
@@ -40,8 +40,8 @@ pub fn block() {
     SigSet::all().thread_block().ok();
 }
 
-/// Ignores signals that have no meaning for the server, and delivers the others that have arrived since [`block`]. Must
-/// be called before the first thread is started.
+/// Ignores the signals that have no meaning for the server, and then unblocks all signals. Any other signal that has
+/// arrived since [`block`] is delivered at that point. Must be called before the first thread is started.
 pub fn unblock() {
     let received = Arc::new(AtomicBool::new(false));
     for number in IGNORED.map(Number::as_raw).into_iter().chain(REAL_TIME) {
@@ -52,8 +52,8 @@ pub fn unblock() {
     SigSet::all().thread_unblock().ok();
 }
 
-/// Lets signals stop a member that runs as PID 1 of a container while it is still waiting for other members. The kernel
-/// delivers a signal to PID 1 only if it has a handler.
+/// Installs handlers so that signals can stop a member that runs as PID 1 of a container and is still waiting for other
+/// members. The kernel delivers a signal to PID 1 only if the process has a handler for it.
 pub(super) fn handle_signals_as_pid_1() {
     if std::process::id() != 1 {
         return;
@@ -70,8 +70,8 @@ pub(super) fn handle_signals_as_pid_1() {
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Sent when the terminal closes. As in Go, `None` if the process was started with this signal ignored, for example
-    /// by `nohup`.
+    /// SIGHUP, which is sent when the terminal closes. As in Go, it is not handled (`None`) if the process was started
+    /// with this signal ignored, for example by `nohup`.
     hang_up: Option<Signal>,
 }
 
@@ -87,13 +87,13 @@ impl Signals {
     }
 
     /// The handlers to use during startup. Normally there are none, so that a signal terminates the process at once,
-    /// even if a slow disk delays the start. The exception is a takeover from etcd, which has to remove the files that
-    /// it has written if it is interrupted.
+    /// even if a slow disk delays the start. The exception is a takeover from etcd: if a takeover is interrupted, it
+    /// has to remove the files that it has written.
     pub(super) fn during_start(takes_over: bool) -> io::Result<Option<Signals>> {
         takes_over.then(Signals::new).transpose()
     }
 
-    /// Like [`Signals::first`], but waits forever without `signals`.
+    /// Like [`Signals::first`], but waits forever if `signals` is `None`.
     pub(super) async fn first_of(signals: &mut Option<Signals>) -> i32 {
         match signals {
             Some(signals) => signals.first().await,

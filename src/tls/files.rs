@@ -110,7 +110,7 @@ pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 #[derive(Debug, Default)]
 pub(super) struct Files {
     read: FileVersions,
-    /// For each flag with a certificate file, the earliest expiry time in it.
+    /// For each flag that names a certificate file, the earliest expiry time of the certificates in that file.
     pub(super) expiries: Vec<(&'static str, i64)>,
 }
 

@@ -1,4 +1,4 @@
-//! TLS: the certificates of this member, and the ones it accepts from others.
+//! TLS: the certificates of this member, and the certificates that it accepts from clients and other members.
 //!
 //! ```text
 //! flags ─ files ──▶ Reloadable<ServerConfig>  ──▶ handshakes with clients and members
@@ -7,11 +7,12 @@
 //!            └── checked for changes every second
 //! ```
 //!
-//! As in etcd, new certificates are used from the next handshake on, without a restart. Unlike in etcd, this includes
-//! new trusted CAs, and no handshake reads a file. If a new certificate is invalid or does not match its key,
-//! the old one stays in use, which is logged and counted in a metric.
+//! As in etcd, new certificates are used from the next handshake on, without a restart. Unlike in etcd, new trusted CAs
+//! are picked up as well, and no handshake reads a file. If a new certificate is invalid or does not match its key, the
+//! old certificate stays in use. The failure is logged and counted in a metric.
 //!
-//! Sessions are never resumed, because that would accept certificates that have expired or been revoked.
+//! TLS sessions are never resumed, because resumption would accept certificates that have since expired or been
+//! revoked.
 //!
 //! | file | content |
 //! |---|---|
@@ -57,7 +58,7 @@ use crate::tasks;
 /// The interval at which certificate files are checked for changes.
 const CERTIFICATES_POLL: Duration = Duration::from_secs(1);
 
-/// The TLS configuration of a member. `None` means that TLS is not used there.
+/// The TLS configuration of a member. A field is `None` if that kind of connection does not use TLS.
 #[derive(Clone, Default)]
 pub struct Tls {
     /// For incoming connections of clients, and for the metrics ports.
@@ -144,7 +145,7 @@ impl Tls {
         let ciphers = Ciphers::new(settings);
         let make =
             move |files: &mut Files| ciphers.calls(side.client_certificate.as_ref(), &side, files);
-        // Uses separate metrics, because those of the member describe only its own certificates.
+        // Use separate metrics, because the member's metrics describe only the member's own certificates.
         Reloadable::new(&Arc::default(), make)
     }
 
@@ -167,8 +168,8 @@ impl Tls {
 impl Ciphers {
     fn new(settings: &TlsSettings) -> Ciphers {
         let mut provider = quorate_tls::provider();
-        // Leave out P-384: rustls selects it whenever the client supports it, regardless of the order here. It takes
-        // ten times as much CPU time, and most clients need another round trip for it.
+        // Leave out P-384. rustls selects it whenever the client supports it, regardless of the order of this list.
+        // P-384 takes ten times as much CPU time, and most clients need another round trip for it.
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         let names = &settings.cipher_suites;
         if !names.is_empty() {
@@ -260,8 +261,8 @@ impl Ciphers {
 }
 
 /// Whether the certificates of connecting members need the extended key usage `serverAuth`, which distinguishes them
-/// from those of clients. It is not required if flags list the allowed names, or if this member itself connects with a
-/// separate certificate that lacks it.
+/// from client certificates. The usage is not required if flags list the allowed names. Nor is it required if this
+/// member itself connects to other members with a separate certificate that lacks the usage.
 fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsError> {
     if !side.allowed_cns.is_empty() || !side.allowed_hostnames.is_empty() {
         return Ok(false);
@@ -279,8 +280,8 @@ fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsE
     Ok(has_usage)
 }
 
-/// Warns if the certificate of this member will be refused. Otherwise, only the logs of clients and other members would
-/// show the reason.
+/// Warns if clients or other members will refuse this member's certificate. Without the warning, the reason would
+/// appear only in their logs.
 fn warn_of_other_purpose(certificates: &[CertificateDer<'_>], purpose: Purpose, pair: &KeyPair) {
     let is_allowed = |leaf: &CertificateDer<'_>| purpose.is_allowed_by(leaf);
     if certificates.first().is_none_or(is_allowed) {

@@ -13,7 +13,7 @@ use crate::tasks;
 /// Checks that `address` is in the certificate. May use DNS.
 ///
 /// # Errors
-/// With etcd's text if it is not.
+/// If the address is not in the certificate. The message is the same as etcd's.
 pub async fn verify_address(holder: &CertificateInfo, address: IpAddr) -> Result<(), String> {
     let address = address.to_canonical();
     let names = holder.dns_names.clone();
@@ -46,7 +46,7 @@ fn is_host(names: &[String], address: IpAddr) -> bool {
 /// The file with static host names. The C library's reverse lookup returns only the first name of a line.
 const HOSTS: &str = "/etc/hosts";
 
-/// All names of `address` in the text of [`HOSTS`]. Go's reverse lookup returns them, too.
+/// All names of `address` in the text of [`HOSTS`]. Go's reverse lookup also returns all of these names.
 fn listed_hosts(text: &str, address: IpAddr) -> Vec<String> {
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
     let mut names = Vec::new();

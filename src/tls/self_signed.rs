@@ -1,6 +1,6 @@
 //! The self-signed certificates of `--auto-tls` and `--peer-auto-tls`.
 //!
-//! They are in the same directory as etcd's, `fixtures/` in the data directory, and are used again after a restart. A
+//! As in etcd, the certificates are stored under `fixtures/` in the data directory, and are reused after a restart. A
 //! certificate is replaced if it has expired or cannot be used.
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -20,7 +20,8 @@ const SELF_SIGNED_YEARS_MAX: u32 = 100;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The certificate in `folder`. If there is none, creates one for the hosts of `urls` that is valid for `years`.
+/// Returns the certificate in `folder`. If there is none, creates a certificate for the hosts of `urls` that is valid
+/// for `years`.
 pub(super) fn certificate(folder: &Path, urls: &[Url], years: u32) -> Result<KeyPair, TlsError> {
     let pair = KeyPair { certificate: folder.join("cert.pem"), key: folder.join("key.pem") };
     if !is_valid(&pair) {

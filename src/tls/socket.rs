@@ -1,8 +1,8 @@
 //! Connections with and without TLS.
 //!
-//! A TLS handshake takes up to a millisecond of CPU time, and a client may take ten seconds for it. So handshakes are
-//! performed on threads of their own, and the connection then moves to the worker thread that serves it. A
-//! [`DetachedSocket`] is a connection that moves between threads; a [`Socket`] belongs to one.
+//! A TLS handshake takes up to a millisecond of CPU time, and a client may take ten seconds to complete it. So
+//! handshakes run on dedicated threads, and the connection then moves to the worker thread that serves it. A
+//! [`DetachedSocket`] is a connection that can move between threads; a [`Socket`] belongs to a single thread.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -25,7 +25,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 pub const READ_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    /// The read buffer, shared by the connections of the thread, so that an idle one needs no memory.
+    /// The read buffer. All connections of a thread share it, so that an idle connection needs no buffer of its own.
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
@@ -118,7 +118,7 @@ impl Established {
     /// Waits until the client has sent `preface`, or something else.
     ///
     /// # Errors
-    /// If the client closes the connection before.
+    /// If the client closes the connection first.
     pub async fn wait_for_preface(self, preface: &[u8]) -> io::Result<DetachedSocket> {
         let Established(mut tls) = self;
         let mut buffered = vec![0; preface.len()];

@@ -173,7 +173,7 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     let ca = Authority::new();
     ca.issue("one", 1);
     ca.issue_for("ann", 2, &[ClientAuth]);
-    // kubeadm issues the first kind, and plain openssl the second.
+    // kubeadm issues certificates with both usages, like `member`. Plain openssl issues them without any, like `plain`.
     ca.issue_for("member", 3, &[ServerAuth, ClientAuth]);
     ca.issue("plain", 4);
     ca.issue_for("any", 5, &[Any]);
@@ -187,7 +187,7 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     }
     let error = connects_with("ann", "").unwrap_err();
     assert!(error.contains("lacks the extended key usage serverAuth"), "{error}");
-    // Members with separate certificates for connecting to others.
+    // Members may use separate, client-only certificates for outgoing connections if flags list the allowed names.
     connects_with("ann", "--peer-cert-allowed-cn=ann,one").unwrap();
     connects_with("ann", "--peer-cert-allowed-hostname=localhost").unwrap();
     let own = "--peer-client-cert-file=@ann.pem --peer-client-key-file=@ann.key";

@@ -18,7 +18,7 @@ use crate::config::TlsInfo;
 /// The reason why a valid certificate is refused.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    /// With etcd's text.
+    /// The flags do not allow the certificate. The message is the same as etcd's.
     #[error("client certificate authentication failed")]
     NotAllowed,
     #[error("transport: certificate serial {0} revoked")]
@@ -122,9 +122,9 @@ impl ClientVerifier {
         Ok(ClientVerifier { authorities, subjects, restrictions, is_for_members: false })
     }
 
-    /// Refuses certificates that are only for clients. One CA often signs both client and member certificates,
-    /// and a client must not pass as a member, because members trust each other completely. Certificates without
-    /// extended key usages are accepted, because many clusters have no others.
+    /// Refuses certificates that are only for clients. One CA often signs both client and member certificates, and a
+    /// client must not be able to impersonate a member, because members trust each other completely. Certificates
+    /// without extended key usages are accepted, because many clusters have only such certificates.
     pub(super) fn for_members(self) -> ClientVerifier {
         ClientVerifier { is_for_members: true, ..self }
     }
@@ -152,7 +152,7 @@ impl ClientCertVerifier for ClientVerifier {
     signature_methods!();
 }
 
-/// Verifies the certificates of members that this one connects to.
+/// Verifies the certificates of the members that this member connects to.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     verifier: ServerVerifier,
