@@ -1,8 +1,9 @@
-//! Lets unsynced watchers catch up. Past events come from the window of recent events, or from the storage on a
-//! blocking thread.
+//! Lets unsynced watchers, which are behind the live events, catch up. Past events come from the window (the in-memory
+//! buffer of recent events), or are read from the storage on a blocking thread.
 //!
-//! One loop per hub serves these watchers together, a bounded group of watchers and a bounded chunk of events at a
-//! time. A stream whose queue is full is skipped until its client has read some of it.
+//! Each hub (the watchers of one worker thread) has one loop that serves all its unsynced watchers. Each step handles a
+//! bounded group of watchers and a bounded chunk of events. A stream whose queue is full is skipped until its client
+//! has read part of the queue.
 
 use std::sync::Arc;
 
@@ -85,7 +86,7 @@ impl Hub {
         let mut highest_first = false;
         loop {
             while self.with(Inner::catch_up_recent) {
-                // Let the streams send what they have before they receive more.
+                // Yield, so that the streams can send their queued events before they get more.
                 tokio::task::yield_now().await;
             }
             if !is_reading && let Some(plan) = self.with(|inner| inner.plan_read(highest_first)) {
@@ -145,7 +146,7 @@ impl Inner {
         }
         let bytes_max = limits::WATCH_CHUNK_BYTES_MAX;
         let end = registry.next.max(from);
-        // The window may have advanced since `first` was read. Then the watchers need the storage.
+        // The window may have advanced since `first` was read. In that case, the watchers must read from the storage.
         let Some(recent) = self.feed.recent(from, end, bytes_max) else { return true };
         self.distribute(&recent.batches, &slots, recent.next);
         true
@@ -153,8 +154,9 @@ impl Inner {
 
     /// Plans a read from the storage for watchers that the window cannot serve.
     ///
-    /// Alternates between the watcher that is furthest behind and the one that is least behind, so that a long replay
-    /// does not delay a watcher that only needs a single previous pair.
+    /// The caller toggles `highest_first`, so reads alternate between the watcher that is furthest behind and the
+    /// watcher that is least behind. That way, a long replay does not delay a watcher that only needs a single previous
+    /// pair.
     pub(super) fn plan_read(&mut self, highest_first: bool) -> Option<ReadPlan> {
         let first = self.feed.first();
         let registry = &self.registry;
@@ -202,8 +204,8 @@ impl Inner {
             }
             HistoryRead::Chunk { events, next, compact } => {
                 assert!(next > plan.from, "a chunk must advance its watchers");
-                // Cancel new watchers that start below the compact revision. This member had not applied the compaction
-                // yet when they were created.
+                // Cancel new watchers that start below the compact revision. They were accepted only because this
+                // member had not yet applied the compaction when they were created.
                 let (refused, slots): (Vec<u32>, Vec<u32>) = slots
                     .into_iter()
                     .partition(|slot| registry.watcher(*slot).starts_below(compact));
@@ -217,8 +219,8 @@ impl Inner {
         self.registry.send_progress();
     }
 
-    /// Delivers events below `oldest`, which the storage no longer has, from the window. As in etcd, previous pairs
-    /// that were compacted are omitted.
+    /// Delivers events below `oldest` from the window, because the storage no longer has them. As in etcd, previous
+    /// pairs that were compacted are omitted.
     fn deliver_without_prev(&mut self, slots: &[u32], oldest: i64) {
         let nexts = slots.iter().map(|slot| self.registry.watcher(*slot).next);
         let Some(from) = nexts.min() else { return };
@@ -243,7 +245,8 @@ impl Inner {
         self.registry.send_progress();
     }
 
-    /// Like [`Inner::distribute`], for events whose missing previous pairs are not in the storage either.
+    /// Like [`Inner::distribute`], but also delivers events that lack a previous pair. For use when the storage cannot
+    /// supply the missing pairs either.
     fn distribute_read(&mut self, batches: &[Arc<Batch>], slots: &[u32], end: i64) {
         for (slot, events) in self.find(batches, slots, end) {
             self.advance(slot, events, end);
@@ -264,8 +267,8 @@ impl Inner {
         registry.sync_if_caught_up(slot);
     }
 
-    /// The events on the keys of each watcher. If there are too many, the result covers only the watchers that are
-    /// furthest behind, and the others have to wait.
+    /// Finds the events that match the keys of each watcher. If there are too many matches, the result covers only the
+    /// watchers that are furthest behind, and the remaining watchers wait for a later step.
     fn find(
         &self,
         batches: &[Arc<Batch>],

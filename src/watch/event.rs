@@ -1,7 +1,7 @@
 //! A change, shared by all its watchers, and its encoding as part of a watch response.
 //!
-//! **Invariant:** a shared event keeps only its own bytes in memory, so a slow stream is charged with exactly what its
-//! queue retains.
+//! **Invariant:** a shared event keeps only its own bytes in memory. So the memory that is accounted to a slow stream
+//! is exactly the memory that its queue retains.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ const TYPE_DELETE: u8 = 1;
 /// Memory use of an event in addition to its pairs: the struct and the reference counts.
 const EVENT_BYTES: usize = size_of::<Event>() + 2 * size_of::<usize>();
 
-/// The maximum size of what precedes an event's pair: the event's tag, length and type, and the pair's tag and length.
+/// The maximum size of the bytes before an event's pair: the event's tag, length and type, and the pair's tag and
+/// length.
 const HEAD_BYTES_MAX: usize = 1 + 10 + 2 + PAIR_HEAD_BYTES_MAX;
 
 /// Tag and length of a pair.
@@ -46,7 +47,7 @@ impl SharedEvent {
         Arc::strong_count(&self.0)
     }
 
-    /// Whether the previous pair is available: it is in memory, or the event has none.
+    /// Whether the event is complete: its previous pair is in memory, or it has no previous pair.
     pub(super) fn has_prev(&self) -> bool {
         // As in etcd, an event that creates its key has no previous pair.
         self.0.is_create() || self.0.prev.is_none() || self.0.prev_kv.is_some()
@@ -130,7 +131,7 @@ fn put_pair_head(out: &mut &mut [u8], tag: u8, kv: &Bytes) {
     encode_varint(kv.len() as u64, out);
 }
 
-/// Events that were published or read together, in revision order. It contains all events of each of its revisions.
+/// Events that were published or read together, in revision order. A revision is never split across batches.
 #[derive(Debug)]
 pub struct Batch {
     events: Vec<SharedEvent>,
@@ -164,7 +165,7 @@ impl Batch {
     }
 }
 
-/// The events of one delivery. There is nearly always exactly one, which needs no vector.
+/// The events of one delivery. There is nearly always exactly one event, which is stored without allocating a vector.
 #[derive(Debug, Clone)]
 pub enum Events {
     /// One event.
@@ -203,8 +204,8 @@ impl PastEvents {
         self.revisions >= revisions_max && self.last < main
     }
 
-    /// Adds an event, or only counts its revision if the watcher filters it out. Returns the added bytes. The first
-    /// call sets `until`.
+    /// Adds an event. If the watcher filters the event out, only its revision is counted. Returns the number of bytes
+    /// added. The first call sets `until`.
     pub(super) fn add(&mut self, event: SharedEvent, is_wanted: bool, until: i64) -> usize {
         let main = event.event().revision.main;
         if self.revisions == 0 {

@@ -1,13 +1,13 @@
-//! Distributes events from the apply thread to all hubs: each log entry's events are published once, and the most
-//! recent ones are kept.
+//! Distributes events from the apply thread to all hubs. A hub holds the watchers of one worker thread. The events of
+//! each log entry are published once, and the most recent events are kept in a buffer called the *window*.
 //!
 //! Publishing takes a lock that hubs hold only while they copy a few references. A hub without watchers receives
-//! nothing. When its first watcher is created, it reads the next revision under the same lock, so that no event is lost
-//! in between.
+//! nothing. When a hub gets its first watcher, it subscribes and reads the next revision under the same lock, so that
+//! no event is lost between these two steps.
 //!
-//! If a worker thread is too busy to process its updates, their number stays bounded: above a limit, updates are
-//! skipped and the hub gets a single notification of the gap. Its watchers then catch up, from the window if it still
-//! has the events.
+//! The queue of updates for a hub stays bounded even if its worker thread is too busy to process them. Above a limit,
+//! updates are skipped, and the hub gets a single notification of the gap. The hub's watchers then catch up, using the
+//! window if it still has the events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use super::event::Batch;
 use crate::state::Event;
 
-/// The maximum size of the window while there are no watchers. It then only serves a new watcher that starts at the
-/// revision of a recent read.
+/// The maximum size of the window while there are no watchers. In that case, the window is only useful to a new watcher
+/// that starts at the revision of a recent read.
 const UNWATCHED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 
 /// An update for a hub. Updates arrive in the order in which they were published.
@@ -32,7 +32,8 @@ pub enum FeedUpdate {
         /// The revision of the next event that will be published.
         next: i64,
     },
-    /// Too many events were queued. Those that were skipped are in the window or in the history.
+    /// Too many events were queued, so later events were skipped. The skipped events are in the window or in the
+    /// history.
     Skipped,
 }
 
@@ -68,7 +69,8 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// The update to send for `batch`, whose events are below `next`. At most `bytes_max` may be queued.
+    /// Returns the update to send for `batch`, if any. The events of `batch` are below revision `next`. At most
+    /// `bytes_max` may be queued.
     fn admit(&mut self, batch: &Arc<Batch>, next: i64, bytes_max: usize) -> Option<FeedUpdate> {
         if self.skipped.is_some() {
             // The hub reads this value when it processes `Skipped`.
@@ -195,12 +197,12 @@ impl Feed {
         totals
     }
 
-    /// `hub` has received this batch.
+    /// Records that `hub` has received `batch`.
     pub(super) fn received(&self, hub: usize, batch: &Batch) {
         self.inboxes[hub].lock().bytes -= batch.bytes();
     }
 
-    /// `hub` has received [`FeedUpdate::Skipped`]. Returns the revision with which its updates continue.
+    /// Records that `hub` has received [`FeedUpdate::Skipped`]. Returns the revision at which the hub's updates resume.
     pub(super) fn receive_skipped(&self, hub: usize) -> i64 {
         self.inboxes[hub]
             .lock()

@@ -41,7 +41,8 @@ impl Keys {
         }
     }
 
-    /// The approximate memory of a watcher of these keys, which the watcher and its group each store.
+    /// The approximate memory use of a watcher of these keys. The keys are stored twice: in the watcher and in its
+    /// group.
     pub(super) fn watcher_bytes(&self) -> usize {
         const WATCHER_BYTES: usize = 320;
         let key_bytes = match self {
@@ -65,8 +66,8 @@ pub(super) struct WatcherGroup {
     positions: Positions,
 }
 
-/// The position of each watcher in the list of its key or range, so that removing it needs no search: a list may have a
-/// hundred thousand watchers.
+/// The position of each watcher in the list for its key or range. With the position, removing a watcher needs no
+/// search, which matters because a list may have a hundred thousand watchers.
 #[derive(Debug, Default)]
 pub(super) struct Positions(Vec<u32>);
 

@@ -1,7 +1,8 @@
 //! The watchers of one worker thread, and the queues of their streams.
 //!
-//! Nearly all calls come from that thread, because a stream is used where it was opened. So the lock is hardly ever
-//! contended. A batch of events is matched at once, and each stream that receives something is woken once.
+//! Nearly all calls come from that worker thread, because a stream is used on the thread that opened it. So the hub's
+//! lock is hardly ever contended. A whole batch of events is matched in one pass, and each stream that receives
+//! something is woken once.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -79,15 +80,16 @@ pub(super) struct Watcher {
     /// Distinguishes this watcher from earlier ones in its slot.
     pub(super) generation: u64,
     pub(super) keys: Keys,
-    /// Events after this revision include previous pairs. As in etcd, a pair is omitted if it was replaced at or below
-    /// the compact revision as of the watcher's creation.
+    /// Events after this revision include previous pairs. As in etcd, a previous pair is omitted if it was replaced at
+    /// or below the compact revision that was in effect when the watcher was created.
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
-    /// The watcher has received all events below this revision. A synced watcher also has those below the hub's `next`.
+    /// The watcher has received all events below this revision. A synced watcher has also received all events below the
+    /// hub's `next`.
     pub(super) next: i64,
-    /// The store's next revision when the watcher was created. The watcher starts to catch up when the hub has received
-    /// all events below it, so that past events arrive together, as they do in etcd.
+    /// The store's next revision when the watcher was created. The watcher starts to catch up only once the hub has
+    /// received all events below this revision. That way, past events arrive together, as they do in etcd.
     next_at_creation: i64,
     pub(super) is_synced: bool,
     /// Compaction canceled the watcher. The cancellation is in the queue, and nothing follows it.
@@ -145,8 +147,8 @@ pub(super) struct Stream {
     /// The queue was full and is still more than half full.
     pub(super) is_blocked: bool,
     pub(super) unsynced: usize,
-    /// The revisions of the first and the last pending progress request. Progress is reported once the first is
-    /// reached, and again once the last is reached.
+    /// The revisions of the first and the last pending progress request. Progress is reported when the stream reaches
+    /// the first revision, and again when it reaches the last.
     pub(super) requested_progress: Option<(i64, i64)>,
     pub(super) waker: Option<Waker>,
 }
@@ -196,9 +198,9 @@ impl Hub {
         });
     }
 
-    /// Whether a watcher still has to receive events from revision `oldest` to `revision`, and may need the storage for
-    /// them. Ignores watchers that are further behind, and those of blocked streams unless `with_blocked` is set. Any
-    /// thread may call this.
+    /// Whether any watcher still has to receive events between the revisions `oldest` and `revision`, and may need the
+    /// storage for them. Watchers that are behind `oldest` are ignored. Watchers of blocked streams are ignored unless
+    /// `with_blocked` is set. Any thread may call this.
     pub fn needs_history(&self, oldest: i64, revision: i64, with_blocked: bool) -> bool {
         let inner = self.inner.lock();
         let registry = &inner.registry;
@@ -242,7 +244,8 @@ impl Inner {
                     let key = &event.event().key;
                     self.group.visit(key, |slot| matches.push((slot, place)));
                     if matches.len() > limits::WATCH_MATCHES_MAX {
-                        // Let the watchers catch up instead, a few at a time and as fast as their clients read.
+                        // Too many matches to deliver at once. Make the watchers unsynced instead, so that they catch
+                        // up a few at a time, as fast as their clients read.
                         registry.advance_to(main.max(registry.next));
                         return self.resync(last + 1);
                     }
@@ -430,7 +433,7 @@ impl Stream {
 }
 
 impl Registry {
-    /// All events below `next` were delivered to the synced watchers.
+    /// Records that all events below `next` were delivered to the synced watchers.
     fn advance_to(&mut self, next: i64) {
         self.next = next;
         if self.awaited_next > 0 && self.next >= self.awaited_next {
@@ -488,7 +491,8 @@ impl Registry {
         self.push_events(slot, main, Events::One(event.clone()));
     }
 
-    /// Delivers several events of one revision to a watcher. `matches` has its slot and the indexes in `events`.
+    /// Delivers several events of one revision to a watcher. Each element of `matches` holds the watcher's slot and an
+    /// index into `events`.
     fn deliver_many(&mut self, events: &[SharedEvent], matches: &[(u32, usize)]) {
         let (slot, first) = matches[0];
         let main = events[first].event().revision.main;
@@ -512,7 +516,7 @@ impl Registry {
         }
     }
 
-    /// Makes a watcher that could not receive `event` catch up from that event.
+    /// Makes a watcher unsynced because it could not receive `event`. The watcher catches up starting at that event.
     fn fall_behind_at_event(&mut self, slot: u32, event: &SharedEvent) {
         let lacks_prev = self.watcher(slot).lacks_prev(event);
         self.watcher_mut(slot).needs_storage = lacks_prev;
@@ -531,7 +535,7 @@ impl Registry {
         self.has_work |= !self.stream(stream).is_blocked;
     }
 
-    /// Makes an unsynced watcher synced if it has received everything that the synced ones have.
+    /// Makes an unsynced watcher synced if it has caught up with the synced watchers.
     pub(super) fn sync_if_caught_up(&mut self, slot: u32) {
         if self.watcher(slot).next >= self.next && self.remove_unsynced(slot) {
             let watcher = self.watcher_mut(slot);

@@ -53,7 +53,8 @@ fn compare(a: Range<'_>, b: Range<'_>) -> Ordering {
 }
 
 impl IntervalTree {
-    /// The slots of the range `start..end`, which is added if necessary. The caller must add a slot.
+    /// Returns the list of watcher slots for the range `start..end`, adding the range if necessary. The caller must add
+    /// a slot to the list.
     pub(super) fn insert(&mut self, start: &[u8], end: Option<&[u8]>) -> &mut Vec<u32> {
         if let Some(at) = self.find((start, end)) {
             return &mut self.nodes[at as usize].slots;
@@ -85,7 +86,7 @@ impl IntervalTree {
         &mut self.nodes[new as usize].slots
     }
 
-    /// Calls `remove` with the slots of an existing range, and removes the range if none are left.
+    /// Calls `remove` with the slots of an existing range, and removes the range if no slots are left.
     pub(super) fn remove(
         &mut self,
         start: &[u8],
@@ -180,7 +181,8 @@ impl IntervalTree {
         at
     }
 
-    /// Splits the subtree `at` into the ranges before and after that of `pivot`.
+    /// Splits the subtree `at` into two trees: the ranges before the range of the node `pivot`, and the ranges after
+    /// it.
     fn split(&mut self, at: u32, pivot: u32) -> (u32, u32) {
         if at == NIL {
             return (NIL, NIL);

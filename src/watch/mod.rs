@@ -1,8 +1,8 @@
 //! Watches: matches changes to watchers and delivers them.
 //!
 //! The apply thread publishes the events of each log entry once and never waits. Each worker thread has a [`Hub`] with
-//! the watchers of its own connections. It matches events without lock contention, and wakes each of its streams once
-//! per batch.
+//! the watchers of its own connections. The hub matches events without lock contention, and wakes each of its streams
+//! once per batch.
 //!
 //! ```text
 //!  apply thread ── Feed::publish ─┬─ window of recent events (shared, within a budget)

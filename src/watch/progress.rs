@@ -1,6 +1,7 @@
 //! Progress notifications: on request for a whole stream, and periodically for idle watchers.
 //!
-//! **Invariant:** before progress at a revision is queued, all events up to that revision are in the stream's queue.
+//! **Invariant:** a progress notification for a revision is queued only after all events up to that revision are in the
+//! stream's queue.
 
 use super::delivery::Delivery;
 use super::hub::{Registry, StreamSlot, Watcher};
@@ -25,7 +26,8 @@ impl Registry {
             return;
         }
         match &mut stream.requested_progress {
-            // Keep the first request's revision, so that a client that keeps asking still gets a response.
+            // Keep the first request's revision. Otherwise a client that keeps asking would keep raising the target,
+            // and might never get a response.
             Some((_, last)) => *last = revision,
             none => {
                 *none = Some((revision, revision));
@@ -35,8 +37,8 @@ impl Registry {
         self.send_progress();
     }
 
-    /// Withdraws queued progress notifications at or after revision `from`, the start of a new watcher whose events are
-    /// not queued yet. The withdrawn progress is requested again.
+    /// Withdraws queued progress notifications at or after revision `from`, and requests them again. `from` is the
+    /// start revision of a new watcher. Its events are not queued yet, so the notifications would overtake them.
     pub(super) fn withdraw_progress(&mut self, at: StreamSlot, from: i64) {
         let stream = self.stream_mut(at);
         let mut bytes = 0;

@@ -1,11 +1,11 @@
 //! The delivery queue of a stream, and past events that are collected before they are queued.
 //!
-//! As in etcd, an unsynced watcher receives many revisions in one response. Its events are read chunk by chunk and
-//! collected until the response is full, or until the watcher has reached the position that the hub had when the
-//! collection started.
+//! As in etcd, an unsynced watcher (one that is catching up) receives many revisions in one response. Its events are
+//! read chunk by chunk. They are collected until the response is full, or until the watcher has reached the revision
+//! that the hub was at when the collection started.
 //!
-//! **Invariant:** collected events count towards the size of the queue, so a blocked stream must have no collected
-//! events: they could keep it blocked forever.
+//! **Invariant:** a blocked stream has no collected events. Collected events count towards the size of the queue but
+//! cannot be read by the client, so they could keep the stream blocked forever.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ use super::delivery::Delivery;
 use super::event::{Events, SharedEvent};
 use super::hub::{QueuedDelivery, Registry, StreamSlot, WatcherRef};
 
-/// The maximum number of past revisions in a watch response, as in etcd. Others follow in the next one.
+/// The maximum number of past revisions in a watch response, as in etcd. Further revisions follow in the next response.
 const WATCH_RESPONSE_REVISIONS_MAX: usize = 1000;
 
 /// The maximum size of the past events that are collected for one stream, as a multiple of its queue size. This keeps
@@ -26,7 +26,8 @@ const WATCH_RESPONSE_QUEUES_MAX: usize = 3;
 const DELIVERY_BYTES: usize = 96;
 
 impl Registry {
-    /// Collects past events on the keys of an unsynced watcher, including those that it filters out.
+    /// Collects past events on the keys of an unsynced watcher. `events` includes the events that the watcher filters
+    /// out.
     ///
     /// The watcher's `next` must already be after these events.
     pub(super) fn add_past_events(&mut self, slot: u32, events: Vec<SharedEvent>) {
@@ -55,8 +56,8 @@ impl Registry {
 
     /// Queues the collected events of a watcher. They are complete up to `revision`.
     ///
-    /// In etcd the header has the store's revision, even if events from before that revision are still to come. A
-    /// client that resumes after the revision in the header then misses them.
+    /// The response header carries `revision`, which differs from etcd. etcd sends the store's revision, even if
+    /// earlier events are still to come, so a client that resumes after the revision in the header misses those events.
     pub(super) fn flush_past_events(&mut self, slot: u32, revision: i64) {
         let events = self.take_past_events(slot);
         if !events.is_empty() {
@@ -147,8 +148,8 @@ impl Registry {
         }
     }
 
-    /// The approximate memory of a stream: its watchers, and its share of the queued events. The share is estimated
-    /// from the first and the last delivery.
+    /// The approximate memory use of a stream: its watchers, and its part of the queued events, which other streams may
+    /// hold too. That part is estimated from the first and the last delivery in the queue.
     pub(super) fn memory_bytes(&self, at: StreamSlot) -> usize {
         let stream = self.stream(at);
         let ends = stream.queue.front().into_iter().chain(stream.queue.back());

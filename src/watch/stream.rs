@@ -65,7 +65,8 @@ impl WatchStream {
         self.hub.with(|inner| inner.registry.memory_bytes(self.at))
     }
 
-    /// Keeps `memory` equal to [`WatchStream::memory_bytes`] while the caller takes no deliveries. Never completes.
+    /// Keeps `memory` equal to [`WatchStream::memory_bytes`] while the caller is not reading deliveries. Never
+    /// completes.
     pub async fn charge_while_paused(&self, memory: &mut Charge) -> Infallible {
         poll_fn(|context| {
             self.hub.with(|inner| inner.registry.set_waker(self.at, context.waker()));

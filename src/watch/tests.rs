@@ -197,7 +197,8 @@ fn synced_watchers_receive_events_immediately() {
     assert_eq!(member.feed.totals(), Totals { events: 8, ..Totals::default() });
 }
 
-/// Regression: all pairs of a watcher and an event of one revision were collected at once, which could take gigabytes.
+/// Regression: all matches between watchers and the events of one revision were collected at once, which could take
+/// gigabytes.
 #[test]
 fn many_watchers_of_a_large_revision_are_served_a_few_at_a_time() {
     const WATCHERS: i64 = 512;
@@ -284,7 +285,7 @@ impl AsRef<[u8]> for Tracked {
     }
 }
 
-/// A slow client's queue must retain exactly what it is charged for, and no other events.
+/// A slow client's queue must retain exactly the events that are accounted to it, and no others.
 #[test]
 fn slow_stream_retains_only_its_own_events() {
     let member = Member::new(0, 1 << 20);
@@ -501,7 +502,8 @@ fn snapshot_causes_no_gap_and_no_duplicate() {
     assert_eq!(got, [(0, 2), (0, 3), (0, 4), (0, 5), (0, 6), (0, 7), (1, 6), (1, 7)]);
 }
 
-/// Very large deletions are applied without events, which would take several times the memory of the deleted keys.
+/// Very large deletions are applied without events, because the events would take several times the memory of the
+/// deleted keys.
 #[test]
 fn entry_without_events_causes_no_gap_and_no_duplicate() {
     const KEYS: i64 = 20_000;

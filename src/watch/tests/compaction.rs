@@ -1,4 +1,4 @@
-//! Watchers and compaction: those that keep up are not canceled, even if all history is compacted.
+//! Watchers and compaction: watchers that keep up are not canceled, even if all history is compacted.
 
 use super::{Member, delete, deliveries, put};
 use crate::watch::{Delivery, WatchStream};
@@ -63,8 +63,7 @@ fn deletion_of_history_waits_for_all_watchers() {
     assert_eq!(got, expected);
 }
 
-/// Regression: a compaction canceled watchers that had received everything, if they needed a previous pair from the
-/// storage.
+/// Regression: a compaction canceled watchers that were not behind, if they needed a previous pair from the storage.
 #[test]
 fn events_in_the_window_are_delivered_without_compacted_pairs() {
     let member = Member::new(1 << 20, 0);
