@@ -1,7 +1,7 @@
 //! DynamoDB clients on real members: no lock is held twice and no increment counts twice, whichever members fail.
 //! Streams are the same on all members, and exports can be imported.
 //!
-//! `crates/dynamodb/src/tests` checks the operations, `tests/interop/dynamodb.sh` real SDKs.
+//! `crates/dynamodb/src/tests` checks the operations, and `tests/interop/dynamodb.sh` tests real SDKs.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -59,7 +59,8 @@ impl Workers {
             Ok(_) => {
                 assert!(!self.is_held.swap(true, Relaxed), "two clients hold the lock");
                 self.locked.fetch_add(1, Relaxed);
-                // Read the holder. This takes long enough for another client to get the lock by mistake.
+                // Read the holder. If mutual exclusion were broken, this read would give another client time to take
+                // the lock.
                 assert_eq!(self.holder().await, Some(owner.clone()), "the lock was lost");
                 self.is_held.store(false, Relaxed);
                 self.release(&owner).await;
@@ -85,8 +86,8 @@ impl Workers {
         released.map_or_else(|error| assert_eq!(error, REFUSED), drop);
     }
 
-    /// Releases the lock if its holder has finished: a delayed attempt may take the lock after its client has released
-    /// it. Real clients would wait for the lease of that lock to expire.
+    /// Releases the lock if its holder has already finished. That happens when a delayed retry takes the lock again
+    /// after the client has released it. Real clients would wait for the lease of that lock to expire.
     async fn release_abandoned(&self) {
         let Some(owner) = self.holder().await else { return };
         let is_abandoned = !self.owners.lock().contains(&owner);
@@ -265,7 +266,7 @@ async fn unusual_requests_are_refused() {
     );
     let mut client = DynamoDb::to(&member).await;
     client.call("CreateTable", &table("items")).await.unwrap();
-    // Regression: while a client sent a large body, the connection was reset.
+    // Regression: the connection was reset while a client was sending a large body.
     let large = vec![b' '; 17 << 20];
     let page = client.send("ListTables", &large, "origin: http://page.example\r\n").await.unwrap();
     assert_eq!(page.result(), Err("AccessDeniedException".to_owned()));
@@ -294,7 +295,7 @@ async fn unusual_requests_are_refused() {
         assert!(clock::now() < deadline, "memory is limited");
     };
     assert_eq!(refused, "ItemCollectionSizeLimitExceededException");
-    // Regression: writes that add nothing were refused, too.
+    // Regression: writes that do not increase the size were refused, too.
     let same = json!({"id": {"S": "1"}, "text": {"S": "y".repeat(100_000)}});
     client.call("PutItem", &json!({"TableName": "items", "Item": same})).await.unwrap();
     client
@@ -371,7 +372,7 @@ async fn all_members_have_the_same_stream_after_a_restart() {
     }
 }
 
-/// Creates the table `items` with a stream of both images, and returns the stream's ARN.
+/// Creates the table `items` with a stream that records old and new images, and returns the stream's ARN.
 async fn create_with_stream(client: &mut DynamoDb) -> Value {
     let mut request = table("items");
     request["StreamSpecification"] =
@@ -444,7 +445,7 @@ async fn streams_are_trimmed_at_their_limit_and_can_be_dropped() {
     }
 }
 
-/// Regression: the restored cluster used sequence numbers again, so the consumer got only 5 of the 15 changes.
+/// Regression: the restored cluster reused sequence numbers, so the consumer got only 5 of the 15 changes.
 #[tokio::test]
 async fn consumer_of_a_stream_misses_no_change_after_a_restore() {
     let folder = tempfile::tempdir().unwrap();
@@ -539,7 +540,7 @@ async fn an_export_is_imported_into_a_new_table() {
     }
 }
 
-/// Regression: for each path of a projection, the list was read from its beginning, and writes had to wait.
+/// Regression: the list was scanned from its beginning for each path of a projection, which blocked writes.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn many_paths_into_long_lists_take_no_longer_than_one() {

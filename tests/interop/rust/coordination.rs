@@ -158,8 +158,8 @@ async fn election(client: &mut Client, prefix: &str) -> Result<()> {
 async fn main() -> Result<()> {
     let endpoint = std::env::args().nth(1).ok_or("usage: coordination http://HOST:PORT")?;
     let prefix = format!("interop/rust/{}/", std::process::id());
-    // One endpoint, because etcd-client distributes its requests over all of them. As with etcd, a watch could then
-    // begin on a member that lacks the last write.
+    // Use a single endpoint, because etcd-client balances its requests over all endpoints. With several, a watch could
+    // begin on a member that lacks the last write, as it could with etcd.
     let mut one = connect(endpoint.split(',').next().ok_or("no endpoint")?).await?;
     watch(&mut one, &prefix).await?;
     leases(&mut one, &prefix).await?;

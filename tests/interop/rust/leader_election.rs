@@ -2,14 +2,14 @@
 //!
 //!     leader_election http://HOST:PORT[,...] [ROUNDS]
 //!
-//! Each candidate campaigns with the stock `etcd-client` crate. The leader writes to a ledger, in a transaction that
-//! succeeds only if its leadership key still exists with the create revision it was elected at. That revision is the
-//! fencing token: it is larger for every later leader, so that a write from a leader that has lost its lease without
-//! noticing is always refused.
+//! Each candidate campaigns with the stock `etcd-client` crate. The leader writes to a ledger in a transaction. The
+//! transaction succeeds only if the leader's key still exists and has the same create revision as when the leader was
+//! elected. That revision is the fencing token. It is larger for every later leader, so a write from a leader that has
+//! lost its lease without noticing is always refused.
 //!
-//! In each round the leader is killed without a chance to resign or to revoke its lease, so that the next one takes
-//! over when the lease expires: within its TTL plus a second. The whole history of the ledger is then read to verify
-//! that the tokens never decrease from one write to the next.
+//! In each round the leader is killed without a chance to resign or to revoke its lease. The next leader must take over
+//! when the lease expires, within the TTL plus a second. The whole history of the ledger is then read to verify that
+//! the tokens never decrease from one write to the next.
 
 use std::error::Error;
 use std::time::{Duration, Instant};

@@ -33,7 +33,7 @@ async fn grant_role(root: &Client, name: &str) {
 }
 
 /// Enables authentication, with a user `app` that may use the prefix `p/`. Returns the clients of `root` and `app`,
-/// both of which have connected before.
+/// which both connected before authentication was enabled.
 async fn with_users(server: &Server) -> (Client, Client) {
     let root = builder([server.endpoint()]).user("root", "secret").connect().await.unwrap();
     let app = builder([server.endpoint()]).user("app", "secret").connect().await.unwrap();
@@ -88,7 +88,7 @@ async fn tokens_are_renewed_and_refusals_are_reported() {
     }
 }
 
-/// Not against etcd, which checks the permission of a watch only when it is created.
+/// This test does not run against etcd, which checks the permission of a watch only when the watch is created.
 #[tokio::test]
 async fn a_view_reports_a_revoked_permission_and_recovers() {
     let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);

@@ -21,7 +21,7 @@ const CLIENTS: usize = 64;
 const COUNTERS: usize = 16;
 
 /// The number of increments per kill, which bounds the load on a busy machine. The leader is killed once a third of
-/// them have finished.
+/// these increments have finished.
 const INCREMENTS_PER_KILL: usize = 400;
 
 /// What a client was told about an increment.
@@ -95,7 +95,8 @@ async fn run(program: &Path, kills: usize) {
         permits.add_permits(INCREMENTS_PER_KILL);
         until_ended(begun + INCREMENTS_PER_KILL / 3).await;
         cluster.members[leader].kill().await;
-        // Writes that were forwarded to the killed leader may take long to fail.
+        // Do not wait for each client's last write: a write that was forwarded to the killed leader may take long to
+        // fail.
         until_ended(begun + INCREMENTS_PER_KILL - CLIENTS).await;
         cluster.members[leader].restart();
         cluster.members[leader].until_ready().await;

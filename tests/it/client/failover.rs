@@ -15,7 +15,8 @@ async fn requests_and_watches_leave_a_member_that_hangs() {
     for program in programs() {
         let cluster = Cluster::start(&program, 3);
         let hanging = &cluster.members[(cluster.leader().await + 1) % 3];
-        // Each client must notice the failure by itself, so all of them start on the same member.
+        // Each client must notice the failure by itself. So the healthy member is hidden behind a closed proxy at
+        // first, which makes all clients start on the member that will hang.
         let healthy = cluster.members[cluster.leader().await].endpoint();
         let proxy = Proxy::start(healthy, 0).await;
         proxy.set(Mode::Closed);
@@ -85,7 +86,8 @@ async fn version_of_key(client: &Client) -> i64 {
     }
 }
 
-/// Returns the result of a put whose response `proxy` discards. Once the put is applied, the proxy is set to `then`.
+/// Returns the result of a put whose response `proxy` discards. Once the put is applied, the proxy switches to the mode
+/// `then`.
 async fn put_unanswered(
     client: &Client,
     direct: &Client,
@@ -116,7 +118,7 @@ async fn a_write_whose_response_is_lost_is_applied_once() {
                 false => Client::builder(endpoints).timeout(Duration::from_secs(3)),
             };
             let client = client.build().unwrap();
-            // The first write asks the member for its features.
+            // Warm up with a write, because the client's first write asks the member which features it supports.
             soon(async { while client.delete("other").await.is_err() {} }).await;
             assert_eq!(soon(version_of_key(&client)).await, version - 1);
             second.set(Mode::Pass);

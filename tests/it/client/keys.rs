@@ -157,7 +157,7 @@ fn threads_share_a_client() {
     });
     assert_eq!(runtime.block_on(client.get("k")).unwrap().unwrap().value, "x".repeat(40));
 
-    // The connection ends with its runtime, and the client connects again on the next one.
+    // Dropping the runtime closes the connection. The client reconnects on the next runtime.
     drop(runtime);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     assert!(runtime.block_on(client.delete("k")).unwrap());

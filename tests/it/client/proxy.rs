@@ -17,7 +17,7 @@ pub(super) enum Mode {
     Mute,
     /// Closes all connections.
     Closed,
-    /// Closes the connection instead of forwarding one in this many responses.
+    /// Drops one in this many responses, by closing the connection instead of forwarding the response.
     Lossy(u32),
 }
 

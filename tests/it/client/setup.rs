@@ -1,4 +1,4 @@
-//! What the tests of the client share.
+//! Shared helpers for the tests of the client.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -56,7 +56,8 @@ pub(super) async fn compact(client: &Client, revision: i64) {
     call.await.unwrap();
 }
 
-/// The member that `client` uses. It is made a follower, so that its failure needs no election.
+/// Returns the member that `client` uses, after making sure that this member is a follower. Its failure then causes no
+/// election.
 pub(super) async fn follower_in_use(client: &Client, cluster: &Cluster) -> usize {
     let used = client.session(None).await.unwrap().endpoint;
     if cluster.leader().await == used {

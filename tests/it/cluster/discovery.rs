@@ -38,8 +38,8 @@ async fn members_find_each_other_and_excess_ones_are_refused() {
     late.until_line("discovery: cluster is full", TIMEOUT).await;
 }
 
-/// Regression: members with the default name each formed a cluster of their own, and did not register their new names
-/// when they were restarted with different ones.
+/// Regression: members with the default name each formed a cluster of their own. When they were restarted with
+/// different names, they did not register the new names.
 #[tokio::test]
 async fn members_with_the_same_name_can_be_started_again_with_others() {
     let registry = registry("2").await;

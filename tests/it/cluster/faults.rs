@@ -1,10 +1,10 @@
 //! Fault tests: three and five members as real processes, under every kind of machine, network and disk fault, with a
 //! workload whose history is checked.
 //!
-//! Each phase injects faults drawn from the seed, sometimes of one kind, mostly mixed. Then all faults end, each member
-//! must accept a write within a time limit, and all members must have the same data. `support/faults` describes how
-//! faults are injected. Network faults and full disks need root and namespaces; without them, they are skipped with a
-//! message.
+//! Each phase injects faults that are chosen from the seed. Most phases mix several kinds of fault, and some use only
+//! one kind. After the faults have ended, each member must accept a write within a time limit, and all members must
+//! have the same data. `support/faults` describes how faults are injected. Network faults and full disks need root and
+//! namespaces; if those are not available, these faults are skipped with a message.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -179,7 +179,7 @@ impl FaultTest {
         }
     }
 
-    /// Panics unless all members have the same data up to a revision, which it returns.
+    /// Panics unless all members have the same data up to some revision. Returns that revision.
     async fn check_same(&self) -> i64 {
         let mut problem = String::new();
         for _ in 0..HASH_TRIES_MAX {

@@ -71,7 +71,7 @@ async fn count(server: &Server) -> i64 {
     kv.range(all).await.expect("it answers").into_inner().count
 }
 
-/// Pauses `server` and writes through `other`, which proves that the remaining members vote.
+/// Pauses `server` and writes through `other`. A successful write proves that the remaining members are voters.
 async fn serves_without(server: &Server, other: &Server, from: usize) {
     server.signal(Signal::STOP);
     let mut kv = kv(channel(other.endpoint(), TIMEOUT));
@@ -118,7 +118,7 @@ async fn member_listed_by_host_name_starts_by_address() {
     }
 }
 
-/// etcd is unavailable from the addition of the second member until that member runs.
+/// In contrast, etcd is unavailable from the moment the second member is added until that member runs.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn cluster_grows_to_three_without_interruption() {
@@ -150,8 +150,8 @@ async fn cluster_grows_to_three_without_interruption() {
     assert_eq!(count(&one).await, 33);
 }
 
-/// Regression: the flags of the first member name no other member. Without its data, it became the leader of a new
-/// cluster with the old IDs.
+/// Regression: the flags of the first member name no other member. After it had lost its data, that member formed a new
+/// cluster with the old IDs and became its leader.
 #[tokio::test]
 async fn first_member_without_its_data_forms_no_new_cluster() {
     let all_addresses: Vec<MemberAddresses> = ["a", "b"].map(MemberAddresses::free).into();
@@ -170,7 +170,7 @@ async fn first_member_without_its_data_forms_no_new_cluster() {
     assert_eq!(until_ended(&mut one).await, Some(1));
 }
 
-/// As in a Kubernetes StatefulSet, whose flags always describe a new cluster.
+/// This happens in a Kubernetes StatefulSet, whose flags always describe a new cluster.
 #[tokio::test]
 async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
@@ -183,7 +183,8 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let request = ReplaceRequest { id, peer_urls: vec![launch.addresses.peer_url.clone()] };
     let channel = channel(cluster.members[0].endpoint(), TIMEOUT);
     OperateClient::new(channel).replace(request).await.expect("it is replaced");
-    // Raises the election timeout, because the other members get only a fraction of it to respond.
+    // Raise the election timeout, because this member waits only a fraction of that timeout for the other members to
+    // respond.
     launch.extra.push("--election-timeout=10000".to_owned());
     let mut back = Server::launch(launch);
     back.until_ready().await;
@@ -191,8 +192,8 @@ async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     assert_ne!(id_of(&back).await, id);
 }
 
-/// A removed leader transfers leadership, learns of its removal, and exits as an etcd member does, also when it is
-/// restarted. Its old ID and data cannot be used again.
+/// A removed leader transfers leadership, learns of its removal, and exits as an etcd member does. If it is restarted,
+/// it exits again. Its old ID and data cannot be reused.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn removed_member_exits_and_cannot_return() {

@@ -23,7 +23,7 @@ use crate::support::{BUSY, is_strict, number, seed};
 /// The longest time without a write while a healthy member, possibly the leader, is removed.
 const PLANNED_MAX: Duration = Duration::from_millis(300);
 
-/// The same for a member that has crashed.
+/// The longest time without a write while a member that has crashed is removed.
 const UNPLANNED_MAX: Duration = Duration::from_secs(2);
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,8 +32,8 @@ fn client(server: &Server) -> ClusterClient<Channel> {
     ClusterClient::new(channel(server.endpoint(), TIMEOUT))
 }
 
-/// Removes the member `at`, running or not, with the steps of an etcd operator, and adds a new one with an empty disk
-/// at the same address. Returns the old member.
+/// Removes the member `at`, whether or not it is running, with the steps that an etcd operator would take. Then adds a
+/// new member with an empty disk at the same address. Returns the old member.
 async fn turn_over(cluster: &mut Cluster, at: usize, is_dead: bool) -> Server {
     let id = status(cluster.members[at].endpoint()).await.expect("it runs").header;
     let id = id.expect("a status has a header").member_id;

@@ -118,7 +118,7 @@ impl Scene<'_> {
 
     /// Writes until the log no longer has the entries that the stopped member needs.
     async fn leave_behind(&self) {
-        // Waits out the time for which the log after the last snapshot is retained.
+        // The leader retains the log for a while after it has sent a snapshot. Wait until that time has passed.
         tokio::time::sleep(limits::SNAPSHOT_CATCHUP_TIME).await;
         self.load.until_more(400, time_limit()).await;
         // Purging takes several rounds, each of which needs some entries and half a second.
@@ -128,7 +128,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Sleeps for a random part of the duration of the first transfer.
+    /// Sleeps for a random fraction of the time that the first transfer took.
     async fn some_of_the_transfer(&mut self) {
         let part = self.rng.f64() * 0.7;
         tokio::time::sleep(self.transfer.mul_f64(part)).await;
@@ -205,7 +205,7 @@ impl Scene<'_> {
     }
 }
 
-/// Three scenarios on one cluster, because writing the state takes the longest.
+/// Runs three scenarios on one cluster, because writing the state is the slowest part of the test.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn lagging_member_catches_up_by_snapshot_despite_kills() {
@@ -234,8 +234,8 @@ async fn lagging_member_catches_up_by_snapshot_despite_kills() {
     assert!(received < GROWTH_BYTES_MAX, "the receiver grew by {received} bytes");
 }
 
-/// A starting member publishes its attributes in a log entry. If it receives that entry as part of a snapshot, no
-/// outcome is reported; it must not wait for one until the request times out.
+/// A starting member publishes its attributes in a log entry. If the member receives that entry as part of a snapshot,
+/// the entry's outcome is never reported. The member must not keep waiting for the outcome until the request times out.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_that_starts_with_a_snapshot_serves_soon() {

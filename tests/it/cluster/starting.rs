@@ -12,8 +12,9 @@ use crate::support::server::{MemberAddresses, Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Regression: clients of Redis, ZooKeeper and DynamoDB could connect, and waited until the member had started,
-/// although another one could serve them. After a first fix, other processes could take the ports during the start.
+/// Regression: clients of Redis, ZooKeeper and DynamoDB could connect to a starting member and then had to wait,
+/// although another member could have served them. The ports must still be reserved during the start, or other
+/// processes could take them.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn other_protocols_are_refused_until_the_member_is_ready() {

@@ -1,8 +1,8 @@
 //! Names that users, their tools and other members depend on: flags, environment variables, commands, RPCs, metrics,
 //! JSON fields and files.
 //!
-//! `tests/interface/` lists them, one file per kind. A listed name may disappear only with a reason in `CHANGELOG.md`.
-//! `QUORATE_BLESS=1 cargo test --test it interface` updates the lists.
+//! `tests/interface/` lists these names, one file per kind. A listed name may be removed only if `CHANGELOG.md` gives a
+//! reason. `QUORATE_BLESS=1 cargo test --test it interface` updates the lists.
 
 use std::collections::BTreeSet;
 use std::fs;

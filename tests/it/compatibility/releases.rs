@@ -1,9 +1,9 @@
-//! Rolling upgrades with real processes: members are switched to another release one by one, also back to the older
-//! one, while clients write. No acknowledged write is lost or applied twice, and a new leader is elected soon. Features
-//! of the newer release stay disabled until all members run it.
+//! Rolling upgrades with real processes. While clients write, members are switched to a newer release one by one, and
+//! also back to the older release. No acknowledged write is lost or applied twice, and a new leader is elected soon.
+//! Features of the newer release stay disabled until all members run it.
 //!
-//! `tests/releases.sh` builds every earlier release, and a next release, which is this one with
-//! `tests/next-level.patch`. It runs these tests against each.
+//! `tests/releases.sh` builds every earlier release. It also builds a mock "next release" by applying
+//! `tests/next-level.patch` to the current code. It runs these tests against each of these builds.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -40,7 +40,7 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
 /// How long a step may take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Well above the time in which the feature level rises if nothing holds it back.
+/// Much longer than the cluster takes to raise its feature level when nothing prevents it.
 const LEVEL_TIME: Duration = limits::LEVEL_RAISE_DELAY.saturating_mul(2);
 
 /// The only file that a program touches before it knows whether it can read the data directory.
@@ -150,8 +150,8 @@ async fn check(cluster: &Cluster, load: &Load) {
     assert_same_data(&endpoints).await;
 }
 
-/// Two members are upgraded, downgraded and upgraded again before the last one follows. Until then the cluster must
-/// stay at a feature level whose data the older release can read.
+/// Two members are upgraded, downgraded and upgraded again before the third member is upgraded. Until then, the cluster
+/// must stay at a feature level whose data the older release can read.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn rolling_upgrade_can_be_reverted_and_repeated() {
@@ -217,15 +217,16 @@ async fn four_apis_survive_a_rolling_upgrade() {
     let mut data = change_and_compare(&cluster).await;
     let steps = [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)];
     for (step, (away, release)) in steps.into_iter().enumerate() {
-        // The releases of the leader and of the member that needs its snapshot differ, except at the end.
+        // Choose a leader that runs a different release than the member that needs the snapshot. In the last step, all
+        // members run the same release.
         let leader = if release.name == old.name || away == 2 { 0 } else { 2 };
         cluster.make_leader(leader).await;
         stop(&mut cluster.members[away]).await;
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
         assert_eq!(ApiClients::new(&cluster.members[away]).await.describe().await, data);
-        // Do not wait for a snapshot in the fourth step: this member has just received one, so the leader may still
-        // retain the entries that it needs.
+        // Do not wait for a snapshot in the fourth step. This member has just received a snapshot, so the leader may
+        // still retain the entries that the member needs.
         if step != 3 {
             cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
         }
@@ -250,8 +251,8 @@ async fn change_and_compare(cluster: &Cluster) -> String {
     data
 }
 
-/// Unlike a new cluster, one that an earlier release has restored must not raise its feature level while a member is
-/// absent: that member may return with the earlier release.
+/// Unlike a new cluster, a cluster that was restored by an earlier release must not raise its feature level while a
+/// member is absent. That member may return with the earlier release.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn absent_member_holds_back_a_restored_cluster() {
@@ -288,8 +289,8 @@ async fn write(endpoint: &str, prefix: &str) {
     let writer = |writer| {
         let mut kv = kv(channel(endpoint, TIMEOUT));
         async move {
-            // Long enough for the log to be purged, even where writes are fast. A leader does not purge it while it is
-            // trying to reach the stopped member, and tries again later.
+            // Write for long enough that the log is purged, even where writes are fast. A leader does not purge its log
+            // while it is trying to reach the stopped member, and retries the purge later.
             let end = clock::now() + 8 * limits::CHECKPOINT_POLL;
             for number in (0..).take_while(|number| *number < 400 || clock::now() < end) {
                 let put = put(format!("{prefix}/{writer}/{number}"), "x");
@@ -310,8 +311,8 @@ async fn mark(endpoint: &str) -> Result<u64, Status> {
     Ok(answer.version.parse().expect("the next release answers with a count"))
 }
 
-/// Panics unless `members`, which run the next release, refuse its command for as long as the feature level may take to
-/// rise, and the whole cluster keeps working.
+/// Panics unless `members`, which run the next release, refuse that release's new command while the whole cluster keeps
+/// working. Checks for as long as it could take the cluster to raise its feature level.
 async fn assert_not_capable(cluster: &Cluster, load: &Load, members: &[Server]) {
     let deadline = clock::now() + LEVEL_TIME;
     while clock::now() < deadline {

@@ -4,9 +4,9 @@
 //! contents at the time the members were killed. A real cluster started on the unpacked directories must yield the same
 //! text. The files are also read without starting a member, which checks lease times to the millisecond.
 //!
-//! A member's ID is derived from its peer URL, which the other members also dial, so a fixture keeps its URLs. The peer
-//! URL of a single member is never dialed. Those of the three members use loopback addresses that nothing else uses,
-//! and a lock ensures that only one test uses them at a time.
+//! A member's ID is derived from its peer URL, so a fixture must always use the same URLs. In the single-member
+//! fixture, the peer URL is never dialed. In the three-member fixture, the members dial each other, so their URLs use
+//! loopback addresses that nothing else uses. A lock ensures that only one test uses these addresses at a time.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -156,7 +156,7 @@ async fn start(all: &[MemberAddresses], dir: &Path) -> Vec<Server> {
 }
 
 /// Ensures that only one test on this machine uses the addresses of the fixtures. The lock is an abstract socket,
-/// because a lock file that one user leaves behind would keep out all others.
+/// because a lock file left behind by one user would lock out all other users.
 async fn lock() -> UnixListener {
     let address = SocketAddr::from_abstract_name("quorate-upgrade-lock").unwrap();
     loop {
@@ -294,7 +294,7 @@ pub(crate) async fn stored(dir: &Path) -> Result<String, Box<dyn Error>> {
     Ok(text)
 }
 
-/// Writes data of every kind that a store can hold through the member at `endpoint`.
+/// Writes every kind of data that a store can hold, using the member at `endpoint`.
 async fn live(endpoint: &str) {
     let channel = channel(endpoint, TIMEOUT);
     let mut kv = kv(channel.clone());

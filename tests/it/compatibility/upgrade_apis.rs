@@ -1,5 +1,6 @@
-//! A data directory and a backup of release 0.3.0 with data of all four APIs: this release serves all of it, before and
-//! after it has raised the feature level, accepts changes of it, and still has everything after a restart.
+//! A data directory and a backup of release 0.3.0, with data of all four APIs. This release must serve all the data,
+//! both before and after raising the feature level. It must also accept changes to the data, and still have everything
+//! after a restart.
 //!
 //! To write `fixtures/release-0.3.0` again, delete it and run, with the server of that release:
 //! `QUORATE_TEST_SERVER=PROGRAM cargo test --test it write_the_fixtures_of_a_release -- --ignored`.
@@ -29,7 +30,8 @@ use crate::support::zookeeper::{
     self, ZooKeeper, create, create_with, get_children, get_data, set_data,
 };
 
-/// Enables the APIs besides etcd's. The session of the fixtures must outlast a test on a busy machine.
+/// Enables the APIs other than etcd's. The ZooKeeper session in the fixtures must not expire during a test, even on a
+/// busy machine.
 pub(crate) const API_FLAGS: [&str; 5] = [
     "--quorate-redis-urls=redis://127.0.0.1:0",
     "--quorate-zookeeper-urls=zookeeper://127.0.0.1:0",
@@ -40,7 +42,8 @@ pub(crate) const API_FLAGS: [&str; 5] = [
 
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 
-/// The wall clock at which the fixtures are written, 2100-01-01. Streams drop the records that are older than a day.
+/// The wall-clock time at which the fixtures are written, 2100-01-01. It is in the future because DynamoDB streams drop
+/// records that are older than a day.
 const WRITTEN_AT_UNIX_MS: i64 = 4_102_444_800_000;
 
 /// Queries of Redis keys, one for each type.

@@ -1,6 +1,6 @@
-//! Encodings of the messages between members and of log entries: an old member must understand a new one, and a new one
-//! must read an old log. `fixtures/format-1/wire.txt` has one message of each type with every field set.
-//! `QUORATE_BLESS=1` adds lines there; existing lines must never change.
+//! Encodings of the messages between members and of log entries. An old member must understand a new member, and a new
+//! member must be able to read an old log. `fixtures/format-1/wire.txt` has one message of each type with every field
+//! set. `QUORATE_BLESS=1` adds lines to that file; existing lines must never change.
 
 use std::fmt::{Debug, Write as _};
 use std::path::Path;

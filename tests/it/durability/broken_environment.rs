@@ -198,8 +198,8 @@ async fn new_cluster_starts_without_a_minority() {
     assert_has(&last, 3).await;
 }
 
-/// A member without data waits until the others have a majority. Until then, their logs may lack the entry which shows
-/// that it has run before.
+/// A member without data waits until the other members have a majority. Until then, their logs may lack the entry which
+/// shows that this member has run before.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_without_data_waits_for_a_majority() {
@@ -219,8 +219,8 @@ async fn member_without_data_waits_for_a_majority() {
     last.until_ready().await;
 }
 
-/// Regression: such a member had lost its vote and the entries it had acknowledged, but rejoined as if nothing had
-/// happened.
+/// Regression: a member that had lost its data, including its vote and the entries it had acknowledged, rejoined as if
+/// nothing had happened.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_that_lost_its_data_is_refused() {
@@ -255,8 +255,8 @@ async fn force_new_cluster_is_refused_while_a_majority_works() {
     assert_has(&cluster.members[0], 6).await;
 }
 
-/// Regression: after a stop of all members, the first one to start removed the others, and with them writes that it
-/// lacked.
+/// Regression: after all members had stopped, the first member to start removed the others. Writes that only the
+/// removed members had were lost.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn force_new_cluster_is_refused_when_it_was_left_in_the_flags() {
@@ -322,7 +322,8 @@ async fn data_of_another_member_or_cluster_is_refused() {
     assert_has(&home.start().await, 3).await;
 }
 
-/// Regression: a member did not start without the `--initial-*` flags of its first start, nor with its URLs alone.
+/// Regression: a member with data did not start without the `--initial-*` flags of its first start, or when only its
+/// URLs were given.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_with_data_needs_no_initial_flags() {
@@ -655,8 +656,8 @@ async fn full_disk_reuses_old_segments_of_the_log() {
     assert_has(&server, count).await;
 }
 
-/// Panics unless status, metrics, health checks and errors all report the full disk. Regression: the advice was to
-/// delete keys.
+/// Panics unless status, metrics, health checks and errors all report the full disk. Regression: the messages wrongly
+/// advised deleting keys.
 async fn assert_names_the_full_disk(server: &Server) {
     let at = server.endpoint();
     let full = "the disk of alone is full: free some space on it";

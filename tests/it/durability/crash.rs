@@ -52,7 +52,8 @@ async fn kill_leaders(cluster: &mut Cluster, load: &Load, rng: &mut fastrand::Rn
     kills
 }
 
-/// Prints the unavailability after each kill, and checks it against its limit if `strict`.
+/// Prints how long the cluster was unavailable after each kill. If `strict` is set, also checks that time against the
+/// limit.
 fn report_gaps(load: &Load, kills: &[Instant], strict: bool) {
     let ends = kills.iter().skip(1).copied().chain([clock::now()]);
     let mut gaps: Vec<Duration> =

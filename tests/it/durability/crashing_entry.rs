@@ -14,7 +14,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 const FLAG: &str = "--quorate-skip-entry=";
 
-/// Three members. Those with `is_affected` crash in a put of the key `poison`.
+/// Starts three members. Each member for which `is_affected` is set crashes in a put of the key `poison`.
 fn start(is_affected: [bool; 3]) -> (Cluster, TempDir) {
     let scratch = tempfile::tempdir().unwrap();
     let all: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();
@@ -69,7 +69,8 @@ async fn supervise<T>(cluster: &mut Cluster, is_done: impl Fn(&[Server]) -> Opti
     }
 }
 
-/// Follows the procedure: takes the flag from a log, and restarts all members with it until each is past the entry.
+/// Follows the procedure: copies the suggested flag from a member's log output, and restarts all members with that flag
+/// until each member is past the entry.
 async fn recover(cluster: &mut Cluster) {
     let advice = |members: &[Server]| members.iter().find_map(|member| member.line(FLAG));
     let advice = supervise(cluster, advice).await;

@@ -78,7 +78,8 @@ mod crashes {
     /// The number of SIGABRT.
     const ABORTED: i32 = 6;
 
-    /// The timeout for reaching a failpoint starts after this many writes, which take long on a busy machine.
+    /// Each acknowledged write restarts the timeout for reaching a failpoint, up to this many writes. The writes can
+    /// take long on a busy machine.
     const WRITES_MAX: usize = 20_000;
 
     /// Leases granted in [`Scenario::Leases`].
@@ -370,12 +371,13 @@ mod crashes {
         prepare(stage, Scenario::BetweenLogs);
     }
 
-    /// Under load, gives the leader entries that no other member has, lets the others elect a new leader, and resumes
-    /// the old one.
+    /// Under load, makes the leader append entries that no other member has. Then lets the other members elect a new
+    /// leader, and resumes the old leader.
     async fn depose(cluster: &mut Cluster) {
         let Some(leader) = leader(&cluster.endpoints()).await else { return };
         let others: Vec<usize> = (0..cluster.members.len()).filter(|at| *at != leader).collect();
-        // Terminated, not paused: a paused process would read the entries from its sockets when it resumes.
+        // Terminate the followers instead of pausing them: a paused process would read the entries from its sockets
+        // when it resumes.
         for &at in &others {
             cluster.members[at].running().signal(Signal::TERM);
         }
@@ -388,7 +390,7 @@ mod crashes {
         let endpoints: Vec<String> =
             others.iter().map(|&at| cluster.members[at].endpoint()).collect();
         let deadline = clock::now() + TIMEOUT;
-        // Stop waiting for a leader if one of these members exits: it may be the one that crashes.
+        // Stop waiting for a leader if one of these members exits, because it may have crashed at the failpoint.
         while !others.iter().any(|&at| cluster.members[at].running().ended().is_some())
             && self::leader(&endpoints).await.is_none()
         {
@@ -470,7 +472,7 @@ mod crashes {
         eprintln!("{}: {} writes, lost {lost:?}", point.name, stage.load.acknowledged());
     }
 
-    /// The failpoints of snapshots once more, with files instead of records.
+    /// The snapshot failpoints again, for snapshots that are sent as files instead of records.
     fn with_files() -> impl Iterator<Item = Failpoint> {
         let is_snapshot =
             |it: &&Failpoint| matches!(it.scenario, Scenario::Receiver | Scenario::Sender);

@@ -33,7 +33,7 @@ fn segments(server: &Server) -> Vec<u64> {
     names.map(|name| u64::from_str_radix(name, 16).expect("segments have numbers")).collect()
 }
 
-/// Writes small values until the log has dropped all segments except those that the next round reuses.
+/// Writes small values until the log has dropped all segments except the segments that the next round reuses.
 async fn until_dropped(server: &Server) {
     let mut kv = client::kv(channel(server.endpoint(), TIMEOUT));
     let dropped = async {
@@ -58,8 +58,8 @@ fn records(server: &Server) -> u64 {
     u64::from_le_bytes(header[40..48].try_into().expect("eight bytes were cut"))
 }
 
-/// Records as they would appear in the next segments of `member`. Each claims that some missing records were durable,
-/// so a recovery that trusts it considers the log damaged.
+/// Forges records as they would appear in the next segments of `member`. Each forged record claims that some missing
+/// records were durable, so a recovery that trusted it would consider the log damaged.
 fn forgeries(member: &ResponseHeader, newest: u64, lsn: u64, bytes: usize) -> Vec<u8> {
     let mut out = vec![0; 4];
     for number in 0.. {
@@ -82,8 +82,8 @@ fn forgeries(member: &ResponseHeader, newest: u64, lsn: u64, bytes: usize) -> Ve
         out.extend_from_slice(&body);
         out.extend_from_slice(&checksum.to_le_bytes());
         if number % 8 == 7 {
-            // Records are aligned to eight bytes. A client cannot know the alignment of its value, so the forgeries
-            // cover all eight.
+            // Records are aligned to eight bytes. A client cannot know the alignment of its value, so shift the
+            // forgeries by one byte to cover all eight alignments.
             out.push(0);
         }
     }

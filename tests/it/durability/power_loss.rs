@@ -1,8 +1,8 @@
 //! Power loss: members lose all data that they have not synced, but nothing that they have acknowledged.
 //!
-//! A single member, and three at once, run under load on top of a file layer (`support/power_loss`) and are killed at
-//! random moments, also during startup and recovery. Their disks are then set to a state that a real disk might have
-//! after a power loss; the members must start again with all acknowledged data.
+//! A single member, or a cluster of three, runs under load on top of a file layer (`support/power_loss`). The members
+//! are killed at random moments, including during startup and recovery. Their disks are then set to a state that a real
+//! disk might have after a power loss. The members must start again with all acknowledged data.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -126,8 +126,8 @@ impl Run {
         assert_same_data(endpoints).await;
     }
 
-    /// Occasionally flips a durable bit in a member's log. The member must refuse to start with the damaged log. The
-    /// next cycle starts it with the intact one.
+    /// Occasionally flips a bit in the durable part of a member's log. The member must refuse to start with the damaged
+    /// log. The next cycle starts the member with the intact log.
     async fn refuse_damage(&mut self, rng: &mut Rng) {
         if rng.u8(..4) > 0 {
             return;
@@ -149,7 +149,8 @@ impl Run {
     }
 }
 
-/// The image with a flipped bit in a segment that has a successor, so that later records depend on it.
+/// Returns a copy of the disk image with one bit flipped. The bit is in a segment that has a successor, so that later
+/// records depend on the damaged one.
 fn damaged(intact: &Image, rng: &mut Rng) -> Option<Image> {
     let mut damaged = intact.clone();
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal");
@@ -239,12 +240,13 @@ fn record(number: u64) -> (Vec<u8>, Vec<u8>) {
     ([b"r", &number.to_be_bytes()[..]].concat(), value)
 }
 
-/// Whether a record is never removed. Its neighbours are removed, so that leaves become sparse.
+/// Whether the record `number` is never removed. Its neighbours are removed, so that the storage's leaf nodes become
+/// sparse.
 fn is_lasting(number: u64) -> bool {
     number.is_multiple_of(40)
 }
 
-/// The number of commits in the store; panics unless the store holds exactly those.
+/// Returns the number of commits in the store. Panics unless the store holds exactly the data of those commits.
 fn count_commits(store: &SledBackend) -> u64 {
     let count = store.get(b"count").unwrap();
     let count = count.map_or(0, |value| u64::from_be_bytes(value[..].try_into().unwrap()));
@@ -301,8 +303,8 @@ fn last_said(said: &str, word: &str) -> Option<u64> {
     said.lines().rev().find_map(|line| line.strip_prefix(word)?.trim().parse().ok())
 }
 
-/// The storage without a log in front: whatever a power loss discards, the storage opens with an exact prefix of the
-/// commits, at least up to the last checkpoint.
+/// Tests the storage on its own, without the write-ahead log. Whatever a power loss discards, the storage must open
+/// with an exact prefix of the commits, at least up to the last checkpoint.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn storage_is_a_prefix_after_power_loss() {
@@ -369,8 +371,8 @@ fn run_small_store(root: &Path, checkpoints: usize) -> String {
     }
 }
 
-/// Regression: after a failed flush of the state, the member exited and was restarted. The data that it then read
-/// existed only in the page cache. ext4 even lost later writes over that data, although their flushes succeeded, so a
+/// Regression: after a failed flush of the state, the member exited and was restarted. It then read data that existed
+/// only in the page cache. ext4 even lost later writes that overwrote this data, although their flushes succeeded. So a
 /// power loss damaged the state.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
@@ -389,7 +391,7 @@ fn data_of_a_failed_state_flush_is_not_used() {
         );
         volume.limit(room_kib).unwrap();
         let said = run_small_store(volume.mount_point(), usize::MAX);
-        // sled aborts the process if the flush with which it closes a database fails.
+        // sled flushes a database when closing it, and aborts the process if that flush fails.
         let has_failed = said.contains("StorageFull") || said.contains("SIGABRT");
         assert!(has_failed, "with room for {room_kib} KiB: {said}");
         volume.give(64 << 10).unwrap();

@@ -1,5 +1,5 @@
-//! Real members with inconsistent disks: a majority that lost its data next to a member that kept it, and a member
-//! restored from an older copy.
+//! Real members with inconsistent disks. In one case, a majority has lost its data while one member has kept it. In the
+//! other, a member was restored from an older copy.
 
 use std::fs;
 use std::path::Path;
@@ -80,9 +80,9 @@ async fn member_of_another_incarnation_is_refused() {
     assert_eq!(count(third).await, 100);
 }
 
-/// Regression: a member returned with an older copy of its disk, without votes and entries that it had acknowledged.
-/// The leader sent it the same entries in a loop; and together with a lagging third member, it elected a leader that
-/// lacked acknowledged writes.
+/// Regression: a member returned with an older copy of its disk, which lacked its votes and entries that it had
+/// acknowledged. The leader sent it the same entries in a loop. Also, this member and a lagging third member elected a
+/// leader that lacked acknowledged writes.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn restored_disk_causes_no_data_loss() {
@@ -124,8 +124,8 @@ async fn restored_disk_causes_no_data_loss() {
     }
 }
 
-/// Regression: a cluster grew from one member, whose disk was then restored from a copy made before. That copy named no
-/// other member, so the restored one became leader again and served stale data.
+/// Regression: a cluster grew from one member, whose disk was then restored from a copy made before the cluster grew.
+/// That copy named no other member, so the restored member became leader again and served stale data.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_an_old_disk_stops() {
@@ -135,7 +135,7 @@ async fn first_member_with_an_old_disk_stops() {
 }
 
 /// A copy from before the first vote has an identity, but an empty log. Regression: while the other members had no
-/// leader, the restored one formed a new, empty cluster.
+/// leader, the restored member formed a new, empty cluster.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_a_disk_from_before_its_first_vote_forms_no_cluster() {
@@ -200,7 +200,7 @@ async fn old_disk_of_a_recovered_member_does_not_stop_the_others() {
     stops_with_old_disk(first).await;
 }
 
-/// Grows a cluster from `first`, whose disk is then restored from a copy made before.
+/// Grows a cluster from `first`, and then restores the disk of `first` from a copy made before the cluster grew.
 async fn stops_with_old_disk(mut first: Server) {
     let all_addresses = [
         first.launched().addresses.clone(),

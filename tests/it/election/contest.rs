@@ -1,7 +1,8 @@
 //! Candidates in one election, whose programs detect whether two of them ever run at once.
 //!
-//! Each program takes a file lock without waiting, and its children inherit it. The kernel releases that lock only when
-//! all of them have exited, so a program that fails to take it proves an overlap.
+//! Each program takes a file lock without waiting, and its children inherit the lock. The kernel releases the lock only
+//! when the program and all its children have exited. So if a program fails to take the lock, two programs have
+//! overlapped.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -19,10 +20,10 @@ use crate::support::server::{Server, program_under_test};
 /// How long a test waits for something that should happen. It is shorter than [`LONG_TTL`].
 pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A TTL in seconds that no test can wait out.
+/// A TTL in seconds that is too long to expire during a test.
 pub(super) const LONG_TTL: u64 = 300;
 
-/// A TTL in seconds that tests wait out, and that a busy machine can still renew.
+/// A TTL in seconds that is short enough to expire during a test, but long enough to be renewed on a busy machine.
 pub(super) const SHORT_TTL: u64 = 4;
 
 /// A program with a child, both of which exit on SIGTERM. On SIGUSR1 it exits with 0 and leaves the child behind.
@@ -31,7 +32,7 @@ pub(super) const POLITE: &str = "trap 'exit 0' USR1; sleep 600 & started; wait";
 /// A program with a child, both of which ignore SIGTERM.
 pub(super) const STUBBORN: &str = "trap '' TERM; sleep 600 & started; wait";
 
-/// The start of every program. It calls `started` once it is ready for signals.
+/// The shell code at the start of every program. A program calls `started` once it is ready for signals.
 const PROLOGUE: &str = r#"
     exec 9>>running
     flock -n 9 || echo "$0" >>overlaps
@@ -123,7 +124,7 @@ impl Contest {
         fs::read_to_string(self.folder.path().join(name)).unwrap_or_default()
     }
 
-    /// The programs that have started. Panics if two of them ran at once, or if a token did not grow.
+    /// The programs that have started. Panics if two of them ran at once, or if a fencing token did not increase.
     pub(super) fn terms(&self) -> Vec<Term> {
         let term = |line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
@@ -151,7 +152,8 @@ impl Contest {
         File::open(self.folder.path().join("running")).unwrap().try_lock().is_err()
     }
 
-    /// The leases in the queue as `locks` shows it, starting with the holder's; `None` during an outage.
+    /// The leases in the queue, as shown by the `locks` command, starting with the holder's lease; `None` during an
+    /// outage.
     pub(super) fn queue(&self) -> Option<Vec<String>> {
         let output = self.command(&["locks", "job/", "-w", "json"]).output().unwrap();
         let locks: Value = serde_json::from_slice(&output.stdout).ok()?;

@@ -1,4 +1,5 @@
-//! The program of `lock` and `elect`: its input, variables, signals and exit, and its end when its supervisors fail.
+//! The program that `lock` and `elect` run: its input, environment variables, signals and exit, and how it is
+//! terminated when the processes that supervise it fail.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -10,7 +11,7 @@ use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, 
 use super::relay::Relay;
 use crate::support::program::quoratectl;
 
-/// A stubborn program whose children have left its process group and its session.
+/// A program that ignores SIGTERM, and whose children have left its process group and its session.
 const ESCAPING: &str = "trap '' TERM; timeout 600 sleep 600 & (setsid sleep 600 &); started; wait";
 
 fn lost(what: &str, reason: &str) -> (Option<i32>, String) {

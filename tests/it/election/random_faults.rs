@@ -1,4 +1,4 @@
-//! Five candidates run a program through a random series of faults of candidates, leases and members.
+//! Five candidates compete to run a program while random faults hit candidates, leases and members.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -157,7 +157,8 @@ impl Run {
         tokio::time::sleep(Duration::from_millis(self.random.u64(..TTL_SECONDS * 1500))).await;
     }
 
-    /// Injects a fault and repairs it. Returns the time until the next program started, if the fault ends a term.
+    /// Injects a fault and repairs it. If the fault ends the running program, returns the time until the next program
+    /// started.
     async fn inject(&mut self, fault: Fault, term: &Term) -> Option<Duration> {
         let holder: usize = term.candidate.parse().unwrap();
         let began = clock::now();
@@ -215,7 +216,7 @@ impl Run {
 
     /// Ends the program cleanly, and returns the time until the next one started.
     fn hand_over(&mut self, term: &Term) -> Option<Duration> {
-        // A stubborn program cannot exit cleanly.
+        // Skip the first two candidates: their programs ignore SIGTERM and cannot exit cleanly.
         term.candidate.parse::<usize>().ok().filter(|at| *at >= 2)?;
         let number = self.contest.terms().len();
         let began = clock::now();

@@ -28,7 +28,8 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    /// Forwards to the URL `target`. `route` returns the links that a connection from a port passes.
+    /// Forwards to the URL `target`. Given the source port of a connection, `route` returns the links that the
+    /// connection passes through.
     pub(super) fn start(target: &str, route: impl Fn(u16) -> Vec<Link> + Send + 'static) -> Relay {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Relay { address: listener.local_addr().unwrap(), is_dropped: Arc::default() };

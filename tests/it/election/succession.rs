@@ -1,4 +1,4 @@
-//! A successor waits out its predecessor's deadline, unless the predecessor has confirmed its exit.
+//! A successor waits until its predecessor's deadline has passed, unless the predecessor has confirmed its exit.
 
 use std::process::Stdio;
 
@@ -9,7 +9,8 @@ use super::relay::Relay;
 use crate::support::server::Server;
 use crate::support::skip::oracle;
 
-/// Hands over by an exit and by a revocation. With these TTLs, only a confirmation lets the successor start in time.
+/// Hands over leadership twice: by a program's exit, and by revoking a lease. The TTLs are so long that the successor
+/// starts in time only if its predecessor confirms its exit.
 fn confirmed_exits_hand_over(contest: &Contest) {
     let mut candidates = Vec::new();
     for (position, name) in ["a", "b", "c"].into_iter().enumerate() {

@@ -182,8 +182,9 @@ async fn changed_permissions_apply_immediately_under_load() {
     }
 }
 
-/// Permissions are checked when the request message arrives, not when the stream is opened. A snapshot contains all
-/// keys and password hashes, and a stream opened before auth was enabled could fetch one without a login.
+/// Permissions are checked when the request message arrives, not when the stream is opened. Otherwise a stream that was
+/// opened before auth was enabled could fetch a snapshot without a login, and a snapshot contains all keys and password
+/// hashes.
 #[tokio::test]
 async fn late_message_is_checked_against_current_permissions() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);
@@ -200,7 +201,7 @@ async fn late_message_is_checked_against_current_permissions() {
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }
 
-/// Regression: a waiter whose permission was revoked got the lock, and its key blocked all others.
+/// Regression: a waiter whose permission was revoked got the lock, and its key blocked all other waiters.
 #[tokio::test]
 async fn waiters_that_lose_their_permission_leave_the_queue() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);
@@ -237,7 +238,8 @@ async fn waiters_that_lose_their_permission_leave_the_queue() {
     lock(&root).await.expect("the queue is empty");
 }
 
-/// Regression: the member canceled the watchers instead, and clientv3 then closes their channels without an error.
+/// Regression: the member canceled the watchers instead of ending the stream. clientv3 closes the channels of canceled
+/// watchers without an error.
 #[tokio::test]
 async fn watch_stream_without_a_current_token_ends_as_unavailable() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);

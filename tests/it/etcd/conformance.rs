@@ -29,7 +29,7 @@ use crate::support::skip::skip;
 /// Serializes the tests of this file: a case expects that no other test raises the revision of its server.
 static SERIAL: Mutex<()> = Mutex::const_new(());
 
-/// The corpus hashes hundreds of passwords, which is slow by design.
+/// The lowest bcrypt cost, because the corpus hashes hundreds of passwords, and hashing is slow by design.
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 
 /// A server to run scripts against, with its process if this test started it.
@@ -107,7 +107,7 @@ async fn assert_is_etcd(endpoint: &str) {
 
 /// Runs every topic against `endpoint` and panics with all differences from the recorded responses.
 ///
-/// A real etcd is compared with etcd's responses even where Quorate differs on purpose.
+/// If the server is a real etcd, it is compared with etcd's recorded responses even where Quorate differs on purpose.
 async fn compare_with_recorded(endpoint: &str, is_etcd: bool) {
     let mut target = Target::connect(endpoint).await;
     let mut cases = 0;

@@ -1,5 +1,5 @@
-//! The JSON gateway apart from its responses, which `scripts/conformance/gateway` compares with etcd's: the flags that
-//! move or disable it, HTTP/2, WebSockets, and web pages of other origins.
+//! The JSON gateway: the flags that move or disable it, HTTP/2, WebSockets, and web pages of other origins. The
+//! gateway's responses are compared with etcd's in `scripts/conformance/gateway`.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn unknown_host_names_are_refused() {
     kv(channel(at, DEADLINE)).range(get("foo")).await.expect("gRPC is for no browser");
 }
 
-/// For gRPC clients that also use JSON; etcd offers HTTP/2 for JSON only with TLS.
+/// HTTP/2 is useful for gRPC clients that also use JSON. etcd offers HTTP/2 for JSON only with TLS.
 #[tokio::test]
 async fn gateway_supports_http_2() {
     let server = member(&[]);

@@ -1,8 +1,10 @@
 //! Regression tests for bugs of etcd, named by their issue numbers.
 //!
-//! Other tests cover some of them: 13766 (members diverge after crashes under load), 14370 (a single member loses a
-//! write) and 18055 (snapshots in quick succession) in `crash`, `snapshot` and `sim`; 17529 (events lost when a stream
-//! starves) in `watch`; 19406 (latency during compaction) in `benches/`.
+//! Some of these bugs are covered elsewhere:
+//! - 13766 (members diverge after crashes under load), 14370 (a single member loses a write) and 18055 (snapshots in
+//!   quick succession): in `crash`, `snapshot` and `sim`
+//! - 17529 (events lost when a stream starves): in `watch`
+//! - 19406 (latency during compaction): in `benches/`
 
 use std::time::Duration;
 
@@ -21,7 +23,7 @@ use crate::support::server::{Server, program_under_test};
 use crate::support::watch::{Watch, create};
 use crate::support::{BUSY, number};
 
-/// For calls that always get a response.
+/// The deadline for calls that always get a response.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A key that sorts after all keys these tests write.
@@ -227,7 +229,7 @@ async fn resumed_former_leader_serves_no_stale_read() {
         async move { client.range(get("k")).await }
     }));
     let reads = tasks::spawn("reads", reads);
-    // Only a new leader acknowledges this write; a proposal to the old one may have to time out first.
+    // Only a new leader can acknowledge this write. A proposal sent to the old leader may have to time out first.
     let other = &endpoints[(leader + 1) % 3];
     let written = loop {
         let mut client = kv(channel(other, DEADLINE));

@@ -196,8 +196,8 @@ struct Kept {
     answered: Instant,
 }
 
-/// Leaders are killed right after they have answered keep-alives, `QUORATE_KILLS` times. No lease expires before its
-/// renewed TTL is over, or more than two seconds and an election after it.
+/// Leaders are killed right after they have answered keep-alives, `QUORATE_KILLS` times. No lease may expire before its
+/// renewed TTL has elapsed. No lease may expire later than that by more than two seconds plus one election.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn leader_failure_does_not_change_ttls() {
@@ -243,8 +243,8 @@ async fn leader_failure_does_not_change_ttls() {
     client::assert_same_data(&cluster.endpoints()).await;
 }
 
-/// Grants leases of several TTLs with three keys each and keeps them alive for over a second: of their last renewals,
-/// some are in the log and some only in memory.
+/// Grants leases of several TTLs with three keys each, and keeps them alive for over a second. Afterwards, the last
+/// renewal of some leases is in the log, while that of other leases is only in memory.
 async fn keep_some_alive(endpoint: &str, round: i64) -> Vec<Kept> {
     let began = clock::now();
     let mut kept: Vec<Kept> = (0..8)
@@ -289,8 +289,8 @@ async fn put_until(endpoint: &str, writer: usize, done: &Cell<bool>) -> Latencie
     latencies
 }
 
-/// The 99th percentile of the latencies of puts that began in a time span, and the number of these puts. With few puts
-/// the percentile is the maximum, and with none it is 0.
+/// The 99th percentile of the latencies of puts that began in a time span, and the number of these puts. With few puts,
+/// the percentile equals the maximum. Without any puts, it is 0.
 fn p99(latencies: &Latencies, from: Instant, to: Instant) -> (Duration, usize) {
     let in_span = latencies.iter().filter(|(began, _)| (from..to).contains(began));
     let mut in_span: Vec<Duration> = in_span.map(|(_, latency)| *latency).collect();

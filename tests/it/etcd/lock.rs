@@ -59,7 +59,8 @@ fn key(name: &str, lease: i64) -> String {
     format!("{name}/{lease:x}")
 }
 
-/// The queue for the lock `name`, oldest key first; only its length unless `keys_only`.
+/// Reads the queue for the lock `name`. With `keys_only`, the response lists the keys, oldest first. Otherwise it
+/// contains only their count.
 async fn line(channel: &Channel, name: &str, keys_only: bool) -> RangeResponse {
     let request = RangeRequest {
         key: format!("{name}/").into(),
@@ -291,7 +292,8 @@ async fn observers_on_every_member_see_each_leader_and_each_proclamation() {
     }
 }
 
-/// A candidate whose key was deleted must not win the election. etcd reports it as the leader.
+/// A candidate whose key was deleted must not win the election. etcd, in contrast, reports such a candidate as the
+/// leader.
 #[tokio::test]
 async fn candidate_without_its_key_does_not_win() {
     let server = Server::start_alone(&program_under_test());

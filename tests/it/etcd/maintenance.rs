@@ -106,7 +106,8 @@ async fn leadership_is_transferred_to_the_target() {
     kv(channel(&endpoints[leader], DEADLINE)).put(put("a", "1")).await.expect("it goes on");
 }
 
-/// Hash returns the hash of HashKV, by which members can be compared. etcd returns the hash of its database file.
+/// `Hash` returns the same hash as `HashKV`, so it can be used to compare members. In etcd, `Hash` returns the hash of
+/// the database file.
 #[tokio::test]
 async fn the_whole_history_has_a_hash() {
     let server = Server::start_alone(&program_under_test());
@@ -225,7 +226,8 @@ async fn member_above_its_quota_refuses_writes() {
     let refused = loop {
         match kv.put(put(format!("k/{number}"), value())).await {
             Ok(_) => number += 1,
-            // Write on until the alarm is logged: a refusal can be temporary while the size is measured exactly.
+            // Keep writing until the alarm is logged. An earlier refusal may be temporary, lasting only until the exact
+            // size has been measured.
             Err(status) if server.line("the quota is used up").is_some() => break status,
             Err(_) => {}
         }
@@ -296,7 +298,7 @@ async fn member_with_different_data_raises_the_alarm() {
     assert_eq!(refused.message(), "etcdserver: corrupt cluster");
 }
 
-/// Changes a value in the state below `data_dir`, as a memory fault would have; returns whether it found one.
+/// Changes a value in the state below `data_dir`, as a memory fault would. Returns whether it found a value to change.
 fn corrupt(data_dir: &Path) -> bool {
     let state = data_dir.join("member/state");
     let current = std::fs::read_to_string(state.join("CURRENT")).unwrap();

@@ -57,7 +57,8 @@ async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
     }
 }
 
-/// Regression: writes were refused by an estimate of the size, while the alarm waited for the exact size.
+/// Regression: writes were refused based on an estimate of the size, but the alarm was raised only once the exact size
+/// was known.
 #[tokio::test]
 async fn first_refusal_comes_with_the_alarm() {
     const QUOTA: i64 = 4_000_000;
@@ -124,8 +125,8 @@ async fn recovery_from_an_exhausted_quota_survives_a_restart() {
     keys.put(put("x", "y")).await.expect("there is room");
 }
 
-/// Regression: a defragmentation waited for a running compaction for longer than etcdctl waits for the response. Here
-/// the compaction waits for a client that does not read the rest of a range.
+/// Regression: a defragmentation waited for a running compaction, and etcdctl timed out in the meantime. In this test,
+/// the compaction is held up by a client that does not read the rest of a range.
 #[tokio::test]
 async fn defragmentation_answers_while_a_compaction_runs() {
     let server = Server::start_alone_with(&program_under_test(), &[]);

@@ -246,7 +246,7 @@ async fn hasleader_ends_a_stream_without_a_majority() {
     assert_eq!(plain.revisions(1).await.len(), 1);
 }
 
-/// A follower that was stopped while the log went on receives a snapshot; its watchers must not miss or repeat any
+/// A follower that was paused while the log advanced receives a snapshot. Its watchers must not miss or repeat any
 /// event.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]

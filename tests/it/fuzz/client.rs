@@ -335,8 +335,8 @@ fn deepest_txn_can_be_decoded_everywhere() {
     assert_eq!(Proposal::decode(&proposal.encode_to_vec()[..]).unwrap(), proposal);
 }
 
-/// Regression: the API accepted Txns nested so deeply that they could not be decoded from a log entry, which adds a few
-/// levels. All members exited, again after every restart, and there was no remedy.
+/// Regression: the API accepted Txns that were nested too deeply to be decoded from a log entry, because the entry adds
+/// a few levels of nesting. All members exited, and did so again after every restart, with no way to recover.
 #[tokio::test]
 async fn deepest_accepted_txn_can_be_applied() {
     let mut server = Server::start_alone(&program_under_test());

@@ -1,4 +1,5 @@
-//! Damages the files of a data directory other than the log. The member must refuse them, or have all data.
+//! Damages the files of a data directory other than the log. The member must either refuse the damaged files or start
+//! with all its data.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Fuzzes the peer port of a real member with messages that other members never send. This test simulates the other two
-//! members of its cluster. The member has to answer or drop each message, and no message may cause a panic. It may stop
-//! with an error message if the simulated leader sends a log that cannot be applied.
+//! members of the cluster. The member has to answer or drop each message, and no message may cause a panic. The member
+//! may stop with an error message if the simulated leader sends a log that cannot be applied.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -385,7 +385,7 @@ fn fuzz_peer_messages() {
             inputs = 0;
         }
         if inputs.is_multiple_of(256) {
-            // Replaces the member: after a vote for a high term, it refuses the messages of this test.
+            // Replace the member regularly: once it has voted in a high term, it refuses the messages of this test.
             runtime.block_on(victim.server.kill());
             victim = Victim::new(&runtime, cluster.clone());
         }

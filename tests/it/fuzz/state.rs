@@ -1,7 +1,8 @@
 //! Fuzzes commands from the log, and the contents of a storage or a snapshot.
 //!
-//! Every command that can be decoded is applied or refused, identically on two states with different caches, and the
-//! result reopens as the same state. A storage with arbitrary pairs either fails to open, or opens as a working state.
+//! Every command that can be decoded is run on two states with different caches. Both must apply or refuse it
+//! identically, and the resulting state must be the same after reopening. A storage with arbitrary pairs must either
+//! fail to open, or open as a working state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -254,7 +255,8 @@ fn fuzz_stored_pairs() {
     fuzz("stored_pairs", "--test it fuzz_stored_pairs", &samples, |input, random| {
         let Ok(stored) = Stored::decode(input) else { return };
         let pairs = stored.pairs.into_iter().map(|pair| (pair.key, pair.value));
-        // Half of the inputs are written as a snapshot, which may refuse them, the others directly to the storage.
+        // Half of the inputs go through the snapshot writer, which may refuse them. The other half are written directly
+        // to the storage.
         let is_snapshot = random.bool();
         let map = if is_snapshot {
             let map = Arc::new(Memory::default());

@@ -1,6 +1,6 @@
-//! Bytes on the client port that no well-behaved client sends: such connections are closed soon, use little memory, and
-//! do not block other clients. Whatever a gRPC client can express (empty keys, oversized or malformed messages, unknown
-//! methods and enum values) is in the conformance corpus.
+//! Bytes on the client port that no well-behaved client sends. Such connections must be closed soon, use little memory,
+//! and not block other clients. Bad input that a gRPC client can express (empty keys, oversized or malformed messages,
+//! unknown methods and enum values) is tested in the conformance corpus.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -226,8 +226,8 @@ async fn burst_of_small_messages_keeps_the_connection() {
     assert_eq!(count, MESSAGES);
 }
 
-/// Calls cancelled before the member reads them, as when all their deadlines pass during a stall, must not close the
-/// connection: it also carries watches.
+/// Calls may be canceled before the member reads them, for example when all their deadlines expire during a stall. That
+/// must not close the connection, which also carries watches.
 #[tokio::test]
 async fn canceled_calls_keep_the_connection() {
     const RST_STREAM: u8 = 3;

@@ -244,7 +244,7 @@ async fn unread_dynamodb_responses_are_bounded() {
     assert_bounded(&member, send_unread(&at, &request, UNREAD), smaller).await;
 }
 
-/// The responses together exceed the limit, and so does the largest one alone.
+/// The total size of the responses exceeds the limit, and the largest response exceeds it on its own.
 #[tokio::test]
 async fn clients_that_read_get_all_responses() {
     let (member, all) = start_with_keys().await;
@@ -297,7 +297,7 @@ async fn largest_consumer_is_disconnected() {
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
-/// The streams queue past events, which they share with no other stream.
+/// Each stream queues its own copy of past events, which is not shared with other streams.
 #[tokio::test]
 async fn watch_streams_that_are_not_read_are_bounded() {
     let member = start();
@@ -313,7 +313,8 @@ async fn watch_streams_that_are_not_read_are_bounded() {
     kv.put(put("small", "")).await.unwrap();
 }
 
-/// An evicted client must leave the queue of its key, or the next client is never woken.
+/// An evicted client must be removed from the wait queue of the key on which it is blocked. Otherwise the next client
+/// in that queue is never woken.
 #[tokio::test]
 async fn evicted_client_is_no_longer_blocked() {
     let member = start();
