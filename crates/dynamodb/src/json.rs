@@ -2,8 +2,8 @@
 
 use std::fmt::{Display, Write as _};
 
-/// The approximate maximum size of the items in a response, which may exceed it by one item. Only responses full of
-/// numbers with large exponents get near the limit: they take 3 bytes in an item, and 135 in JSON.
+/// The approximate maximum size of the items in a response. A response may exceed it by one item. Only responses full
+/// of numbers with large exponents get near the limit: such a number takes 3 bytes in an item, but 135 bytes in JSON.
 pub(crate) const JSON_BYTES_MAX: usize = 32 << 20;
 
 /// Appends a string with its quotes.

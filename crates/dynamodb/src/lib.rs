@@ -16,20 +16,21 @@
 //! # HTTP
 //!
 //! `X-Amz-Target: DynamoDB_20120810.PutItem` names the operation. Operations on streams have the prefix
-//! `DynamoDBStreams_20120810.`. A successful response has status 200, an [`Error`] has [`ErrorKind::status`] and
-//! [`Error::body`]. Both need the headers `Content-Type` (the same as in the request), `x-amzn-RequestId` and
-//! `x-amz-crc32` ([`checksum`]).
+//! `DynamoDBStreams_20120810.`. A successful response has status 200. An [`Error`] response takes its status from
+//! [`ErrorKind::status`] and its body from [`Error::body`]. Every response needs the headers `Content-Type` (the same
+//! as in the request), `x-amzn-RequestId` and `x-amz-crc32` ([`checksum`]).
 //!
 //! # The log
 //!
 //! A log entry begins with [`DataModel::begin`], executes its commands with [`Tables::apply`], and ends with
-//! [`DataModel::finish`], which returns the records to store. An error of `apply` is a result like any other: all
-//! members return the same one, and the tables are unchanged. Only an encoded [`Command`] reaches the log, never the
-//! text of an expression, so members of different releases agree.
+//! [`DataModel::finish`], which returns the records to store. Errors from `apply` are deterministic: all members return
+//! the same error, and the tables are unchanged. Only an encoded [`Command`] reaches the log, never the text of an
+//! expression. So members of different releases cannot disagree about how an expression is parsed.
 //!
-//! If the result of a command is unknown (a timeout, a new leader), the server has to respond with HTTP 500 or 503.
-//! SDKs then retry the request, and [`Call::invocation`] keeps a retried increment from being applied twice. If the
-//! command certainly did not reach the log, [`ErrorKind::Throttling`] is better.
+//! If the result of a command is unknown, for example after a timeout or a leader change, the server has to respond
+//! with HTTP 500 or 503. SDKs then retry the request, and [`Call::invocation`] keeps a retried increment from being
+//! applied twice. If the command certainly did not reach the log, the server should respond with
+//! [`ErrorKind::Throttling`] instead.
 //!
 //! # What a leader proposes by itself
 //!
@@ -41,14 +42,14 @@
 //!
 //! # Access keys
 //!
-//! An access key has the permissions of its user. Signatures are verified with the secret itself, so a hash is not
-//! enough: the tables contain the secrets, and so do the log, snapshots and backups.
+//! An access key has the permissions of its user. Verifying a signature requires the secret itself, so storing a hash
+//! of the secret is not enough. The tables therefore contain the secrets, and so do the log, snapshots and backups.
 //!
 //! # Limits
 //!
 //! [`Tables::totals`] reports the memory use of the tables and the size of their streams. A server limits both through
-//! the [`Envelope`] of each command. At the memory limit, writes that make items larger are refused; nothing is
-//! evicted. At the limit for streams, old changes are removed.
+//! the [`Envelope`] that it attaches to each command. At the memory limit, writes that make items larger are refused;
+//! nothing is evicted. At the size limit for streams, old changes are removed.
 //!
 //! # Example
 //!

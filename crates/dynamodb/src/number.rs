@@ -1,7 +1,7 @@
 //! Decimal numbers with up to 38 digits. Their magnitudes range from 1E-130 to 9.99…E+125.
 //!
-//! Arithmetic is exact: a result that needs more digits is refused, not rounded. Each value has one text and one
-//! encoding. Encodings sort like the numbers, so keys can be compared byte by byte:
+//! Arithmetic is exact: a result that needs more digits is refused, not rounded. Each value has exactly one text form
+//! and one binary encoding. Encodings sort in numeric order, so keys can be compared byte by byte:
 //!
 //! ```text
 //! zero       80
@@ -16,14 +16,14 @@ const DIGITS_MAX: u32 = 38;
 const MAGNITUDE_MAX: i64 = 125;
 /// The minimum power of ten of the first digit.
 const MAGNITUDE_MIN: i64 = -130;
-/// Ends the digits of a negative number. It is greater than all digits, so that -1 sorts after -1.5.
+/// Terminates the digits of a negative number. The terminator is greater than all digits, so that -1 sorts after -1.5.
 const NEGATIVE_END: u8 = 0xFF;
 
 /// A decimal number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Number {
     is_negative: bool,
-    /// Below 10^38 and without zeros at the end; 0 only for zero.
+    /// The significant digits: below 10^38, and without trailing zeros. They are 0 only if the number is zero.
     digits: u128,
     /// The power of ten by which `digits` are multiplied.
     exponent: i16,
@@ -49,7 +49,7 @@ impl Number {
     /// Reads a text such as `-12.50`, `.5`, `5.` or `1e-7`.
     ///
     /// # Errors
-    /// When it is not a number, or not one that DynamoDB stores.
+    /// When the text is not a number, or DynamoDB cannot store the number.
     pub(crate) fn parse(text: &str) -> Result<Number, NumberError> {
         let (is_negative, rest) = match text.as_bytes() {
             [b'-', rest @ ..] => (true, rest),
@@ -90,8 +90,8 @@ impl Number {
         if high.digits == 0 || low.digits == 0 {
             return Ok(if high.digits == 0 { low } else { high });
         }
-        // `low` has no trailing zeros, so the sum extends to the last digit of `low`. If `scaled` overflows, the sum
-        // has more than 38 digits.
+        // `low` has no trailing zeros, so the sum needs all digits down to the last digit of `low`. If `scaled`
+        // overflows, the sum therefore has more than 38 digits.
         let distance = (i32::from(high.exponent) - i32::from(low.exponent)).unsigned_abs();
         let factor = 10u128.checked_pow(distance).ok_or(NumberError::Overflow)?;
         let scaled = high.digits.checked_mul(factor).ok_or(NumberError::Overflow)?;
@@ -133,7 +133,7 @@ impl Number {
         Ok(Number { is_negative, digits, exponent })
     }
 
-    /// The number, rounded up, unless it is below 0 or too large.
+    /// The number rounded up to an integer; `None` if it is negative or too large.
     pub(crate) fn ceil_u64(self) -> Option<u64> {
         if self.is_negative {
             return None;
@@ -203,7 +203,8 @@ impl Number {
         let mut exponent = 2 * (number.power - number.pairs.len() as i32);
         for at in 0..number.pairs.len() {
             let digit = number.digit(at);
-            // Drop the trailing zero of the last pair: 38 digits padded with a zero on each side would overflow.
+            // Drop the trailing zero of the last pair. A 38-digit number can be padded with a zero on each side, and
+            // would overflow `u128` with that zero.
             let has_padding = at + 1 == number.pairs.len() && digit.is_multiple_of(10);
             let (factor, digit) = if has_padding { (10, digit / 10) } else { (100, digit) };
             exponent += i32::from(has_padding);
@@ -242,12 +243,13 @@ impl Pairs<'_> {
     }
 }
 
-/// The size that DynamoDB counts for an encoded number: one byte, one per two digits on each side of the point, and one
-/// for a minus sign.
+/// The size that DynamoDB counts for an encoded number: a fixed byte, plus one byte for every two digits, plus one byte
+/// for a minus sign. The digits on each side of the decimal point are paired separately.
 pub(crate) fn size(encoded: &[u8]) -> usize {
     let Some(number) = Pairs::of(encoded) else { return 1 };
     let len = number.pairs.len();
-    // If all digits are on one side of the point, DynamoDB pairs them regardless of the point, which may save a byte.
+    // If all digits are on one side of the decimal point, DynamoDB does not align the pairs with the point. That may
+    // save a byte.
     let is_one_sided = number.power <= 0 || number.power >= len as i32;
     let is_padded = number.digit(0) < 10 && number.digit(len - 1).is_multiple_of(10);
     1 + len - usize::from(is_one_sided && is_padded) + usize::from(number.is_negative)
@@ -310,7 +312,7 @@ struct Significant {
     count: u32,
     /// Zeros after the significant digits.
     zeros: i64,
-    /// Digits read so far, from the first that is not 0.
+    /// The number of digits read so far, excluding leading zeros.
     read: i64,
 }
 
@@ -341,7 +343,7 @@ impl Significant {
     }
 }
 
-/// Like DynamoDB, refuses an exponent that does not fit into 64 bits as not numeric.
+/// Parses an exponent. As in DynamoDB, an exponent that does not fit into 64 bits gives the error "not numeric".
 fn parse_exponent(text: &[u8]) -> Result<i64, NumberError> {
     let digits = text.strip_prefix(b"+").or(text.strip_prefix(b"-")).unwrap_or(text);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {

@@ -6,8 +6,9 @@
 //! A signing key is valid for one day, region and service. Deriving it takes as long as the rest of the verification,
 //! so callers should cache it.
 //!
-//! The body is covered by its hash. A client may instead send `UNSIGNED-PAYLOAD`, but only over TLS, which covers the
-//! body itself. Bodies that are signed in chunks belong to S3 and are refused.
+//! The signature covers the body through the body's hash. A client may send `UNSIGNED-PAYLOAD` instead of the hash, but
+//! only over TLS, because TLS already protects the body. Bodies that are signed in chunks are an S3 feature and are
+//! refused.
 
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
@@ -21,8 +22,8 @@ const TERMINATOR: &str = "aws4_request";
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The maximum difference between the time of a request and the server's clock.
 const SECONDS_OFF_MAX: i64 = 15 * 60;
-/// The maximum number of signed headers; SDKs sign about ten. The canonical request contains the value of a header each
-/// time that the signature names it.
+/// The maximum number of signed headers; SDKs sign about ten. The limit bounds the size of the canonical request, which
+/// repeats a header's value each time the signature names that header.
 const SIGNED_HEADERS_MAX: usize = 100;
 
 /// The parts of a request that a signature covers.
@@ -203,7 +204,7 @@ impl<'a> Signature<'a> {
     /// Checks that the time of the request is at most 15 minutes from `unix_seconds`.
     ///
     /// # Errors
-    /// When it is not, or is malformed.
+    /// When the time is malformed or too far off.
     pub fn check_time(&self, unix_seconds: u64) -> Result<(), Error> {
         let date = self.date;
         let now = i64::try_from(unix_seconds).unwrap_or(i64::MAX);
@@ -264,7 +265,8 @@ fn canonical_request(request: &SignedRequest<'_>, signed_headers: &str) -> Resul
                 "The payload must be signed; x-amz-content-sha256 '{hash}' is not supported"
             )));
         }
-        // Hash the body and ignore the client's hash. If the client signed a wrong one, the signature does not match.
+        // Hash the body here, and ignore the hash that the client sent. If the client signed a wrong hash, the
+        // signature will not match.
         _ => put_hex(&mut canonical, &Sha256::digest(request.body)),
     }
     Ok(canonical)
@@ -317,7 +319,7 @@ mod tests {
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
     const NOW: u64 = 1_767_323_045;
-    /// As botocore signs it.
+    /// The header that botocore produces for the test request.
     const AUTHORIZATION: &str = "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20260102/us-east-1/dynamodb/aws4_request, SignedHeaders=content-type;host;x-amz-date;x-amz-target, Signature=0c1b41cd1b50ac618dabf56ce1e7c0c26d68dd977ca9b5aab47f96ff2b99dd57";
     const HEADERS: [(&str, &str); 5] = [
         ("X-Amz-Target", "DynamoDB_20120810.DescribeTable"),
@@ -361,7 +363,7 @@ mod tests {
         assert!(error.message.starts_with("More than 100 headers"), "{}", error.message);
     }
 
-    /// The JavaScript SDK signs nine headers, botocore four.
+    /// The JavaScript SDK signs nine headers, whereas botocore signs four.
     #[test]
     fn clients_choose_what_they_sign() {
         let headers = [
@@ -401,7 +403,7 @@ mod tests {
             headers[at].1 = "20260102T030406Z";
             assert_eq!(kind(&headers, BODY, SECRET), ErrorKind::InvalidSignature);
         }
-        // An operation that is not signed could be replaced.
+        // The header that names the operation must be signed, or it could be replaced in transit.
         let unsigned = AUTHORIZATION.replace(";x-amz-target", "");
         let mut headers = HEADERS;
         headers[4].1 = &unsigned;

@@ -1,6 +1,7 @@
-//! The JSON of a request, encoded into one buffer.
+//! The tape: the parsed JSON of a request, encoded into one flat buffer.
 //!
-//! A tree would take 800 MB for a request of 15 MB with many tiny values. A tape is about as long as the text:
+//! A tree of JSON nodes would take 800 MB for a 15 MB request with many tiny values. A tape is about as long as the
+//! JSON text:
 //!
 //! ```text
 //! value   = kind, then  null, true, false   nothing
@@ -32,8 +33,8 @@ const ARRAY: u8 = 5;
 const OBJECT: u8 = 6;
 const UNSORTED_OBJECT: u8 = 7;
 
-/// The maximum length of a text. A tape is at most four times as long as its text (numbers such as `1e15`), and the
-/// size of an array or object has to fit into 4 bytes.
+/// The maximum length of a JSON text. The size of an array or object has to fit into 4 bytes, and a tape can be up to
+/// four times as long as its text. The worst case is a text full of numbers such as `1e15`.
 const TEXT_BYTES_MAX: usize = 1 << 29;
 
 /// The JSON of a request.
@@ -45,7 +46,7 @@ pub(crate) struct Tape(Vec<u8>);
 pub(crate) enum Json<'a> {
     Null,
     Bool(bool),
-    /// The digits, with a point or an exponent unless it is a whole number.
+    /// The number as text. It contains a decimal point or an exponent unless it is a whole number.
     Number(&'a str),
     String(&'a str),
     Array(Elements<'a>),
@@ -60,7 +61,7 @@ pub(crate) struct Elements<'a>(&'a [u8]);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Members<'a> {
     entries: &'a [u8],
-    /// Where the members start in `entries`, or `None` if they are in order there.
+    /// The offsets of the members in `entries`, sorted by name. `None` if `entries` is already sorted.
     starts: Option<&'a [[u8; 4]]>,
 }
 
@@ -75,7 +76,8 @@ impl Tape {
         let parsed = parser.deserialize_any(&mut writer).and_then(|()| parser.end());
         match parsed {
             Ok(()) if text.len() <= TEXT_BYTES_MAX => Ok(Tape(writer.out)),
-            // Report it as DynamoDB's nesting error: DynamoDB's limit is lower than that of the parser.
+            // Report this as DynamoDB's nesting error. DynamoDB's depth limit is lower than the parser's, so the
+            // request exceeds both.
             Err(error) if error.to_string().starts_with("recursion limit") => {
                 Err(Error::nested_too_deeply())
             }
@@ -117,7 +119,7 @@ impl<'a> Json<'a> {
         if let Json::String(text) = self { Some(text) } else { None }
     }
 
-    /// The value as JSON text for errors. A long one is shortened, but keeps its last bracket.
+    /// The value as JSON text for error messages. A long text is truncated, but keeps its closing bracket.
     pub(crate) fn shown(self) -> String {
         const SHOWN_BYTES_MAX: usize = 1024;
         let mut text = Vec::new();
@@ -199,7 +201,7 @@ impl<'a> Members<'a> {
 /// Writes the values that a JSON parser finds.
 struct Writer {
     out: Vec<u8>,
-    /// Where the members begin, for all objects that are not complete yet.
+    /// The start offsets of the members of all objects that are still open.
     starts: Vec<usize>,
 }
 
@@ -394,7 +396,8 @@ mod tests {
         }
     }
 
-    /// Regression: each level of an object whose members are out of order copied all levels inside it.
+    /// Regression: when the members of nested objects were out of order, sorting each level copied all levels inside
+    /// it.
     #[test]
     fn sorting_moves_no_value() {
         const LEVELS: usize = 120;

@@ -2,7 +2,8 @@
 
 use time::{Date, Month, OffsetDateTime};
 
-/// The calendar repeats every 400 years. Whole cycles are counted separately, because `time` stops at the year 9999.
+/// The calendar repeats every 400 years. Whole cycles are counted separately, because the `time` crate supports dates
+/// only up to the year 9999.
 const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 
 /// Unix time of a text such as `20260131T235959Z`.
@@ -26,7 +27,8 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     }
     let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
     let first = Date::from_calendar_date(i32::try_from(year).ok()?, month, 1).ok()?;
-    // Add the rest as seconds, so that 31 February and leap seconds carry over instead of being refused.
+    // Add the day and the time of day as seconds, so that 31 February and leap seconds carry over instead of being
+    // refused.
     let month_start = first.midnight().assume_utc().unix_timestamp();
     Some(month_start + (day - 1) * 86_400 + hour * 3600 + minute * 60 + second)
 }

@@ -1,5 +1,5 @@
 //! The legacy parameters that expressions replaced: `Expected`, `AttributeUpdates`, `KeyConditions`, `QueryFilter`,
-//! `ScanFilter`, `ConditionalOperator`. They are translated to the same trees.
+//! `ScanFilter`, `ConditionalOperator`. They are translated to the same syntax trees as expressions.
 
 use super::condition::check_bounds;
 use super::key_condition::{KeyConditions, KeyTest};
@@ -31,8 +31,8 @@ fn comparator(operator: &str) -> Option<Comparator> {
     })
 }
 
-/// Refuses attribute names that together exceed the size of an item. Unlike expressions, these parameters have no size
-/// limit of their own.
+/// Refuses attribute names whose total length exceeds the maximum size of an item. Unlike expressions, the legacy
+/// parameters have no size limit of their own.
 pub(crate) fn check_names<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Error> {
     if names.map(str::len).sum::<usize>() > ITEM_BYTES_MAX {
         return Err(Error::validation(
@@ -120,7 +120,7 @@ impl Test<'_> {
         Ok(())
     }
 
-    /// The test of the attribute `name` as a condition.
+    /// Converts the test into a condition on the attribute `name`.
     fn into_condition(self, name: &str) -> Condition {
         let path = || Path::attribute(name);
         let attribute = Operand::Path(path());
@@ -151,7 +151,7 @@ impl Test<'_> {
     }
 }
 
-/// Joins conditions as `ConditionalOperator` says; `None` if there are none.
+/// Joins conditions with the `ConditionalOperator` (AND or OR). Returns `None` if there are no conditions.
 fn join(conditions: Vec<Condition>, operator: Option<&str>) -> Result<Option<Condition>, Error> {
     if operator.is_some() && conditions.len() < 2 {
         return Err(Error::validation(if conditions.is_empty() {

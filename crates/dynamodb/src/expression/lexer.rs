@@ -13,7 +13,7 @@ pub(crate) enum TokenKind {
     Index,
     /// An operator or a bracket.
     Sign,
-    /// No token begins with this character.
+    /// A character that cannot start any token.
     Unknown,
     /// The end of the expression.
     End,
@@ -81,7 +81,7 @@ impl<'a> Lexer<'a> {
         self.next.kind == TokenKind::Word && behind.text == "("
     }
 
-    /// The message for an unexpected next token, with its neighbours.
+    /// The error message for an unexpected next token. It quotes the neighbouring tokens, too.
     pub(crate) fn syntax_error(&self) -> String {
         let shown = if self.next.kind == TokenKind::End { "<EOF>" } else { self.next.text };
         let start = self.before.map_or(self.next.start, |token| token.start);

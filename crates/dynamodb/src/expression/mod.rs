@@ -1,4 +1,4 @@
-//! Expressions: parsed from requests, logged as trees, evaluated on items.
+//! Expressions are parsed from requests, written to the log as syntax trees, and evaluated on items.
 //!
 //! - `lexer`, `parser`: the common part of all parsers. `condition`, `key_condition`, `projection`, `update`: one
 //!   parser each.

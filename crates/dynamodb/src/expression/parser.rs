@@ -1,4 +1,5 @@
-//! The common part of all expression parsers: names, values, paths, and the choice of the fault to report.
+//! The common part of all expression parsers. It parses names, values and paths, and chooses which fault to report. A
+//! fault is any error in an expression other than a syntax error.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +12,22 @@ use crate::value::{Value, read};
 
 const EXPRESSION_BYTES_MAX: usize = 4096;
 const OPERATORS_MAX: usize = 300;
-/// The maximum number of placeholders that a request can use: it has up to three expressions, and a placeholder takes
-/// at least two characters.
+/// The maximum number of placeholders that a request can use. A request has up to three expressions, and a placeholder
+/// takes at least two characters.
 const PLACEHOLDERS_MAX: usize = 3 * EXPRESSION_BYTES_MAX / 2;
 
-/// `ExpressionAttributeNames` and `ExpressionAttributeValues`. Each must be used by some expression.
+/// `ExpressionAttributeNames` and `ExpressionAttributeValues`. Every placeholder that they define must be used by some
+/// expression.
 #[derive(Debug, Default)]
 pub(crate) struct Placeholders<'a> {
     names: BTreeMap<&'a str, Placeholder<&'a str>>,
     values: BTreeMap<&'a str, Placeholder<Value>>,
-    /// The size of all names and values in the expressions. Each use of a placeholder is a copy and counts.
+    /// The size of all names and values in the expressions. Each use of a placeholder makes a copy, so each use counts.
     pub(crate) copied_bytes: usize,
 }
 
-/// The maximum size of all names and values in the expressions of a request. DynamoDB's limit is 2 MB, but it counts
-/// repeated ones once.
+/// The maximum size of all names and values in the expressions of a request. DynamoDB's limit is 2 MB, but DynamoDB
+/// counts a repeated name or value only once.
 const COPIED_BYTES_MAX: usize = 16 << 20;
 
 /// Checks the size of all names and values in the expressions of a request.
@@ -80,7 +82,7 @@ impl<'a> Placeholders<'a> {
     /// Refuses placeholders that no expression has used.
     ///
     /// # Errors
-    /// When there is one.
+    /// When a placeholder is unused.
     pub(crate) fn check_all_used(&self) -> Result<(), Error> {
         let names = self.names.iter().filter(|(_, it)| !it.is_used).map(|(key, _)| *key);
         let values = self.values.iter().filter(|(_, it)| !it.is_used).map(|(key, _)| *key);
@@ -133,14 +135,15 @@ fn check_unused(parameter: &str, keys: Vec<&str>) -> Result<(), Error> {
     )))
 }
 
-/// The priority of a fault, as (class, part). The fault with the lowest class is reported. Ties go to the earliest
-/// test, then to the lowest part, then to the fault that was found first.
+/// The priority of a fault, as (class, part). The fault with the lowest class is reported. Ties are broken first by the
+/// earliest comparison or function in the condition, then by the lowest part, then by the order in which the faults
+/// were found.
 pub(crate) type Rank = (u8, u8);
 
-/// The differences between the kinds of expressions besides their syntax.
+/// The rules, other than syntax, that differ between the kinds of expressions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grammar {
-    /// Words that are a syntax error in place of a name. Other reserved words are faults.
+    /// Words that cause a syntax error when used as a name. Any other reserved word is recorded as a fault.
     pub(crate) keywords: &'static [&'static str],
     // The ranks of faults in names and values.
     pub(crate) reserved: Rank,
@@ -154,9 +157,9 @@ pub(crate) struct Parser<'a, 'b> {
     placeholders: &'b mut Placeholders<'a>,
     grammar: Grammar,
     faults: Vec<((u8, usize, u8), String)>,
-    /// Comparisons and functions of a condition so far.
+    /// The number of comparisons and functions parsed so far in a condition.
     pub(crate) tests: usize,
-    /// Operators and functions so far.
+    /// The number of operators and functions parsed so far.
     pub(crate) operators: usize,
 }
 

@@ -37,12 +37,13 @@ pub(crate) struct Overlap {
     pub(crate) message: String,
 }
 
-/// Finds two paths that overlap (one is a prefix of the other) or, failing that, two paths that conflict.
+/// Finds two paths that overlap, which means that one is a prefix of the other. If no paths overlap, finds two paths
+/// that conflict.
 pub(crate) fn find_overlap<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Option<Overlap> {
     let mut sorted: Vec<(usize, &Path)> = paths.into_iter().enumerate().collect();
     sorted.sort_by_key(|(_, path)| *path);
-    // A path sorts before every path that it is a prefix of, and indexes sort before names. So comparing neighbours is
-    // enough.
+    // A path sorts before all paths that extend it, and list indexes sort before names. So it is enough to compare
+    // adjacent paths.
     let fault = |pair: &[(usize, &Path)]| {
         let one = pair[0];
         let two = pair[1];

@@ -124,7 +124,7 @@ fn conditions_that_hold() {
         "t = :true",
         "#dot = :s OR attribute_exists(#dot)",
         "b > :b",
-        // An absent attribute, or another type.
+        // Comparisons with an absent attribute, or with a value of another type.
         "absent <> :s AND n <> :s AND absent <> x",
         "NOT absent = :s",
         "NOT absent < :s",
@@ -220,7 +220,7 @@ fn conditions_with_faults() {
             "n BETWEEN :n AND :s",
             &bounds("same data type for lower and upper bounds", "N:5", "S:text"),
         ),
-        // The fault in the first test is reported, whatever its kind, but some kinds precede all others.
+        // The fault in the first comparison or function is reported, unless a later fault has a higher priority.
         (
             "n = :x AND begins_with(n, :n)",
             "An expression attribute value used in expression is not defined; attribute value: :x",
@@ -450,7 +450,7 @@ fn updates_with_faults() {
             "SET a = :n, a = :m",
             "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a], path two: [a]",
         ),
-        // An overlap is reported before a conflict, and faults of functions come last.
+        // An overlap is reported before a conflict, and faults in function calls have the lowest priority.
         (
             "SET d[1] = a, d.b = a, c[1].a = a, c = if_not_exists(a)",
             "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [c, [1], a], path two: [c]",

@@ -1,4 +1,5 @@
-//! Parsed expressions. Names and values have replaced the placeholders, and all checks that need no item are done.
+//! Parsed expressions. Placeholders have already been replaced by their names and values, and all checks that do not
+//! need an item have passed.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ impl Path {
         }
     }
 
-    /// Whether the path leads into an attribute.
+    /// Whether the path refers to a value nested inside an attribute.
     pub(crate) fn is_nested(&self) -> bool {
         self.steps.len() > 1
     }
@@ -78,7 +79,7 @@ impl Comparator {
         Comparator::GreaterOrEqual,
     ];
 
-    /// The sign in expressions.
+    /// The operator as it is written in expressions.
     pub(crate) fn sign(self) -> &'static str {
         match self {
             Comparator::Equal => "=",
@@ -109,7 +110,7 @@ pub(crate) enum Condition {
     Or(Vec<Condition>),
     Not(Box<Condition>),
     Compare(Comparator, Operand, Operand),
-    /// Whether the first operand lies between the others or equals one of them.
+    /// Whether the first operand lies between the second and the third, inclusive.
     Between(Operand, Operand, Operand),
     In(Operand, Vec<Operand>),
     Exists(Path),
@@ -175,7 +176,7 @@ impl Operand {
 pub(crate) enum Term {
     Path(Path),
     Value(Value),
-    /// The value at the path or, if there is none, the term.
+    /// The value at the path if it exists, otherwise the value of the term.
     IfNotExists(Path, Box<Term>),
     ListAppend(Box<Term>, Box<Term>),
     Add(Box<Term>, Box<Term>),
@@ -187,7 +188,7 @@ pub(crate) enum Term {
 pub(crate) struct Update {
     pub(crate) sets: Vec<(Path, Term)>,
     pub(crate) removes: Vec<Path>,
-    /// Adds to a number, a set or, from `AttributeUpdates` only, a list.
+    /// Adds to a number or a set. The legacy `AttributeUpdates` can also add to a list.
     pub(crate) adds: Vec<(Path, Value)>,
     /// Removes members of a set.
     pub(crate) deletes: Vec<(Path, Value)>,
@@ -244,7 +245,8 @@ impl Update {
 
     /// Whether applying the update twice may differ from applying it once.
     pub(crate) fn accumulates(&self) -> bool {
-        // Paths to list elements count: a repeat would append another element, or remove the one after the removed one.
+        // Writes to list elements are not idempotent: a repeated SET could append another element, and a repeated
+        // REMOVE would remove the next element.
         let is_element = |path: &Path| matches!(path.steps.last(), Some(Step::Index(_)));
         let is_counter = |value: &Value| matches!(value.view().kind, Kind::N | Kind::L);
         self.adds.iter().any(|(_, value)| is_counter(value))
@@ -280,7 +282,7 @@ impl Term {
 
     fn accumulates(&self) -> bool {
         match self {
-            // These read the item, which may have changed between the two applications.
+            // These terms read the item, which may have changed by the time the update is applied again.
             Term::Path(_) | Term::ListAppend(..) | Term::Add(..) | Term::Subtract(..) => true,
             Term::Value(_) => false,
             Term::IfNotExists(_, term) => term.accumulates(),

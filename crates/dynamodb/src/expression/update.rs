@@ -193,8 +193,8 @@ impl Parser<'_, '_> {
     }
 }
 
-/// The size of what SET writes, as DynamoDB counts it before it reads the item: the names of the targets and all
-/// constants.
+/// The size of the data that SET writes: the names of the targets plus all constants. DynamoDB computes this size
+/// before it reads the item.
 pub(crate) fn written_size(update: &Update) -> usize {
     fn constants(term: &Term) -> usize {
         let size = |value: &Value| value.view().size();

@@ -1,6 +1,6 @@
 //! BatchGetItem and BatchWriteItem.
 //!
-//! A BatchWriteItem is atomic, and never returns unprocessed items, because some clients ignore them. As in AWS,
+//! A BatchWriteItem is atomic. It never returns `UnprocessedItems`, because some clients ignore that field. As in AWS,
 //! BatchGetItem leaves keys unprocessed if the response would be too large.
 
 use super::capacity::{Consumed, read_halves};
@@ -22,7 +22,7 @@ const WRITES_MAX: usize = 25;
 const READS_MAX: usize = 100;
 /// The maximum size of the items in a response, the same as in AWS.
 const READ_BYTES_MAX: usize = 16 << 20;
-/// The size of the items that are copied in one step, which takes less than a millisecond.
+/// The total size of the items that are copied in one step. Such a step takes less than a millisecond.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
 fn invalid(message: &str) -> Error {
@@ -188,7 +188,7 @@ impl BatchGet {
         Ok(found)
     }
 
-    /// Copies the next items. The batch is complete when it has all items or the maximum size of a response.
+    /// Copies the next items. The batch is complete once it has all items or reaches the maximum size of a response.
     pub(crate) fn select_more(&self, tables: &Tables, batch: &mut BatchItems) -> Result<(), Error> {
         let end = batch.bytes + BYTES_AT_ONCE;
         for (lookup, found) in self.lookups.iter().zip(&mut batch.found) {

@@ -6,14 +6,14 @@ use super::fields::{Report, TableName};
 use crate::json::Object;
 use crate::tables::outcome::WriteUnits;
 
-/// Units consumed from a table and its indexes, counted in halves because an eventually consistent read costs half a
-/// unit.
+/// The capacity units consumed by a table and its indexes. They are counted in half units, because an eventually
+/// consistent read costs half a unit.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Consumed {
     table: u64,
     /// By index name: whether the index is local, and its units.
     indexes: BTreeMap<String, (bool, u64)>,
-    /// The name of the additional member in which the response to a transaction repeats `CapacityUnits`.
+    /// For a transaction, the name of the additional response field that repeats the value of `CapacityUnits`.
     transactional: Option<&'static str>,
 }
 
@@ -40,7 +40,7 @@ impl Consumed {
         }
     }
 
-    /// Adds an item that a transaction reads, which costs twice as much.
+    /// Adds an item that a transaction reads. A transactional read costs twice as much as a consistent read.
     pub(crate) fn add_transactional_read(&mut self, bytes: usize) {
         self.add_read(None, 2 * read_halves(bytes.max(1), true));
     }

@@ -23,7 +23,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// How long an iterator is valid, the same as in AWS.
 const ITERATOR_LIFETIME_MS: u64 = 15 * 60 * 1000;
 
-/// The length of all sequence numbers. SDKs refuse shorter ones, and some programs compare them as text.
+/// The fixed length of sequence numbers. SDKs refuse shorter numbers, and some programs compare sequence numbers as
+/// text.
 const SEQUENCE_NUMBER_LEN: usize = 21;
 
 /// The sequence number of the change in `slot`.
@@ -31,7 +32,7 @@ pub(crate) fn sequence_number(slot: u64) -> String {
     format!("1{slot:020}")
 }
 
-/// The slot in a sequence number.
+/// Parses a sequence number into the slot that it stands for.
 pub(crate) fn slot_of(sequence_number: &str) -> Option<u64> {
     let digits = sequence_number.strip_prefix('1')?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -108,7 +109,8 @@ impl ReadChanges {
     /// When the stream or its next changes were removed.
     pub fn select(&self, tables: &Tables) -> Result<ChangePage, Error> {
         let ShardIterator { table, first, position, .. } = self.iterator;
-        // Check that the table has the name in the ARN, because permissions were checked for that name.
+        // Check that the table's name matches the name in the ARN, because permissions were checked for the name in the
+        // ARN.
         let found = tables.stream(table, first);
         let found = found.filter(|(table, _)| table.definition.name == self.table());
         let (table, stream) = found.ok_or_else(Error::no_table)?;
@@ -162,7 +164,8 @@ impl ChangePage {
         self.slots.iter().map(|main| Slot { main: *main, sub: 0 })
     }
 
-    /// The body of the response, given the records of all slots. `None` stands for a record that was removed meanwhile.
+    /// Builds the body of the response. `records` contains the record of each slot, or `None` if the record has been
+    /// removed in the meantime.
     ///
     /// # Errors
     /// When a record was removed or is damaged.

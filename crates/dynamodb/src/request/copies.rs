@@ -28,10 +28,10 @@ impl Copies {
         Copies { table: table.id, keys, visible: visible.map(<[_]>::to_vec), bytes: Vec::new() }
     }
 
-    /// The table `name`, from which more items can be copied.
+    /// Looks up the table `name` again, so that more items can be copied from it.
     ///
     /// # Errors
-    /// When the table was deleted after the first copy, even if a new table has its name.
+    /// When the table was deleted after the first item was copied, even if a new table has the same name.
     pub(crate) fn table<'a>(&self, tables: &'a Tables, name: &str) -> Result<&'a Table, Error> {
         let table = tables.table(name).filter(|table| table.id == self.table);
         table.ok_or_else(Error::no_table)

@@ -17,7 +17,7 @@ pub(crate) fn arn(region: &str, table: &str) -> String {
     format!("arn:aws:dynamodb:{region}:000000000000:table/{table}")
 }
 
-/// The label of a stream: when it was enabled.
+/// The label of a stream, which is the time at which the stream was enabled.
 pub(crate) fn label(stream: &StreamDefinition) -> String {
     show_time_ms(stream.created_ms)
 }
@@ -72,7 +72,7 @@ pub(crate) fn put_table(out: &mut Vec<u8>, table: &Summary, region: &str, status
         let mut indexes = table.indexes.iter().filter(is_wanted).peekable();
         if indexes.peek().is_some() {
             put_array(object.member(member), indexes, |out, index| {
-                // An estimate that assumes the average size of the table's items for each entry.
+                // Estimate the size of the index by assuming that each entry is as large as the table's average item.
                 let bytes = table.bytes * index.entries as u64 / table.items.max(1) as u64;
                 put_index(out, &arn, index, bytes, definition.warm.get(&index.definition.name));
             });
@@ -168,7 +168,7 @@ fn put_throughput(object: &mut Object<'_>, throughput: Option<Throughput>) {
     inner.end();
 }
 
-/// Appends the warm throughput. Terraform waits for its status after it has created a table or an index.
+/// Appends the warm throughput. After creating a table or an index, Terraform waits for the status in this field.
 fn put_warm(object: &mut Object<'_>, specified: Option<&Throughput>) {
     let warm = specified.map_or(WARM_DEFAULT, |specified| specified.or(WARM_DEFAULT));
     let mut inner = object.object("WarmThroughput");

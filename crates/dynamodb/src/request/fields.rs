@@ -1,7 +1,7 @@
 //! The parameters of a request: their types and constraints.
 //!
-//! Violated constraints are collected and reported together, as AWS does. A wrong JSON type is refused immediately,
-//! without them.
+//! Constraint violations are collected and reported together, as AWS does. A wrong JSON type is refused immediately,
+//! and the violations collected so far are not reported.
 
 use crate::error::Error;
 use crate::tape::{Elements, Json, Members};
@@ -25,7 +25,8 @@ impl<'a> Fields<'a> {
         Ok(Fields { object: read::object(json)?, place: String::new(), faults: Vec::new() })
     }
 
-    /// The members of a structure. The caller has to merge their faults back with [`Fields::absorb`].
+    /// The members of a nested structure. The caller has to merge the violations found in them back into `self` with
+    /// [`Fields::absorb`].
     pub(crate) fn inner(&self, name: &str, json: Json<'a>) -> Result<Fields<'a>, Error> {
         let place = format!("{}{}.", self.place, first_lower(name));
         Ok(Fields { object: read::object(json)?, place, faults: Vec::new() })
@@ -134,7 +135,7 @@ impl<'a> Fields<'a> {
         Ok(Some(text))
     }
 
-    /// Checks the length of `text`, a name.
+    /// Checks the length of `text`, which is the value of the parameter `name`.
     pub(crate) fn check_len(&mut self, name: &str, text: &str, len_min: usize) {
         const LEN_MAX: usize = 255;
         let len = text.encode_utf16().count();
@@ -162,7 +163,8 @@ impl<'a> Fields<'a> {
         Ok(self.table_name(len_min)?.name().to_owned())
     }
 
-    /// The table of an operation on items. The response repeats the name or ARN that the client used.
+    /// Reads the table name of an operation on items. The result keeps the name or ARN as the client sent it, because
+    /// the response repeats it.
     pub(crate) fn table_name(&mut self, len_min: usize) -> Result<TableName, Error> {
         let given = self.required("TableName").map(read::text).transpose()?;
         let table = TableName::new(given.unwrap_or_default());
@@ -186,7 +188,7 @@ impl<'a> Fields<'a> {
         Ok(self.choice("ReturnItemCollectionMetrics", "SIZE, NONE")? == Some("SIZE"))
     }
 
-    /// Refuses legacy parameters together with expressions, and placeholders without an expression.
+    /// Refuses a request that mixes legacy parameters with expressions, or that has placeholders but no expression.
     pub(crate) fn check_mixture(&self, expressions: &[&str], legacy: &[&str]) -> Result<(), Error> {
         let given = |names: &[&str]| {
             let given: Vec<&str> =
@@ -246,7 +248,8 @@ impl TableName {
     }
 }
 
-/// The entry of `table` in `list`, which is in the order of the request. Appends the entry if it is missing.
+/// Returns the entry of `table` in `list`, and appends an entry if there is none. So `list` keeps the tables in the
+/// order of the request.
 pub(crate) fn entry_of<'a, 'b, T>(
     list: &'b mut Vec<(&'a TableName, T)>,
     table: &'a TableName,
@@ -259,7 +262,8 @@ pub(crate) fn entry_of<'a, 'b, T>(
     &mut list[at].1
 }
 
-/// The table in an ARN such as `arn:aws:dynamodb:us-east-1:000000000000:table/name/index/name`, or the name itself.
+/// Extracts the table name from an ARN such as `arn:aws:dynamodb:us-east-1:000000000000:table/name/index/name`. A plain
+/// name is returned unchanged.
 pub(crate) fn table_of_arn(name: &str) -> &str {
     let resource = name.strip_prefix("arn:").and_then(|arn| arn.splitn(5, ':').nth(4));
     match resource.and_then(|resource| resource.strip_prefix("table/")) {

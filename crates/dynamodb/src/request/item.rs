@@ -1,5 +1,5 @@
-//! PutItem, UpdateItem and DeleteItem, also as parts of batches and transactions, and the attributes that a read
-//! returns.
+//! PutItem, UpdateItem and DeleteItem, both on their own and within batches and transactions. This file also selects
+//! the attributes that a read returns.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) enum Verb {
     Check,
 }
 
-/// A write to an item, before the table is known.
+/// A write to an item, before its table has been looked up.
 #[derive(Debug)]
 pub(crate) struct ItemRequest {
     pub(crate) table: TableName,
@@ -63,7 +63,7 @@ impl Verb {
         if self == Verb::Put { "Item" } else { "Key" }
     }
 
-    /// Reads that parameter.
+    /// Reads the item or its key from the value of the parameter.
     fn read(self, attributes: Option<Json<'_>>) -> Result<Value, Error> {
         let attributes = attributes.map(read::read_attributes).transpose()?;
         let attributes = attributes.unwrap_or_else(|| Value::new(Kind::M, Vec::new()));
@@ -94,9 +94,9 @@ impl ItemOperation {
         Ok((write, reply))
     }
 
-    /// Whether executing the request twice could do harm: a retry could apply an increment twice, or remove what
-    /// another client has written since. For example, repeating the unconditional delete that released a lock could
-    /// delete the lock after another client has acquired it.
+    /// Whether executing the request twice could do harm. A retry could apply an increment twice, or remove data that
+    /// another client has written since. For example, a client releases a lock with an unconditional delete. A retry of
+    /// that delete could remove the lock after another client has acquired it.
     pub(crate) fn must_run_once(&self) -> bool {
         let ItemRequest { verb, update, condition, .. } = &self.item;
         let removes = *verb == Verb::Delete || update.removes_any();
@@ -105,7 +105,7 @@ impl ItemOperation {
 }
 
 impl ItemRequest {
-    /// Reads the request or an action of a transaction.
+    /// Parses a standalone request, or one action of a transaction.
     pub(crate) fn parse(fields: &mut Fields<'_>, verb: Verb) -> Result<ItemRequest, Error> {
         let table = fields.table_name(1)?;
         let attributes = fields.required(verb.parameter());
@@ -191,7 +191,7 @@ impl ItemRequest {
         Some((hash.clone(), self.attributes.view().get(hash)?.to_value()))
     }
 
-    /// Refuses an empty key. In a transaction, this fails the whole request rather than one action.
+    /// Refuses an empty key. In a transaction, an empty key fails the whole request rather than one action.
     pub(crate) fn check_key(&self, table: &Table) -> Result<(), Error> {
         key::check_not_empty(&table.definition.keys, self.attributes.view())
     }
@@ -228,7 +228,7 @@ impl ItemRequest {
     }
 }
 
-/// The update, the condition, and the size of the values in them.
+/// Parses the update and the condition. Also returns the size of the values in them.
 fn parse_expressions(
     fields: &Fields<'_>,
     verb: Verb,

@@ -15,7 +15,7 @@ pub(crate) fn no_match() -> Error {
 /// Refuses key attributes that are empty.
 ///
 /// # Errors
-/// When there is one.
+/// When a key attribute is empty.
 pub(crate) fn check_not_empty(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<(), Error> {
     for attribute in keys.attributes() {
         let Some(value) = attributes.get(&attribute.name) else { continue };
@@ -43,7 +43,7 @@ pub(crate) fn check_kinds(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<
 /// Parses a `Key` parameter, which has no attributes besides the key.
 ///
 /// # Errors
-/// When it does not fit the schema.
+/// When the key does not match the schema.
 pub(crate) fn of_key(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key, Error> {
     if attributes.entries().count() != keys.attributes().count() {
         return Err(no_match());
@@ -55,7 +55,7 @@ pub(crate) fn of_key(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key, 
 /// The key of an item in a request.
 ///
 /// # Errors
-/// When the item lacks a part of the key, or has one that cannot be a key.
+/// When a key attribute is missing, or its value is not valid for a key.
 pub(crate) fn of_item(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key, Error> {
     let mut payloads = Vec::new();
     for (attribute, len_max) in keys.attributes().zip([HASH_BYTES_MAX, RANGE_BYTES_MAX]) {
@@ -79,10 +79,11 @@ pub(crate) fn of_item(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key,
     Ok(Key::new(payloads[0], payloads.get(1).copied()))
 }
 
-/// Refuses paths that lead into a key of the table or of an index, since keys are scalars.
+/// Refuses paths that refer to a value nested inside a key attribute of the table or of an index. Key attributes are
+/// scalars, so they have no nested values.
 ///
 /// # Errors
-/// When there is one.
+/// When there is such a path.
 pub(crate) fn check_paths(table: &Table, paths: &[&Path]) -> Result<(), Error> {
     let indexes = table.indexes.iter().filter_map(Index::secondary);
     let indexes = indexes.map(|index| ("IndexKey", &index.keys));
@@ -97,10 +98,11 @@ pub(crate) fn check_paths(table: &Table, paths: &[&Path]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses an update that writes the key of the table or a value that cannot be a key of an index.
+/// Refuses an update that writes a key attribute of the table, or that sets a key attribute of an index to an invalid
+/// value.
 ///
 /// # Errors
-/// When it does.
+/// When the update does either.
 pub(crate) fn check_update(table: &Table, update: &Update) -> Result<(), Error> {
     let keys = &table.definition.keys;
     if let Some(path) = update.targets().find(|path| keys.has(path.head())) {

@@ -1,4 +1,4 @@
-//! Reads of items by their keys, which GetItem, BatchGetItem and TransactGetItems share.
+//! Reads items by their keys. GetItem, BatchGetItem and TransactGetItems share this code.
 
 use super::capacity::{Consumed, read_halves};
 use super::copies::Copies;
@@ -15,7 +15,7 @@ use crate::tables::table::Table;
 use crate::tape::Json;
 use crate::value::{Value, read};
 
-/// The maximum number of paths in all projections of a request. Each takes more than 100 bytes of memory. A single
+/// The maximum number of paths in all projections of a request. Each path takes more than 100 bytes of memory. A single
 /// `AttributesToGet` cannot reach this limit.
 const PATHS_MAX: usize = 200_000;
 
@@ -27,7 +27,7 @@ pub(crate) fn check_projections(lookups: &[Lookup]) -> Result<(), Error> {
     Ok(())
 }
 
-/// A read of items by their keys, before the table is known.
+/// A read of items by their keys, before the table has been looked up.
 #[derive(Debug)]
 pub(crate) struct Lookup {
     pub(crate) table: TableName,
@@ -45,7 +45,7 @@ pub(crate) struct LookupItems {
     pub(crate) copies: Copies,
     /// For each key that has been looked up, the size of its item; `None` if there is no item.
     pub(crate) sizes: Vec<Option<usize>>,
-    /// The number of paths in the projection, which are looked up in each item.
+    /// The number of paths in the projection. Every path is looked up in every item.
     paths: usize,
 }
 
@@ -83,8 +83,8 @@ impl Lookup {
 }
 
 impl LookupItems {
-    /// Copies the item of the next key, and returns its size, or 0 if there is no item. Returns `None` if it is larger
-    /// than `bytes_max`.
+    /// Copies the item with the next key. Returns the size of the item, 0 if the item does not exist, or `None` if the
+    /// item is larger than `bytes_max`.
     pub(crate) fn copy_next(&mut self, table: &Table, bytes_max: usize) -> Option<usize> {
         let row = table.row(self.keys.get(self.sizes.len())?.key_ref());
         let size = row.map(|row| row.item(&table.definition.keys).size());

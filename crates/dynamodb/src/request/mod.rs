@@ -1,4 +1,5 @@
-//! Requests: parsed without tables, then answered from tables or turned into commands.
+//! Requests. A request is first parsed without access to the tables. It is then either answered from the tables or
+//! turned into a command.
 //!
 //! - `fields`: parameters and their constraints. `key`: attributes as keys. `reply`, `describe`: responses.
 //! - `item`, `lookup`, `search`, `batch`, `transact`: operations on items. `capacity`: the capacity units that they
@@ -53,14 +54,14 @@ pub struct Call<'a> {
     /// The access key that signed the request, or an empty string. Tokens and invocation ids are separate for each
     /// caller.
     pub caller: &'a str,
-    /// The region of the signature, which ARNs in the response contain; `us-east-1` without a signature.
+    /// The region in the signature, or `us-east-1` if there is no signature. ARNs in the response contain this region.
     pub region: &'a str,
     /// The `Host` header.
     pub host: &'a str,
-    /// The `amz-sdk-invocation-id` header, which is the same for all attempts of a call; in some SDKs
+    /// The `amz-sdk-invocation-id` header, which is the same for all attempts of a call. Some SDKs name it
     /// `aws-sdk-invocation-id`.
     pub invocation: Option<&'a str>,
-    /// The `amz-sdk-request` header, which has the number of the attempt; in some SDKs `amz-sdk-retry` or
+    /// The `amz-sdk-request` header, which contains the attempt number. Some SDKs name it `amz-sdk-retry` or
     /// `aws-sdk-retry`.
     pub attempt: Option<&'a str>,
     /// The wall clock.
@@ -90,8 +91,8 @@ pub enum Request {
 
 /// A request that changes nothing.
 ///
-/// It copies the items that it needs in bounded steps, so that a server locks the tables for only a few milliseconds at
-/// a time. Filters and JSON, which can take a second, come afterwards, without a lock.
+/// A read copies its items in bounded steps, so that a server locks the tables for only a few milliseconds at a time.
+/// Filtering the items and writing the JSON can take a second, so both are done afterwards, without a lock.
 #[derive(Debug, Clone)]
 pub struct Read(Arc<Reading>);
 
@@ -116,7 +117,7 @@ enum Reading {
     BatchGet(BatchGet),
     TransactGet(TransactGet),
     Question(Question),
-    /// The question and the region, which is part of ARNs.
+    /// A request for information about streams, and the region for the ARNs in the response.
     Stream(StreamQuestion, String),
 }
 
@@ -126,7 +127,7 @@ pub struct Write(Writing);
 
 #[derive(Debug)]
 enum Writing {
-    /// The attempt is set if a retry could do harm.
+    /// A write to one item. The `Attempt` is present only if a retry could do harm.
     Item(ItemOperation, Option<Attempt>),
     Batch(BatchWrite),
     Transact(TransactWrite),
@@ -253,7 +254,7 @@ impl Request {
     }
 }
 
-/// The table of an operation without other parameters.
+/// Reads the table name of an operation that has no other parameters.
 fn only_table(mut fields: Fields<'_>) -> Result<String, Error> {
     let name = fields.table(1)?;
     fields.check()?;
@@ -289,7 +290,7 @@ fn item(call: &Call<'_>, fields: Fields<'_>, verb: Verb) -> Result<Writing, Erro
     Ok(Writing::Item(operation, attempt))
 }
 
-/// The number in `attempt=2; max=4`, or the 1 in `1/100/500`.
+/// Parses the attempt number from a header: 2 from `attempt=2; max=4`, or 1 from `1/100/500`.
 fn attempt_number(header: &str) -> Option<u64> {
     let number = match header.split_once("attempt=") {
         Some((_, rest)) => rest.split(';').next()?,
@@ -299,7 +300,7 @@ fn attempt_number(header: &str) -> Option<u64> {
 }
 
 impl Read {
-    /// Whether the read is linearizable. Other reads may use tables that are some milliseconds old.
+    /// Whether the read is linearizable. Other reads may be a few milliseconds stale.
     pub fn is_consistent(&self) -> bool {
         match &*self.0 {
             Reading::Get(get) => get.lookup.is_consistent,
@@ -313,7 +314,7 @@ impl Read {
     /// Copies the items of the first step.
     ///
     /// # Errors
-    /// When a table is unknown or the request does not fit it.
+    /// When a table is unknown, or the request is not valid for the table.
     pub fn select(&self, tables: &Tables) -> Result<ReadPage, Error> {
         Ok(ReadPage(match &*self.0 {
             Reading::Get(get) => Copied::Item(get.select(tables)?),
@@ -353,7 +354,8 @@ impl Read {
         })
     }
 
-    /// Executes all steps at once and returns the body of the response. For tables without concurrent users.
+    /// Executes all steps at once and returns the body of the response. Meant for tables that are not used
+    /// concurrently.
     ///
     /// # Errors
     /// When a step fails.
@@ -376,7 +378,7 @@ impl ReadPage {
         }
     }
 
-    /// The approximate number of bytes that [`Read::body`] processes, at a few hundred bytes per microsecond.
+    /// The approximate number of bytes that [`Read::body`] processes. It processes a few hundred bytes per microsecond.
     pub fn work(&self) -> usize {
         match &self.0 {
             Copied::Item(found) => found.work(),
@@ -392,7 +394,7 @@ impl Write {
     /// The command that executes the request, and the responder that turns its result into the response.
     ///
     /// # Errors
-    /// When a table is unknown or the request does not fit it.
+    /// When a table is unknown, or the request is not valid for the table.
     pub fn prepare(&self, tables: &Tables) -> Result<(Command, Responder), Error> {
         let (body, reply) = match &self.0 {
             Writing::Item(operation, attempt) => {

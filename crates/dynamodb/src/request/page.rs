@@ -1,7 +1,8 @@
 //! The page of a Query or Scan.
 //!
-//! A page ends at `Limit`, at 1 MB, or when the filter has searched too many bytes. All three count items before the
-//! filter. The items are copied in steps, between which the tables may change, and filtered afterwards.
+//! A page ends after `Limit` items, after 1 MB, or when the filter has searched too many bytes. All three limits also
+//! count the items that the filter rejects. The items are copied in steps, and the tables may change between steps. The
+//! filter runs after all items have been copied.
 
 use super::capacity::{Consumed, READ_UNIT_BYTES, read_halves};
 use super::copies::Copies;
@@ -17,8 +18,8 @@ use crate::value::item::Item;
 use crate::value::write::put_attributes;
 
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// The number of items that are copied in one step, during which writes wait. A step takes half a millisecond, or a
-/// full millisecond if the items are found through an index.
+/// The number of items that are copied in one step. Writes are blocked during a step. A step takes half a millisecond,
+/// or a full millisecond if the items are found through an index.
 const ROWS_AT_ONCE: usize = 500;
 /// A step ends early once its items reach this total size. If an index projects few attributes, most of these bytes are
 /// searched rather than copied.
@@ -26,15 +27,16 @@ const BYTES_AT_ONCE: usize = 4 << 20;
 /// The maximum number of bytes that the filter searches for a page. Each path in the filter may search a large part of
 /// an item.
 const SEARCHED_BYTES_MAX: usize = 256 << 20;
-/// The bytes that each operand of the filter adds per item, so that filters on small items are limited, too.
+/// The number of searched bytes that each operand of the filter is charged per item. This charge limits the work of
+/// filters on small items, too.
 pub(super) const OPERAND_BYTES: usize = 16;
 
-/// The items of a page so far, before the filter.
+/// The items collected for a page so far, not yet filtered.
 #[derive(Debug)]
 pub(crate) struct Page {
-    /// All items, or only the last one if just their number is needed.
+    /// Copies of all items. If the response needs only a count, only the last item is kept.
     copies: Copies,
-    /// The name of the index and whether it is local, if one is read.
+    /// If the request reads an index: the name of the index, and whether it is local.
     index: Option<(String, bool)>,
     /// The key of the index, or of the table.
     keys: KeySchema,
@@ -47,8 +49,8 @@ pub(crate) struct Page {
     index_bytes: usize,
     searched_bytes: usize,
     pub(crate) is_complete: bool,
-    /// Whether the key range extends beyond the page, even if no items exist there. As in AWS, the response then has a
-    /// `LastEvaluatedKey`.
+    /// Whether the key range extends beyond the page, even if the rest of the range has no items. As in AWS, the
+    /// response then has a `LastEvaluatedKey`.
     goes_on: bool,
 }
 
@@ -119,7 +121,8 @@ impl Search {
         if let Some(key) = last {
             page.range.resume(key, self.is_forward);
         }
-        // Assume that more items follow, except in a Query on the table itself, where the end of the range is known.
+        // Assume that more items follow. The exception is a Query that uses no index, because the end of its range is
+        // known.
         let is_open = self.keys.is_none() || source.index.is_some();
         page.goes_on = is_open || !source.has_single_items() && page.range.bounds().is_some();
     }

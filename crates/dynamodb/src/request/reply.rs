@@ -37,7 +37,7 @@ pub(crate) struct ManyWrite {
     pub(crate) table: TableName,
     /// The partition key, if `ItemCollectionMetrics` are returned.
     pub(crate) collection: Option<(String, Value)>,
-    /// The size of the item. A repeated transaction is charged only for reading its items.
+    /// The size of the item. It is needed for a repeated transaction, which is charged only for reading its items.
     pub(crate) read_bytes: usize,
 }
 
@@ -103,7 +103,8 @@ fn put_item(body: &mut Object<'_>, written: &Written, table: &TableName, report:
     }
 }
 
-/// Appends an item collection. The size of collections is not limited, so the estimate is always the lowest one.
+/// Appends an item collection. Quorate does not limit the size of collections, so it always reports the lowest size
+/// estimate.
 fn put_collection(out: &mut Vec<u8>, name: &str, value: &Value) {
     let mut collection = Object::new(out);
     let mut key = collection.object("ItemCollectionKey");
@@ -135,7 +136,7 @@ fn put_collections(body: &mut Object<'_>, writes: &[ManyWrite]) {
     object.end();
 }
 
-/// What writes to several tables consumed, by table.
+/// The capacity that the writes consumed, by table.
 fn consumed<'a>(
     writes: &'a [ManyWrite],
     written: &[Written],
@@ -155,7 +156,7 @@ fn consumed<'a>(
     tables
 }
 
-/// What a repeat of an already executed transaction consumes, by table.
+/// The capacity that is charged for repeating an already executed transaction, by table.
 fn consumed_by_repetition(writes: &[ManyWrite]) -> Vec<(&TableName, Consumed)> {
     let mut tables = Vec::new();
     for write in writes {

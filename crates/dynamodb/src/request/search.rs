@@ -23,7 +23,7 @@ use crate::value::{Value, ValueRef, read};
 
 const SEGMENTS_MAX: u64 = 1_000_000;
 
-/// Query or Scan, before the table is known.
+/// A Query or Scan, before its table has been looked up.
 #[derive(Debug)]
 pub(crate) struct Search {
     pub(crate) table: TableName,
@@ -193,8 +193,8 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// The items in `range`, with their positions. `hash` is the partition key of a Query: in an index, entries of
-    /// other partitions with the same hash are skipped.
+    /// The items in `range`, with their positions. For a Query, `hash` is the partition key. It is used to skip index
+    /// entries that belong to another partition key with the same hash value.
     pub(super) fn rows(
         &self,
         range: &'a KeyRange,
@@ -315,8 +315,8 @@ impl Search {
         Err(Error::validation(fault))
     }
 
-    /// Refuses attributes that the index does not project if they occur in the filter of a Query or in the projection
-    /// of a read from a global index. In the filter of a Scan, they count as absent.
+    /// Refuses attributes that the index does not project, in two places: the filter of a Query, and the projection of
+    /// a read from a global index. In the filter of a Scan, such attributes count as absent.
     fn check_projected(
         &self,
         filter: &[&Path],
@@ -342,8 +342,8 @@ impl Search {
         Ok(())
     }
 
-    /// Refuses attributes that the index does not project, paths into key attributes and, in a Query, filters on key
-    /// attributes.
+    /// Refuses attributes that the index does not project, and paths to values nested inside key attributes. In a
+    /// Query, also refuses filters on key attributes.
     pub(super) fn check_paths(&self, source: &Source<'_>) -> Result<(), Error> {
         if let Some((_, index)) = source.index
             && source.visible.is_some()
@@ -450,7 +450,7 @@ struct StartPosition {
 }
 
 impl StartPosition {
-    /// The error message if a Query with this condition on the sort key cannot continue from the key.
+    /// The error message if a Query cannot resume from the start key. `test` is the Query's condition on the sort key.
     fn fault(&self, test: Option<&KeyTest>) -> Option<&'static str> {
         const OUTSIDE: &str =
             "The provided starting key is outside query boundaries based on provided conditions";

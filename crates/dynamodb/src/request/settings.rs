@@ -145,7 +145,7 @@ fn put_tags(body: &mut Object<'_>, arn: &str, tables: &Tables) -> Result<(), Err
     Ok(())
 }
 
-/// Reads `ResourceArn`, which has to be that of a table.
+/// Reads `ResourceArn`, which must be the ARN of a table.
 pub(crate) fn resource(fields: &mut Fields<'_>) -> Result<String, Error> {
     let given = fields.text("ResourceArn")?.unwrap_or_default();
     let region = given.split(':').nth(3).unwrap_or_default();

@@ -1,7 +1,8 @@
 //! ListStreams, DescribeStream and GetShardIterator.
 //!
-//! A stream has a single shard. The sequence number of a change is the slot of its record, which increases with every
-//! change. Slots follow the wall clock, so a number is not used again after the cluster has lost writes.
+//! A stream has a single shard. The sequence number of a change is the slot of its record, that is, the record's
+//! position in the storage. Slots increase with every change. They also follow the wall clock, so a sequence number is
+//! not reused even after the cluster has lost writes.
 
 use quorate_data_model::DataModel as _;
 
@@ -76,7 +77,8 @@ impl StreamQuestion {
     pub(crate) fn describe(mut fields: Fields<'_>) -> Result<StreamQuestion, Error> {
         let arn = stream_arn_field(&mut fields)?;
         fields.number("Limit", 1)?;
-        // Return no shard if either parameter is set: both ask for later shards, and a stream has only one.
+        // Return no shard if either parameter is set. Both parameters ask for later shards, and a stream has only one
+        // shard.
         let others = ["ExclusiveStartShardId", "ShardFilter"];
         let skips_shard = others.iter().any(|name| fields.get(name).is_some());
         fields.check()?;
@@ -190,7 +192,7 @@ fn position(
     if slot + skipped < stream.start { Err(Error::trimmed()) } else { Ok(slot + skipped) }
 }
 
-/// Streams as ListStreams returns them: ARN, table and label, in this order.
+/// Lists the streams for ListStreams. Each element contains the ARN, the table name and the label, in this order.
 fn list(tables: &Tables, of: Option<&str>, region: &str) -> Vec<[String; 3]> {
     let streams =
         tables.streams().filter(|(table, _)| of.is_none_or(|it| it == table.definition.name));

@@ -265,7 +265,8 @@ fn check_supported(fields: &Fields<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads whether `BillingMode` is on-demand, and the throughput. `None` stands for a missing field.
+/// Reads the billing parameters. Returns whether `BillingMode` is on-demand, and the throughput. `None` stands for a
+/// missing field.
 fn billing(fields: &mut Fields<'_>) -> Result<(Option<bool>, Option<Throughput>), Error> {
     let mode = fields.choice("BillingMode", "PROVISIONED, PAY_PER_REQUEST")?;
     Ok((mode.map(|mode| mode == "PAY_PER_REQUEST"), throughput(fields)?))
@@ -283,7 +284,7 @@ fn check_billing(is_on_demand: bool, throughput: Option<Throughput>) -> Result<(
     }
 }
 
-/// CreateTable at `unix_ms`.
+/// Parses CreateTable. `unix_ms` is the creation time.
 pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error> {
     if fields.get("TableName").is_none() {
         return Err(Error::validation(
@@ -364,7 +365,8 @@ fn indexes(
     }
     let counts = (locals.len(), globals.len());
     let mut indexes: Vec<SecondaryIndex> = Vec::new();
-    // Each index is compared with all earlier ones, so check at most one index more than the limit allows.
+    // Each index is compared with all earlier indexes, which takes quadratic time. So stop after the first index that
+    // exceeds the limit.
     let locals = locals.into_iter().take(LOCAL_INDEXES_MAX + 1).map(|it| (it, true));
     let globals = globals.into_iter().take(GLOBAL_INDEXES_MAX + 1).map(|it| (it, false));
     for (fields, is_local) in locals.chain(globals) {
@@ -414,8 +416,8 @@ fn check_local(keys: &KeySchema, index: &SecondaryIndex) -> Result<(), Error> {
     Ok(())
 }
 
-/// UpdateTable. Also returns the names of global indexes for which the request has only parameters that have no effect.
-/// These indexes must still exist.
+/// Parses UpdateTable. Also returns the names of the global indexes that the request mentions only with ignored
+/// parameters. These indexes are not changed, but they must exist.
 pub(crate) fn update(mut fields: Fields<'_>) -> Result<(Body, Vec<String>), Error> {
     let table = fields.table(1)?;
     let (is_on_demand, throughput) = billing(&mut fields)?;

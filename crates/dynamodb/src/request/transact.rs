@@ -1,7 +1,7 @@
 //! TransactWriteItems and TransactGetItems.
 //!
-//! An invalid request is refused with one error. A fault that depends on a table or an item cancels the transaction,
-//! with a reason for each action.
+//! An invalid request is refused with a single error. A failure that depends on a table or an item cancels the
+//! transaction instead, and the response gives a reason for each action.
 
 use super::capacity::Consumed;
 use super::fields::{Fields, Report, entry_of};
@@ -111,7 +111,7 @@ impl TransactWrite {
     }
 }
 
-/// All results, or an error with a reason for each action.
+/// Returns all results if every action succeeded. Otherwise returns an error with a reason for each action.
 fn all_or_reasons<T>(results: Vec<Result<T, Error>>) -> Result<Vec<T>, Error> {
     if results.iter().all(Result::is_ok) {
         return results.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Changes of tables and access keys, and background work in steps.
+//! Commands that change tables and access keys, and background work that is done in steps.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -147,7 +147,7 @@ fn update_warm(table: &mut Table, update: &TableUpdate) {
     table.definition.warm = warm;
 }
 
-/// The entries of the TTL index, ordered by expiry time, which is in their `hash` field.
+/// The entries of the TTL index, ordered by expiry time. The `hash` field of each entry holds its expiry time.
 fn expiring(table: &Table, unix_seconds: u64) -> Option<impl Iterator<Item = &Key>> {
     let oldest = KeyRef { hash: unix_seconds.saturating_sub(EXPIRY_SECONDS_MAX), bytes: &[] };
     let (index, _) = table.expiry()?;
@@ -155,7 +155,7 @@ fn expiring(table: &Table, unix_seconds: u64) -> Option<impl Iterator<Item = &Ke
     Some(index.entries.range::<dyn AsKeyRef, _>(from))
 }
 
-/// The table `name`, to be changed.
+/// Looks up the table `name` in order to change it.
 fn named<'a>(
     names: &BTreeMap<String, u64>,
     tables: &'a mut BTreeMap<u64, Table>,
@@ -356,11 +356,12 @@ impl Tables {
         Ok(Done::Nothing)
     }
 
-    /// Whether there is background work at `time_ms` on the cluster's clock. If so, the leader proposes
-    /// [`super::Command::work`] until there is none.
+    /// Whether there is background work at `time_ms` on the cluster's clock. If so, the leader keeps proposing
+    /// [`super::Command::work`] until no work is left.
     pub fn has_work(&self, time_ms: u64) -> bool {
-        /// Background cleanup starts only when a record is overdue by this long. Until then, new requests discard
-        /// expired deduplication records, and expired stream records accumulate into larger batches.
+        /// Background cleanup starts only when a record has been expired for this long. The delay gives new requests a
+        /// chance to discard expired deduplication records. It also lets expired stream records accumulate into larger
+        /// batches.
         const IDLE_MS: u64 = 60_000;
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
         // Garbage counts as work, because each step also frees some memory of removed indexes.
@@ -411,8 +412,8 @@ impl Tables {
         Ok(Done::Nothing)
     }
 
-    /// Removes the access keys of a user whom the current log entry deletes, so that a later user with the same name
-    /// does not get them.
+    /// Removes the access keys of a user who is deleted by the current log entry. Otherwise a later user with the same
+    /// name would inherit the keys.
     pub fn remove_access_keys_of(&mut self, user: &str) {
         let of_user = self.access_keys().filter(|(_, key)| key.user == user);
         let ids: Vec<String> = of_user.map(|(id, _)| id.to_owned()).collect();

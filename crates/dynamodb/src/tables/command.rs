@@ -1,7 +1,7 @@
 //! Commands and their encoding in the log.
 //!
-//! A front end makes them from requests: names are resolved, expressions are trees, items are encoded. The encoding is
-//! deterministic, and decoding returns `None` for damaged input.
+//! A front end builds commands from requests. In a command, names are already resolved, expressions are parsed into
+//! trees, and items are encoded. The encoding is deterministic, and decoding returns `None` for damaged input.
 
 use std::collections::BTreeMap;
 
@@ -78,9 +78,9 @@ pub(crate) struct TableUpdate {
     pub(crate) removed: Option<String>,
     /// The throughput of indexes.
     pub(crate) index_throughputs: Vec<(String, Throughput)>,
-    /// Enables a stream with this view; the inner `None` disables the stream.
+    /// `Some(Some(view))` enables a stream with that view, and `Some(None)` disables the stream.
     pub(crate) stream: Option<Option<View>>,
-    /// Encoded in the envelope, so a command without an envelope loses these values.
+    /// These values are encoded in the envelope, so they are lost if the command has no envelope.
     pub(crate) warm: WarmThroughputs,
 }
 
@@ -102,7 +102,7 @@ pub struct Command {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// A write to one item, with the attempt if the write must not be executed twice.
+    /// A write to one item. The `Attempt` is present if the write must not be executed twice.
     Write(ItemWrite, Option<Attempt>),
     /// Unconditional writes to different items. If one of them is not valid for its table, all are refused.
     Batch(Vec<ItemWrite>),
@@ -114,7 +114,7 @@ pub(crate) enum Body {
     CreateTable {
         definition: Definition,
         indexes: Vec<SecondaryIndex>,
-        /// The stream that is enabled from the start.
+        /// The view of the table's stream, if the table is created with a stream.
         stream: Option<View>,
     },
     UpdateTable {
@@ -128,13 +128,13 @@ pub(crate) enum Body {
     DropStreams {
         table: String,
     },
-    /// Adds tags, and removes those with these keys.
+    /// Adds tags, and removes tags by their keys.
     Tag {
         table: String,
         added: BTreeMap<String, String>,
         removed: Vec<String>,
     },
-    /// Enables or disables the expiry of items at the time in this attribute.
+    /// Enables or disables TTL. `attribute` names the attribute that holds each item's expiry time.
     SetExpiry {
         table: String,
         attribute: String,
@@ -144,7 +144,7 @@ pub(crate) enum Body {
     Expire {
         unix_seconds: u64,
     },
-    /// Does the next step of work that is too much for one log entry.
+    /// Does the next step of background work, which is too large for a single log entry.
     Work,
     SetAccessKey {
         id: String,
@@ -157,8 +157,9 @@ pub(crate) enum Body {
 
 /// One attempt by a client to send a write.
 ///
-/// Attempts may arrive in any order, so a write is skipped if another attempt of its call was executed. If the same
-/// attempt number arrives again, it belongs to a new call, because some clients use one id for all calls.
+/// The attempts of a call may arrive in any order. So a write is skipped if any other attempt of the same call has been
+/// executed. If the executed attempt's number arrives again, the write is treated as a new call, because some clients
+/// use one id for all calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) call: Digest,
@@ -234,7 +235,7 @@ impl ItemWrite {
         })
     }
 
-    /// Reads a write. `read_put` returns the part of a Put's attributes that is kept.
+    /// Decodes a write. `read_put` receives the attributes of a Put, and returns the part of them to keep.
     fn read_with(
         reader: &mut Reader<'_>,
         read_put: impl Fn(&[u8]) -> Option<Vec<u8>>,
@@ -257,7 +258,8 @@ impl ItemWrite {
     }
 }
 
-/// A write in an encoded command, for estimates. The attributes of a Put are left out, since they may be large.
+/// A write that is decoded from a command only to estimate its cost. The attributes of a Put are left out, since they
+/// may be large.
 pub(super) struct EncodedWrite {
     pub(super) write: ItemWrite,
     /// The length of its encoding.
@@ -368,7 +370,7 @@ impl Command {
         Command { envelope, ..self }
     }
 
-    /// Whether the command is unknown below feature level 3.
+    /// Whether the command exists only from feature level 3 on.
     pub fn needs_envelope(&self) -> bool {
         matches!(self.body, Body::DropStreams { .. })
     }
@@ -383,12 +385,13 @@ impl Command {
         Command::new(Body::Expire { unix_seconds })
     }
 
-    /// Does the next step of work that is too much for one log entry. See [`super::Tables::has_work`].
+    /// A command that does the next step of background work, which is too large for a single log entry. See
+    /// [`super::Tables::has_work`].
     pub fn work() -> Command {
         Command::new(Body::Work)
     }
 
-    /// Adds or replaces an access key. A user has two at most, so that they can be rotated.
+    /// Adds or replaces an access key. A user may have up to two keys, which allows key rotation.
     pub fn set_access_key(id: String, key: AccessKey) -> Command {
         Command::new(Body::SetAccessKey { id, key })
     }
@@ -398,7 +401,7 @@ impl Command {
         Command::new(Body::RemoveAccessKey { id })
     }
 
-    /// Whether the command changes access keys, and with them the authentication of clients.
+    /// Whether the command changes access keys, and therefore affects the authentication of clients.
     pub fn changes_access_keys(&self) -> bool {
         matches!(self.body, Body::SetAccessKey { .. } | Body::RemoveAccessKey { .. })
     }

@@ -14,15 +14,15 @@ pub(crate) struct Throughput {
     pub(crate) write: u64,
 }
 
-/// The `WarmThroughput` that clients have specified, by the name of the global index or [`WHOLE_TABLE`]. It is only
-/// reported. Units that were not specified are 0.
+/// The `WarmThroughput` values that clients have specified. The key is the name of a global index, or [`WHOLE_TABLE`].
+/// The values are only reported back and have no effect. Units that were not specified are 0.
 pub(crate) type WarmThroughputs = BTreeMap<String, Throughput>;
 
 /// The key of the table itself in [`WarmThroughputs`].
 pub(crate) const WHOLE_TABLE: &str = "";
 
 impl Throughput {
-    /// Replaces units that are 0 with those of `other`.
+    /// Returns `self` with each value that is 0 replaced by the corresponding value of `other`.
     pub(crate) fn or(self, other: Throughput) -> Throughput {
         let or = |units, other| if units == 0 { other } else { units };
         Throughput { read: or(self.read, other.read), write: or(self.write, other.write) }
@@ -70,7 +70,7 @@ pub(crate) struct Definition {
 pub(crate) enum Projected {
     All,
     KeysOnly,
-    /// These and the keys.
+    /// These attributes and the key attributes.
     Include(Vec<String>),
 }
 

@@ -1,25 +1,28 @@
-//! What a member adds to a command that it proposes: its limits and its wall clock.
+//! The envelope of a command: the limits and the wall clock time that the proposing member attaches to it.
 //!
-//! Both differ between members, so `apply` may use them only if they are in the log. Members of release 0.3.0 cannot
-//! read an envelope. Commands get one from feature level 3 on, and those without one are applied as in that release.
+//! Limits and clocks differ between members, so `apply` may use only the values that are in the log. Members of release
+//! 0.3.0 cannot read an envelope, so commands get an envelope only from feature level 3 on. A command without an
+//! envelope is applied as in release 0.3.0.
 
 use super::definition::{WarmThroughputs, put_warm, read_warm};
 use crate::codec::{Reader, put_number};
 
 /// The first byte of a command with an envelope. No command has this code.
 const ENVELOPE: u8 = 13;
-/// A slot is the Unix time in milliseconds, shifted left by this many bits. That allows 65,536 records per millisecond.
+/// To derive a slot from the wall clock, the Unix time in milliseconds is shifted left by this many bits. That allows
+/// 65,536 records per millisecond.
 const SLOT_TIME_SHIFT: u32 = 16;
 /// A wall clock beyond the year 3084 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: u64 = 1 << 45;
-/// Slots from this value on were derived from a wall clock: counting records alone would take years to reach it.
+/// Slots at or above this value were derived from a wall clock. A counter that is only incremented per record would
+/// take years to get this high.
 const TIMED_SLOT_MIN: u64 = 1 << 50;
 
 /// The limits and the wall clock of the member that proposes a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Envelope {
-    /// The wall clock. Slots are raised to match it, so that sequence numbers in streams are not used again after the
-    /// cluster has lost writes, for example because a backup was restored.
+    /// The wall clock time. The next slot is advanced to match this time. That keeps streams from reusing sequence
+    /// numbers after the cluster has lost writes, for example because a backup was restored.
     pub unix_ms: u64,
     /// The limit for [`Totals::stream_bytes`](super::Totals::stream_bytes). Beyond it, old changes are removed.
     pub stream_bytes_max: u64,
@@ -32,13 +35,15 @@ pub(super) fn first_slot_at(unix_ms: u64) -> u64 {
     unix_ms.min(UNIX_MS_MAX) << SLOT_TIME_SHIFT
 }
 
-/// An exclusive upper bound of the slots that may have been used by `unix_ms`, including those of lost writes.
+/// An exclusive upper bound of the slots that may have been used by the time `unix_ms`, including the slots of lost
+/// writes.
 pub(crate) fn used_slots_end(next_slot: u64, unix_ms: u64) -> u64 {
     if next_slot < TIMED_SLOT_MIN { next_slot } else { next_slot.max(first_slot_at(unix_ms)) }
 }
 
 impl Envelope {
-    /// Appends the envelope, and the `warm` throughputs of its command, which release 0.3.0 cannot read either.
+    /// Appends the envelope and the `warm` throughputs of its command. The throughputs are stored here because release
+    /// 0.3.0 cannot read them either.
     pub(super) fn put(&self, warm: &WarmThroughputs, out: &mut Vec<u8>) {
         out.push(ENVELOPE);
         put_number(out, self.unix_ms);
@@ -47,7 +52,8 @@ impl Envelope {
         put_warm(out, warm);
     }
 
-    /// Reads what [`Envelope::put`] writes, if the command starts with it. `None` if it is damaged.
+    /// Reads what [`Envelope::put`] writes, if the command starts with an envelope. Returns `None` if the envelope is
+    /// damaged.
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<(Option<Envelope>, WarmThroughputs)> {
         if reader.rest().first() != Some(&ENVELOPE) {
             return Some((None, WarmThroughputs::new()));

@@ -1,4 +1,4 @@
-//! Sorted sets that refer to items: secondary indexes, and the items that expire.
+//! Sorted sets that refer to items: secondary indexes, and the TTL index of the items that expire.
 //!
 //! Each write updates the indexes synchronously. An index that is added to a non-empty table is backfilled in steps: it
 //! *covers* the items up to a cursor, and ignores writes to items after the cursor.
@@ -67,7 +67,8 @@ impl Index {
             Rule::Expiry(attribute) => {
                 // A time with a fraction is rounded up, so an item never expires early.
                 let seconds = item.get(attribute)?.number()?.ceil_u64()?;
-                // A time that exceeds 32 bits is after the year 2106, so the item needs no entry.
+                // A time that does not fit into 32 bits lies after the year 2106. Such an item is left out of the TTL
+                // index.
                 Some(Key { hash: u32::try_from(seconds).ok()?, bytes: key.into() })
             }
             Rule::Secondary(index) => {
@@ -152,7 +153,8 @@ impl Index {
         self.entries = entries;
     }
 
-    /// Adds the entries of `rows`, which follow the cursor, and advances it.
+    /// Adds index entries for `rows`, which must be the items right after the cursor. Then advances the cursor past
+    /// these rows.
     pub(crate) fn cover<'a>(&mut self, rows: impl Iterator<Item = &'a Row>, keys: &KeySchema) {
         let mut last = None;
         for row in rows {

@@ -8,8 +8,8 @@
 //! entry has no copy of the index's partition key, only its 64-bit hash. Different keys may share a hash, so a Query
 //! also compares the partition key of the item.
 //!
-//! In an entry, the item's key follows the sort key. To keep the order, a zero byte in the sort key is written as
-//! `00 FF`, and the sort key is terminated by `00 00`.
+//! In an index entry, the item's key follows the sort key. So that entries still sort by their sort key, a zero byte in
+//! the sort key is escaped as `00 FF`, and the sort key is terminated by `00 00`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -74,7 +74,8 @@ pub(crate) trait AsKeyRef {
     fn key_ref(&self) -> KeyRef<'_>;
 }
 
-/// A borrowed key in sort order: that of an element of a sorted set, or a bound of a range.
+/// A borrowed key that compares in sort order. It is either the key of an element in a sorted set, or a bound of a
+/// range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyRef<'a> {
     pub(crate) hash: u64,
@@ -149,7 +150,7 @@ impl Key {
         Key { hash: self::hash(hash), bytes: bytes.into() }
     }
 
-    /// The key of an item whose bytes come from a log or a record; `None` if they are damaged.
+    /// Decodes the key of an item from the log or from a record; `None` if the bytes are damaged.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Key> {
         let (hash, range) = split(bytes)?;
         let fits =
@@ -199,7 +200,7 @@ fn hash_rest(hash: &[u8]) -> [u8; HASH_REST_LEN] {
 }
 
 const ESCAPED_END: [u8; 2] = [0, 0];
-/// Replaces the terminator of a sort key to get a bound after all entries with that sort key.
+/// Used in place of a sort key's terminator, this gives a bound that sorts after all entries with that sort key.
 const ESCAPED_PAST: [u8; 2] = [0, 1];
 
 fn put_escaped(out: &mut Vec<u8>, value: &[u8]) {
@@ -231,7 +232,7 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// Segment `number` of `count`.
+    /// The range of segment `number` in a parallel Scan with `count` segments.
     pub(crate) fn segment(number: u64, count: u64) -> KeyRange {
         let start = |number: u64| ((number * HASHES_END).div_ceil(count), Vec::new());
         KeyRange { from: start(number), to: start(number + 1) }
@@ -256,8 +257,8 @@ impl KeyRange {
             }
             (hash, bound)
         };
-        // The first bound after a sort key. In an index, the terminator sorts before all longer sort keys with this
-        // prefix.
+        // The lowest bound that sorts after a sort key. In an index, the bound uses `ESCAPED_PAST`, which still sorts
+        // before all longer sort keys with the same prefix.
         let past = |value: ValueRef<'_>| {
             let (hash, mut bound) = at(value);
             bound.extend(if is_index { &ESCAPED_PAST[..] } else { &[0] });
@@ -287,7 +288,7 @@ impl KeyRange {
         self.bounds().is_some_and(|(from, to)| from <= key.key_ref() && key.key_ref() < to)
     }
 
-    /// Continues after `key`, or before it if the range is read backwards.
+    /// Narrows the range to the keys after `key`, or to the keys before `key` if the range is read backwards.
     pub(crate) fn resume(&mut self, key: KeyRef<'_>, is_forward: bool) {
         let bound = |bytes: Vec<u8>| (key.hash, bytes);
         if is_forward {

@@ -17,7 +17,8 @@ use super::stream::Change;
 use super::table::Table;
 use crate::codec::Reader;
 
-/// An upper bound of the number of records and tables: at a million per second, reaching it takes 146,000 years.
+/// An upper bound of the number of records and of tables. At a million new records per second, it would take 146,000
+/// years to reach.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// Rebuilds [`Tables`].
@@ -124,16 +125,16 @@ impl quorate_data_model::Loader for Loader {
         self.tables.stream_bytes = self.tables.tables.values().map(Table::stream_bytes).sum();
         let live = self.tables.tables.values().filter(|table| !table.is_dropped);
         self.tables.names = live.map(|table| (table.definition.name.clone(), table.id)).collect();
-        // Sort so that a record is removed before its tombstone. Without the tombstone, the record would count as
-        // current.
+        // Sort by slot, so that a record is removed before its tombstone. If the tombstone were removed first, a later
+        // load could take the record as current.
         self.outdated.sort_unstable();
         Some((self.tables, self.outdated))
     }
 }
 
 impl Loader {
-    /// The position of the newest row of each item that still exists, in the order of the items. The other rows are
-    /// outdated.
+    /// For each item that still exists, returns the position of its newest row in `rows`. The positions are sorted by
+    /// item key. All other rows are marked as outdated.
     fn current(&mut self, table: u64, rows: &[Row]) -> Vec<usize> {
         let mut current = sorted_positions(rows);
         current.dedup_by(|newer, older| {
@@ -167,7 +168,7 @@ impl Table {
         let keys = &self.definition.keys;
         let mut entries: Vec<Vec<Key>> =
             self.indexes.iter().map(|_| Vec::with_capacity(current.len())).collect();
-        // Visit rows in the order of their allocation. In sorted order, each would miss the CPU cache.
+        // Visit the rows in allocation order. In sorted order, each row would cause a CPU cache miss.
         for (row, _) in rows.iter().zip(is_current).filter(|(_, is_current)| *is_current) {
             let item = row.item(keys);
             self.size += item.size() as u64;
@@ -196,8 +197,9 @@ fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
 
 /// The positions of `elements` in sorted order. The sort is stable.
 fn sorted_positions<T: AsKeyRef + Ord>(elements: &[T]) -> Vec<usize> {
-    // A prefix stored next to each position decides most comparisons, without an access to the element. It has to be
-    // long: in an index, many entries have the same hash, and the first 6 bytes before the item's key are equal, too.
+    // Store a key prefix next to each position, so that most comparisons do not have to access the element. The prefix
+    // has to be long, because many index entries have the same hash and also share the 6 bytes that precede the item's
+    // key.
     let prefix = |element: &T| {
         let key_ref = element.key_ref();
         let mut bytes = [0; 24];

@@ -55,9 +55,12 @@ impl Tables {
         done.map(Outcome)
     }
 
-    /// The result of a write or transaction that would change nothing now, because it is refused or was executed
-    /// before. Such a command needs no log entry. The result is valid only if a linearizable read barrier precedes this
-    /// call; without one, these tables may be outdated. Returns `None` for other commands and for those that take long.
+    /// Returns the result of a write or transaction that would change nothing, because it is refused or has already
+    /// been executed. Such a command needs no log entry. Returns `None` for all other commands, and for commands that
+    /// take long to evaluate.
+    ///
+    /// The result is valid only if a linearizable read barrier precedes this call. Without the barrier, these tables
+    /// may be stale.
     pub fn preview(&self, command: &Command) -> Option<Result<Outcome, Error>> {
         if self.is_long(command) {
             return None;
@@ -94,7 +97,8 @@ impl Tables {
 }
 
 impl Tables {
-    /// The tables that `command` uses, for permissions. Tables that were deleted meanwhile are left out.
+    /// The tables that `command` uses, for the permission check. Tables that have been deleted in the meantime are left
+    /// out.
     pub fn accesses(&self, command: &Command) -> Vec<Access> {
         let access = |table| Access { table: Some(table), is_write: true };
         let of = |write: &ItemWrite| {

@@ -16,7 +16,7 @@ pub(crate) enum Done {
     Written(Vec<Written>),
     /// The transaction had already been executed.
     Repeated,
-    /// The table as the command left it, or as it was when it was deleted.
+    /// The table after the command. If the command deleted the table, its state at the time of deletion.
     Table(Box<Summary>),
     Nothing,
 }

@@ -1,7 +1,8 @@
-//! Requests that were executed recently, so that a retry is recognized: transactions with a token, and writes that
-//! could do harm if they were repeated.
+//! Remembers recently executed requests, so that retries are recognized. Two kinds of requests are remembered:
+//! transactions with a token, and writes that could do harm if they were repeated.
 //!
-//! A request is forgotten after its lifetime on the cluster's clock. Adding a request also discards a few old ones.
+//! A request is forgotten once its lifetime has passed on the cluster's clock. Adding a request also discards a few
+//! expired requests.
 
 use quorate_data_model::{RecentRequests, Slot, Stored, Writer};
 
@@ -12,8 +13,9 @@ use crate::digest::Digest;
 /// The maximum number of old requests that are discarded when a new one is added.
 const DISCARDED_PER_INSERT_MAX: usize = 4;
 
-/// The maximum number of requests that a new one evicts if the limit is reached. The cap is needed because one stored
-/// response can be larger than thousands of others combined.
+/// The maximum number of requests that are evicted to make room for a new request when the limit is reached. The cap is
+/// needed because one stored response can be larger than thousands of other responses combined, and could otherwise
+/// evict them all at once.
 const EVICTED_BESIDE: usize = 1000;
 
 /// A request that was executed.
@@ -31,7 +33,7 @@ pub(crate) struct Recent {
     kind: u8,
     count_max: usize,
     bytes_max: usize,
-    /// Their sequence numbers are the slots of their records.
+    /// The requests. The sequence number of each is the slot of its record.
     requests: RecentRequests<Executed>,
     bytes: usize,
 }
@@ -130,8 +132,8 @@ impl Recent {
     }
 }
 
-/// Transactions with a token. They are kept for 10 minutes, the same as in AWS. The limit allows for more than 1,000
-/// per second.
+/// Transactions with a token. They are kept for 10 minutes, the same as in AWS. The limit on their number allows for
+/// more than 1,000 transactions per second.
 pub(crate) fn transactions() -> Recent {
     Recent::new(records::TOKEN, 10 * 60 * 1000, 1_000_000, usize::MAX)
 }

@@ -1,7 +1,8 @@
 //! The records in which tables are stored.
 //!
-//! A record begins with its kind. The tombstone of a removed object has the kind plus [`GONE`], and only the id of the
-//! object. Disks contain these records, so their numbers and layouts must not change.
+//! A record begins with a byte for its kind. The tombstone of a removed object begins with the kind plus [`GONE`],
+//! followed only by the id of the object. These records are stored on disk, so their kind numbers and layouts must not
+//! change.
 
 use super::key::Key;
 use super::stream::Event;
@@ -25,7 +26,8 @@ pub(crate) const GONE: u8 = 0x40;
 /// The record of an item.
 pub(crate) fn item(table: u64, key: &[u8], attributes: &[u8]) -> Vec<u8> {
     // Allocate a quarter more than needed, so that records and items land on different allocator pages. Another thread
-    // soon frees the record, while the in-memory item of the same size stays and would keep a shared page in use.
+    // soon frees the record, but the in-memory item, which has the same size, lives on. If both shared a page, the item
+    // would keep that page from being released.
     let len = item_len(table, key.len(), attributes.len());
     let mut record = Vec::with_capacity(len + len / 4);
     record.push(ITEM);
@@ -35,7 +37,7 @@ pub(crate) fn item(table: u64, key: &[u8], attributes: &[u8]) -> Vec<u8> {
     record
 }
 
-/// The length of that record.
+/// The length of the record of an item.
 pub(crate) fn item_len(table: u64, key_len: usize, attributes_len: usize) -> usize {
     1 + number_len(table) + number_len(key_len as u64) + key_len + attributes_len
 }
@@ -62,7 +64,7 @@ pub(crate) fn gone(kind: u8, id: &[u8]) -> Vec<u8> {
     record
 }
 
-/// The record of a change in a stream. Images are attributes besides the key.
+/// The record of a change in a stream. The old and new images of the item exclude its key attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChangeRecord<'a> {
     pub(crate) table: u64,
@@ -74,7 +76,7 @@ pub(crate) struct ChangeRecord<'a> {
     pub(crate) key: &'a [u8],
     /// The item before the change, if there was one and the stream shows it.
     pub(crate) old: Option<&'a [u8]>,
-    /// The item after it.
+    /// The item after the change.
     pub(crate) new: Option<&'a [u8]>,
 }
 

@@ -10,10 +10,10 @@ use super::records;
 use crate::value::ValueRef;
 use crate::value::item::Item;
 
-/// Bytes before the key: the slot of the record.
+/// The length of the record's slot, which is stored before the key.
 const SLOT_LEN: usize = 8;
-/// The approximate memory of a row besides its bytes: its place in a node of the sorted set, which is two thirds full
-/// on average, and the overhead of the allocator.
+/// The approximate memory overhead of a row. It covers the allocator's overhead and the row's part of a B-tree node,
+/// which is two thirds full on average.
 pub(crate) const OVERHEAD: usize = 48;
 
 /// An item.
@@ -77,7 +77,7 @@ impl Row {
         &self.bytes[SLOT_LEN + usize::from(self.key_len)..]
     }
 
-    /// The record of this item of table `table`.
+    /// The location of this item's record. `table` is the id of the item's table.
     pub(crate) fn stored(&self, table: u64) -> Stored {
         let (slot, _) = self.bytes.split_first_chunk().expect("it begins with the slot");
         let main = u64::from_be_bytes(*slot);

@@ -9,10 +9,10 @@ use super::key::Key;
 use super::recent::{self, Recent};
 use super::table::Table;
 
-/// The number of entries of removed indexes that each log entry frees.
+/// The number of index entries that are freed per log entry after their index has been removed.
 const FREED_PER_ENTRY: usize = 2000;
 
-/// All tables, and what belongs to them.
+/// All tables, and the related state such as access keys and recent requests.
 #[derive(Debug)]
 pub struct Tables {
     pub(super) tables: BTreeMap<u64, Table>,
@@ -38,7 +38,7 @@ pub struct Totals {
     pub tables: usize,
     /// Their items.
     pub items: usize,
-    /// About how much memory they take, with deleted tables that are still being removed.
+    /// The approximate memory use, including deleted tables that are still being removed.
     pub memory_bytes: usize,
     /// About how much disk space the changes in all streams take.
     pub stream_bytes: u64,

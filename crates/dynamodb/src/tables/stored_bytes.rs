@@ -1,4 +1,5 @@
-//! An upper bound of the bytes that a command stores, for admission. It affects no result.
+//! An upper bound of the bytes that a command stores. It is used for admission control, and never affects the result of
+//! a command.
 
 use super::command::{Action, Body, Command, EncodedWrite, ItemWrite, read_writes};
 use super::key::{AsKeyRef, RANGE_BYTES_MAX};
@@ -9,21 +10,23 @@ use crate::expression::apply::ENCODED_BYTES_MAX;
 
 /// An upper bound of the fixed fields of any record, together with its key in the storage.
 const RECORD_BYTES: usize = 96;
-/// The maximum growth of an item per update action, not counting the action's own encoding and the values that it
-/// copies. It covers the digits of a sum, and longer length prefixes of the enclosing maps and lists.
+/// The maximum growth of an item per update action, not counting the action's own encoding and the values that the
+/// action copies. The allowance covers the digits of a sum, and the growth of the length prefixes of enclosing maps and
+/// lists.
 const ACTION_BYTES: usize = 128;
-/// An upper bound of the size of both key attributes' names, and also of an index's name with its consumed capacity.
+/// An upper bound of the combined size of both key attribute names. It also bounds the size of an index name together
+/// with its consumed capacity.
 const NAMES_BYTES: usize = 2100;
 /// An upper bound of the size of an item's key.
 const KEY_BYTES: usize = 3100;
 
 impl Tables {
-    /// An upper bound of the bytes that an encoded command adds if it is applied to the tables as they are now: items,
-    /// index entries, changes in streams, and responses that are kept for retries. Space that the command frees is not
-    /// subtracted.
+    /// An upper bound of the bytes that an encoded command would add to the tables in their current state. It includes
+    /// items, index entries, changes in streams, and responses that are kept for retries. Space that the command frees
+    /// is not subtracted.
     ///
-    /// It is 0 for commands that only remove something, even if a stream keeps the image of a deleted item. Tombstones,
-    /// and the records of tables whose streams are trimmed, do not count either.
+    /// The bound is 0 for commands that only remove something, even if a stream keeps the image of a deleted item.
+    /// Tombstones are not counted. Neither are table records that are rewritten because a stream is trimmed.
     pub fn stored_bytes_max(&self, encoded: &[u8]) -> u64 {
         let bytes = match read_writes(encoded) {
             Some(writes) => self.stored_by_writes(&writes),
@@ -47,7 +50,8 @@ impl Tables {
 
     /// The bytes that a command other than a write stores besides its own content; `None` if it adds nothing.
     fn stored_by_change(&self, body: &Body) -> Option<usize> {
-        // The record of the table is written again, perhaps with the key up to which a new index is built.
+        // The table's record is written again. If an index is added, the record may also contain the backfill cursor,
+        // which is a key.
         let rewritten = |name: &str, adds_index: bool| {
             let table = self.table(name)?;
             let entries = table.len().min(STEP_ITEMS) * entry_bytes_max(KEY_BYTES, RANGE_BYTES_MAX);

@@ -1,9 +1,10 @@
 //! Streams: the changes of a table's items within the last day.
 //!
-//! Each change is a record in the storage, with the images of the item that the stream shows. Only the location of the
-//! record is in memory. A stream that was disabled, or whose table was deleted, stays readable for a day. Old changes
-//! are removed in steps; see [`super::Tables::has_work`]. Changes are removed earlier if all streams together exceed
-//! their limit, or if their stream is dropped.
+//! Each change is a record in the storage. The record contains the item's old image, new image, both or neither,
+//! depending on the stream's view type. Only the location of the record is in memory. A stream that was disabled, or
+//! whose table was deleted, stays readable for a day. Old changes are removed in steps; see
+//! [`super::Tables::has_work`]. Changes are removed before the day is over if all streams together exceed their size
+//! limit, or if the stream is dropped.
 
 use std::collections::VecDeque;
 
@@ -18,13 +19,14 @@ pub(crate) const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 const TRIMMED_AT_ONCE: (usize, usize) = (1000, 4 << 20);
 /// About how much memory a stream takes without its changes.
 const OVERHEAD: usize = 256;
-/// The size of a change in addition to its record: its key in the storage, and its location in memory.
+/// The overhead of a change beyond its record: the record's key in the storage, and the record's location in memory.
 const CHANGE_OVERHEAD: u64 = 64;
-/// The `ended_ms` of a dropped stream. The cluster's clock starts at a higher value.
+/// The value of `ended_ms` that marks a dropped stream. It cannot be a real time, because the cluster's clock starts at
+/// a higher value.
 pub(super) const DROPPED_MS: u64 = 1;
 
-/// The bytes that a change with a record of `len` bytes counts towards the size limit of streams. `len` is 0 if there
-/// is no record.
+/// The number of bytes that a change is charged against the size limit of streams. `len` is the length of the change's
+/// record, or 0 if there is no record.
 pub(super) fn counted_bytes(len: usize) -> u64 {
     if len == 0 { 0 } else { len as u64 + CHANGE_OVERHEAD }
 }
@@ -86,12 +88,12 @@ pub(crate) struct Cause {
 /// The properties of a stream besides its changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StreamDefinition {
-    /// The slot of its first change or an earlier slot. It identifies the stream.
+    /// A slot at or before the stream's first change. This slot identifies the stream.
     pub(crate) first: u64,
     /// Changes before this slot were removed.
     pub(crate) start: u64,
     pub(crate) view: View,
-    /// When it was enabled. No other stream of a table with this name was enabled at the same time.
+    /// When the stream was enabled. This time is unique among the streams of all tables with the same name.
     pub(crate) created_ms: u64,
     /// When it was disabled, or [`DROPPED_MS`].
     pub(crate) ended_ms: Option<u64>,
@@ -131,7 +133,7 @@ impl StreamDefinition {
         self.ended_ms.is_none()
     }
 
-    /// Whether clients no longer see the stream, and its changes are being removed.
+    /// Whether the stream was dropped: it is hidden from clients, and its changes are being removed.
     pub(crate) fn is_dropped(&self) -> bool {
         self.ended_ms == Some(DROPPED_MS)
     }
@@ -195,7 +197,7 @@ impl Stream {
     /// Removes the oldest change, if there is one. Returns the length of its record.
     pub(super) fn remove_oldest(&mut self, writer: &mut Writer) -> usize {
         let Some(change) = self.changes.pop_front() else { return 0 };
-        // The change needs no tombstone: the table's record has the new `start`.
+        // The change needs no tombstone, because the new `start` in the table's record already marks it as removed.
         writer.remove(change.stored());
         self.definition.start = change.slot + 1;
         self.bytes -= counted_bytes(change.len as usize);

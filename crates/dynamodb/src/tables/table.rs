@@ -15,7 +15,7 @@ use crate::value::item::Item;
 
 /// The number of items that one step adds to a new index or deletes. A step takes about a millisecond.
 pub(super) const STEP_ITEMS: usize = 1000;
-/// A step also ends once its items have this size, since the time to index or delete an item grows with it.
+/// A step also ends once its items reach this total size, because larger items take longer to index or delete.
 pub(super) const STEP_BYTES: usize = 8 << 20;
 
 /// A table.
@@ -24,8 +24,8 @@ pub(crate) struct Table {
     pub(crate) id: u64,
     pub(crate) definition: Definition,
     pub(crate) indexes: Vec<Index>,
-    /// Whether the table was deleted. It then has only items that are still to be removed, and streams that can still
-    /// be read.
+    /// Whether the table was deleted. A deleted table keeps only the items that are still to be removed, and the
+    /// streams that can still be read.
     pub(crate) is_dropped: bool,
     /// The streams, the oldest first. All but the last one are disabled.
     pub(super) streams: Vec<Stream>,
@@ -53,7 +53,7 @@ impl Table {
         }
     }
 
-    /// Writes the record of the table. It replaces the previous one unless the table is new.
+    /// Writes the table's record. Unless the table is new, the record replaces the previous record.
     pub(crate) fn save(&mut self, is_new: bool, writer: &mut Writer) {
         let mut record = vec![records::TABLE];
         put_number(&mut record, self.id);
@@ -87,7 +87,8 @@ impl Table {
     pub(crate) fn memory(&self) -> usize {
         let indexes: usize = self.indexes.iter().map(|index| index.memory).sum();
         let streams: usize = self.streams.iter().map(Stream::memory).sum();
-        // Count the table's record too: it contains the definition, such as tags and the names that indexes project.
+        // Count the size of the table's record too, as an estimate for the definition. The definition includes tags and
+        // the attribute names that indexes project.
         self.stored.1 as usize + self.items_memory + indexes + streams
     }
 
@@ -191,7 +192,7 @@ impl Table {
     }
 
     /// Does one step of background work: deletes items of a dropped table, trims old changes, or backfills a new index.
-    /// Returns whether nothing of the table is left.
+    /// Returns true if nothing is left of the table.
     pub(crate) fn step(&mut self, now_ms: u64, step_bytes: usize, writer: &mut Writer) -> bool {
         if self.is_dropped && !self.rows.is_empty() {
             for _ in 0..step_len(self.rows.iter(), step_bytes) {

@@ -1,4 +1,4 @@
-//! The streams of tables: enables and disables them, adds changes, and removes old ones.
+//! Manages the streams of tables: enabling and disabling streams, adding changes, and removing old changes.
 
 use std::cmp::Reverse;
 
@@ -18,13 +18,15 @@ use crate::error::{Error, ErrorKind};
 
 /// The maximum number of streams that a table can have within a day. Only the last one is enabled.
 const STREAMS_MAX: usize = 50;
-/// Streams that exceed their limit are trimmed to this much below it, but by a margin of at most 1/16 of the limit.
-/// Otherwise each write would search for the largest stream and rewrite the record of its table.
+/// When streams exceed their size limit, they are trimmed to this many bytes below the limit. The margin is capped at
+/// 1/16 of the limit. Without a margin, each write would search for the largest stream and rewrite the record of that
+/// stream's table.
 const TRIM_MARGIN_BYTES: u64 = 256 << 10;
-/// The maximum number of bytes that a command trims beyond what it has added. That takes a few milliseconds if the
+/// A command trims at most this many bytes more than it has added. Trimming this much takes a few milliseconds if the
 /// changes are small.
 const TRIM_STEP_BYTES: u64 = 1 << 20;
-/// The maximum number of streams that a command trims, which is as many as a transaction can add to.
+/// The maximum number of streams that a command trims. It equals the maximum number of streams that one transaction can
+/// write to.
 const TRIMMED_STREAMS_MAX: usize = 100;
 
 impl Table {
@@ -42,8 +44,8 @@ impl Table {
         self.latest_stream().is_some_and(StreamDefinition::is_enabled)
     }
 
-    /// Adds a change to the stream, if one is enabled. Must be called before the item at `key` gets the attributes
-    /// `new` or is removed. Returns the length of the change's record.
+    /// Adds a change to the stream, if a stream is enabled. Returns the length of the change's record. Must be called
+    /// before the item at `key` is overwritten with `new` or removed.
     pub(crate) fn log_change(
         &mut self,
         key: &Key,
@@ -105,7 +107,8 @@ impl Table {
         first.is_some_and(|stream| stream.has_old_change(now_ms) || stream.is_over(now_ms))
     }
 
-    /// Removes some old changes, or a stream that is over. Returns whether there was something to do.
+    /// Removes some expired changes, or an empty stream that has expired or was dropped. Returns whether there was
+    /// something to do.
     pub(super) fn trim_streams(&mut self, now_ms: u64, writer: &mut Writer) -> bool {
         if !self.has_old_changes(now_ms) {
             return false;
@@ -117,7 +120,8 @@ impl Table {
         true
     }
 
-    /// Loads changes in the order of their slots. Returns the records of changes that no stream has any more.
+    /// Loads changes in the order of their slots. Returns the records of the changes that no longer belong to any
+    /// stream.
     pub(super) fn fill_streams(&mut self, changes: Vec<Change>) -> Vec<Stored> {
         let mut outdated = Vec::new();
         for change in changes {
@@ -149,7 +153,8 @@ impl Tables {
         })
     }
 
-    /// Removes old changes if all streams together exceed `bytes_max`, after a command that has added `added_bytes`.
+    /// Removes the oldest changes if all streams together exceed `bytes_max`. Called after each command; `added_bytes`
+    /// is how much that command added to the streams.
     ///
     /// The largest streams are trimmed first, so that a busy table does not evict the changes of a quiet one.
     pub(super) fn limit_streams(&mut self, bytes_max: u64, added_bytes: u64) {
@@ -178,8 +183,8 @@ impl Tables {
         }
     }
 
-    /// Drops all streams of the table `name` and of deleted tables with this name. Clients no longer find them, and
-    /// the next steps remove their changes.
+    /// Drops all streams of the table `name` and of deleted tables with this name. The streams are hidden from clients
+    /// at once, and later background steps remove their changes.
     pub(super) fn drop_streams(&mut self, name: &str) -> Result<Done, Error> {
         let message = format!("Requested resource not found: Table: {name} has no stream");
         let mut done = Err(Error::new(ErrorKind::ResourceNotFound, message));
@@ -200,7 +205,7 @@ impl Tables {
         all.filter(|(_, stream)| !stream.definition.is_dropped())
     }
 
-    /// The stream that begins at the slot `first`, of the table with the id `table`.
+    /// The stream that begins at slot `first` in the table with the id `table`.
     pub(crate) fn stream(&self, table: u64, first: u64) -> Option<(&Table, &Stream)> {
         let table = self.tables.get(&table)?;
         let stream = table.streams.iter().find(|stream| stream.definition.first == first)?;

@@ -1,7 +1,7 @@
 //! Estimates the work of conditions and updates.
 //!
-//! The estimates decide which thread applies a command, and whether the command is previewed. They affect no result,
-//! except that transactions have a limit.
+//! The estimates decide which thread applies a command, and whether the command is previewed, that is, evaluated before
+//! it is proposed. They affect results in only one way: a transaction whose estimate exceeds a limit is refused.
 
 use std::slice;
 
@@ -13,8 +13,8 @@ use crate::error::Error;
 /// A command that searches more bytes than this is not previewed. Searching this many bytes takes about 10 ms.
 const PREVIEW_BYTES_MAX: u64 = 8 << 20;
 
-/// A transaction that searches more bytes is refused, since all other writes would wait for about a second. 100 items
-/// of 400 KB with 27 paths each reach this limit.
+/// A transaction that searches more bytes than this is refused, since it would block all other writes for about a
+/// second. For example, 100 items of 400 KB with 27 paths each reach this limit.
 const TRANSACTION_SEARCHED_MAX: u64 = 1 << 30;
 
 impl ItemWrite {
@@ -32,12 +32,13 @@ impl ItemWrite {
 }
 
 impl Tables {
-    /// The approximate number of bytes in items that an encoded command searches.
+    /// The approximate number of item bytes that an encoded command has to search.
     pub fn searched_bytes(&self, encoded: &[u8]) -> u64 {
         read_writes(encoded).map_or(0, |writes| self.searched_by(writes.iter().map(|it| &it.write)))
     }
 
-    /// The bytes that `writes` search. Each path counts as the whole item, since the value at a path may be most of it.
+    /// The number of bytes that `writes` search. Each path is charged the size of the whole item, since the value at
+    /// the path may make up most of the item.
     fn searched_by<'a>(&self, writes: impl IntoIterator<Item = &'a ItemWrite>) -> u64 {
         let searched = |write: &ItemWrite| {
             let paths = write.path_count();

@@ -23,8 +23,9 @@ use crate::value::item::{ITEM_BYTES_MAX, Item};
 /// The maximum size of the items that a transaction writes, as DynamoDB counts it.
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// At the memory limit, an item of up to this size may still grow by [`LOCK_GROWTH_BYTES`] with each write. This lets
-/// clients renew locks: a heartbeat replaces a counter or a time, whose length varies.
+/// At the memory limit, an item of up to this size may still grow by [`LOCK_GROWTH_BYTES`] with each write. This
+/// exception lets clients renew locks: a heartbeat replaces a counter or a timestamp, and the new value may have a
+/// longer encoding.
 const LOCK_BYTES_MAX: usize = 1024;
 const LOCK_GROWTH_BYTES: usize = 8;
 
@@ -37,7 +38,7 @@ pub(super) struct Plan {
 }
 
 impl Tables {
-    /// The result of another attempt of the same call.
+    /// The stored result of another attempt of the same call, if such an attempt has been executed.
     pub(super) fn other_attempt(&self, attempt: &Attempt) -> Option<Written> {
         let mut executed = Reader::new(self.updates.get(&attempt.call, self.time_ms)?);
         let number = executed.number()?;
@@ -75,7 +76,7 @@ impl Tables {
         Ok(Done::Written(vec![written]))
     }
 
-    /// Executes the writes of a batch, or none of them.
+    /// Executes the writes of a batch atomically.
     pub(super) fn write_all(&mut self, writes: &[ItemWrite], is_full: bool) -> Result<Done, Error> {
         let plans = self.plan_batch(writes)?;
         self.check_growth(writes, &plans, is_full)?;
@@ -207,7 +208,7 @@ impl Tables {
     /// Plans all of `writes` on the current tables.
     ///
     /// # Errors
-    /// With a reason for each write, when one cannot be executed.
+    /// When any write cannot be executed. The error has a reason for each write.
     pub(super) fn plan_all(&self, writes: &[ItemWrite]) -> Result<Vec<Plan>, Error> {
         let mut plans = Vec::with_capacity(writes.len());
         let mut bytes = 0;
@@ -274,7 +275,7 @@ fn returned(write: &ItemWrite, old: Option<Item<'_>>, new: Option<Item<'_>>) -> 
     }
 }
 
-/// The entry of an item in an index, and the item with the attributes that the index projects.
+/// Returns the index entry of an item, and a view of the item that shows only the attributes that the index projects.
 fn view<'a>(index: &'a Index, item: Item<'a>) -> Option<(Key, Item<'a>)> {
     let entry = index.entry(&[0, 0], &item)?;
     Some((entry, Item { visible: index.visible.as_deref(), ..item }))

@@ -1,4 +1,5 @@
-//! Commands with an envelope: the limits of memory and streams, sequence numbers after a restore, and warm throughput.
+//! Tests commands that carry an envelope (the proposing member's limits and wall clock time). They cover the limits on
+//! memory and streams, sequence numbers after a restore, and warm throughput.
 
 use serde_json::{Value as Json, json};
 
@@ -119,7 +120,8 @@ fn dropped_streams_are_gone_at_once_and_can_be_enabled_again() {
     assert_eq!(refusal.0, ErrorKind::ResourceNotFound);
 }
 
-/// Regression: a consumer that resumed after a restore missed as many changes as had been lost, without an error.
+/// Regression: a consumer that resumed after a restore silently skipped new changes, one for each change that the
+/// restore had lost.
 #[test]
 fn sequence_numbers_are_not_used_again_after_writes_were_lost() {
     let mut cluster = with_stream(u64::MAX);
@@ -202,7 +204,7 @@ fn steps_are_limited_by_the_size_of_their_items() {
     }
 }
 
-/// Regression: a request of 1 MB took a gigabyte, because each use of a name was a copy.
+/// Regression: a 1 MB request took a gigabyte of memory, because each use of a name made a copy.
 #[test]
 fn each_use_of_a_name_counts_towards_the_size_of_expressions() {
     let mut cluster = Cluster::with_table("pk S");

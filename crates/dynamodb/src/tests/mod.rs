@@ -22,10 +22,10 @@ use serde_json::{Value as Json, json};
 
 use crate::{Call, Command, Envelope, Error, ErrorKind, Loader, Outcome, Request, Tables};
 
-/// What the storage adds to each record.
+/// The bytes that the storage adds to each record.
 const KEY_BYTES: usize = 20;
 
-/// Random numbers from a seed that is printed. `QUORATE_SEED` repeats a run.
+/// A random number generator that prints its seed. Set `QUORATE_SEED` to repeat a run.
 pub(crate) fn random() -> fastrand::Rng {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| fastrand::u64(..));
@@ -136,7 +136,7 @@ impl Cluster {
         self.attempt(operation, body, None)
     }
 
-    /// A call with the headers in which an SDK sends the id of the call and the number of the attempt.
+    /// Makes a call with the retry headers of an SDK, which carry the call id and the attempt number.
     pub(crate) fn attempt(
         &mut self,
         operation: &str,
@@ -161,7 +161,8 @@ impl Cluster {
                 let command = command.with_envelope(self.envelope);
                 let outcome = match self.leader.tables.preview(&command) {
                     Some(outcome) => {
-                        // Applied as a log entry, the command must have the same result and change nothing.
+                        // Check the preview: applying the command as a log entry must give the same result and change
+                        // nothing.
                         let before = self.follower.tables.encode_metadata();
                         let logged = self.follower.apply(self.now_ms, &[command]).remove(0);
                         assert_eq!(logged, outcome);
@@ -219,7 +220,7 @@ impl Cluster {
         assert!(message.contains(core), "{message}\ndoes not contain\n{core}");
     }
 
-    /// Checks that the members have equal tables, also after loading them from records.
+    /// Checks that the members have equal tables, both in memory and after reloading the tables from their records.
     pub(crate) fn check(&self) {
         let expected = self.leader.tables.dump();
         for tables in [&self.follower.tables, &self.leader.load(), &self.follower.load()] {
@@ -253,7 +254,8 @@ pub(crate) fn table(name: &str, key: &str) -> Json {
     })
 }
 
-/// A value as clients send it: numbers become N, texts S, and the rest is sent as it is.
+/// Converts JSON to an attribute value as clients send it. Numbers get the type N and strings get the type S. Anything
+/// else is passed through unchanged.
 pub(crate) fn value(json: &Json) -> Json {
     match json {
         Json::Number(number) => json!({"N": number.to_string()}),

@@ -8,7 +8,8 @@ use serde_json::{Value as Json, json};
 use super::{Cluster, attributes, random, table};
 use crate::{Command, ErrorKind};
 
-/// Attributes besides the key. `g` and `r` are the key of a global index, `r` is the sort key of a local one.
+/// The non-key attributes of an item. `g` and `r` form the key of a global index. `r` is also the sort key of a local
+/// index.
 type Item = BTreeMap<&'static str, i64>;
 
 /// Items by partition key and sort key.
@@ -50,7 +51,7 @@ fn any_item(random: &mut Rng) -> Item {
     item
 }
 
-/// A condition on `a`, and whether an item meets it.
+/// A condition on `a`: its expression, and a function that tells whether an item meets it.
 type Test = (&'static str, fn(Option<i64>, i64) -> bool);
 
 const CONDITIONS: [Test; 6] = [
@@ -128,7 +129,7 @@ fn search(cluster: &mut Cluster, operation: &str, mut request: Json) -> Vec<Json
     }
 }
 
-/// A condition on the sort key of a Query, and which keys pass it.
+/// A condition on the sort key of a Query: its expression, and a function that tells whether a key meets it.
 type RangeTest = (&'static str, fn(i64, i64, i64) -> bool);
 
 const RANGES: [RangeTest; 6] = [

@@ -9,7 +9,8 @@ const OUTSIDE: &str = "outside query boundaries";
 const INVALID: &str = "The provided exclusive start key is invalid";
 const ONE_ROW: &str = "can return at most one row";
 
-/// A table with the sort keys `a`, `aa`, `ab`, `abz`, `m` and `z`, which an index repeats as `r`.
+/// A table with the sort keys `a`, `aa`, `ab`, `abz`, `m` and `z`. An index has the same sort keys in the attribute
+/// `r`.
 fn letters() -> Cluster {
     let mut cluster = Cluster::new();
     let mut request = table("table", "pk S, sk S, r S");
@@ -95,7 +96,8 @@ fn a_query_begins_where_an_item_behind_can_follow() {
     }
 }
 
-/// For each condition, the pages together contain all of its items, and each `LastEvaluatedKey` is accepted.
+/// For each condition, the pages together contain all matching items, and each `LastEvaluatedKey` is accepted as a
+/// start key.
 #[test]
 fn pages_of_each_condition_fit_together() {
     let mut cluster = letters();
@@ -247,7 +249,7 @@ fn a_page_ends_early_where_its_projection_takes_long() {
     assert!(page["Count"].as_u64() < Some(300) && !page["LastEvaluatedKey"].is_null());
 }
 
-/// Regression: an attribute that an index does not project was missing without an error.
+/// Regression: asking for an attribute that an index does not project silently omitted the attribute.
 #[test]
 fn attributes_that_an_index_does_not_project_are_refused() {
     let mut cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! How much a request may read and return, and in which steps.
+//! Tests how much a request may read and return, and how reads are divided into steps.
 
 use serde_json::{Value as Json, json};
 
@@ -57,7 +57,7 @@ fn a_batch_returns_16_mb_and_says_what_is_left() {
     assert_eq!(rest, expected);
 }
 
-/// Regression: numbers with 3 bytes in an item and 135 in JSON made responses of any size.
+/// Regression: the size of responses was unbounded, because some numbers take 3 bytes in an item but 135 bytes in JSON.
 #[test]
 fn responses_are_bounded_as_json() {
     let mut cluster = Cluster::with_table("pk S");
@@ -216,7 +216,7 @@ fn a_page_has_all_items_that_fit() {
     }
 }
 
-/// Regression: a page had copies of whole items, but counted only what the index projects.
+/// Regression: a page copied whole items, but counted only the projected attributes towards its size limit.
 #[test]
 fn a_page_of_an_index_copies_only_what_it_projects() {
     let mut cluster = Cluster::with_table("pk S");

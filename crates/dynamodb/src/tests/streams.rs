@@ -1,4 +1,4 @@
-//! Streams: which changes they have, for how long, and what clients can do with them.
+//! Tests streams: which changes they record, how long they keep the changes, and what clients can do with a stream.
 
 use serde_json::{Value as Json, json};
 

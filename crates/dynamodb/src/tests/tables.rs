@@ -1,4 +1,4 @@
-//! Changes of tables, work in steps, and records.
+//! Tests changes of tables, background work, and stored records.
 
 use serde_json::{Value as Json, json};
 
@@ -63,7 +63,7 @@ fn an_index_is_added_to_a_live_table_in_steps() {
         assert_eq!(index_status(&mut cluster), "CREATING");
         cluster.refuse_invalid("Query", query.clone(), "Cannot read from backfilling");
         assert_eq!(cluster.refuse("UpdateTable", add_index("other")).0, ErrorKind::LimitExceeded);
-        // Writes on both sides of the cursor.
+        // Write items on both sides of the backfill cursor.
         let count = 3500 + 10 * steps;
         fill(&mut cluster, count..count + 10);
         let item = json!({"TableName": "table", "Key": attributes(json!({"pk": "p1", "sk": 7 * steps + 1}))});
@@ -169,14 +169,14 @@ fn definitions_of_tables_take_memory() {
     let before = cluster.leader.tables.memory();
     for _ in 0..10 {
         cluster.call("CreateTable", create.clone()).unwrap();
-        // The stream, and with it the definition, stays for a day.
+        // The stream is kept for a day, and so is the table's definition.
         cluster.call("DeleteTable", json!({"TableName": "table"})).unwrap();
     }
     assert!(cluster.leader.tables.memory() - before > 10 * 512);
 }
 
-/// Regression: an on-demand table became provisioned when a request gave it throughput without a billing mode, and its
-/// indexes could have throughput of their own.
+/// Regression: an on-demand table became provisioned when a request set a throughput without a billing mode. Also, the
+/// indexes of an on-demand table could have a throughput of their own.
 #[test]
 fn throughput_belongs_to_provisioned_tables() {
     let mut cluster = Cluster::with_table("pk S");
@@ -222,7 +222,8 @@ fn throughput_belongs_to_provisioned_tables() {
     cluster.check();
 }
 
-/// Regression: the first of two definitions won, and an empty name was accepted, although no item can have it.
+/// Regression: if an attribute was defined twice, the first definition won. Also, an empty attribute name was accepted,
+/// although no item can have such an attribute.
 #[test]
 fn key_attributes_are_defined_once_by_a_valid_name() {
     let mut cluster = Cluster::with_table("pk S");
@@ -246,7 +247,7 @@ fn key_attributes_are_defined_once_by_a_valid_name() {
     );
 }
 
-/// Regression: the last of several tags with the same key won, and a new table could have any number of them.
+/// Regression: if several tags had the same key, the last tag won. Also, a new table could have any number of tags.
 #[test]
 fn tags_are_limited_in_all_requests() {
     let mut cluster = Cluster::with_table("pk S");
@@ -438,7 +439,8 @@ fn an_item_may_have_400_kb_exactly() {
     cluster.refuse_invalid("UpdateItem", update("SET x = if_not_exists(x, :v)", 409_600), core);
 }
 
-/// While a snapshot is read, outdated records stay. Loading them gives the same tables.
+/// Outdated records are kept while a snapshot is being read. Loading the tables gives the same result with or without
+/// these records.
 #[test]
 fn records_that_are_kept_for_a_snapshot_do_no_harm() {
     let mut random = random();
@@ -485,14 +487,15 @@ fn records_that_are_kept_for_a_snapshot_do_no_harm() {
             3 => drop(cluster.log(&[Command::expire(cluster.now_ms / 1000)])),
             _ => drop(cluster.log(&[Command::work()])),
         }
-        // Now and then, changes in streams become old.
+        // Occasionally skip a day, so that the changes in streams expire.
         let pause_ms = if random.u8(0..4) > 0 { 2000 } else { 24 * 60 * 60 * 1000 };
         cluster.now_ms += random.u64(0..pause_ms);
         cluster.check();
     }
 }
 
-/// These bytes are in logs and on disks. A change needs a new kind of command or record.
+/// These encodings are stored in logs and on disks, so they must not change. A new format needs a new kind of command
+/// or record.
 #[test]
 fn commands_and_records_keep_their_bytes() {
     let mut cluster = Cluster::with_table("pk S");
@@ -518,7 +521,8 @@ fn commands_and_records_keep_their_bytes() {
     );
 }
 
-/// With such counts from a tampered backup, all members would panic at the first write.
+/// A tampered backup could contain impossibly large counters. If they were loaded, all members would panic at the first
+/// write.
 #[test]
 fn impossible_counts_are_refused() {
     use quorate_data_model::Loader as _;

@@ -303,7 +303,7 @@ fn index_keys_may_be_absent_but_not_wrong() {
     );
     cluster.call("UpdateItem", set(json!("g"))).unwrap();
     let found = cluster.call("Scan", scan).unwrap();
-    // The index hides what it does not project.
+    // The index hides the attributes that it does not project.
     assert_eq!(
         found["Items"],
         json!([attributes(json!({"pk": "a", "sk": "1", "g": "g", "x": "x"}))])
@@ -350,7 +350,7 @@ fn batch_with_an_item_that_no_index_can_hold_writes_nothing() {
     }
 }
 
-/// Regression: an index that was added after the batch had been checked refused one item, and the others were written.
+/// Regression: an index added after the batch was checked refused one item, and the other items were still written.
 #[test]
 fn batch_that_a_new_index_cannot_hold_writes_nothing() {
     let mut cluster = Cluster::with_table("pk S");
@@ -372,7 +372,7 @@ fn batch_that_a_new_index_cannot_hold_writes_nothing() {
     cluster.check();
 }
 
-/// Regression: each member of a list added its faults to the error, which could take gigabytes.
+/// Regression: the error listed the violations of every list member, and could grow to gigabytes.
 #[test]
 fn errors_of_long_requests_are_short() {
     let mut cluster = Cluster::with_table("pk S");
@@ -484,7 +484,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(count(&mut cluster, Some(("two", "attempt=2; max=4"))), "2");
     assert_eq!(count(&mut cluster, Some(("three", "0/0/500"))), "3");
     let entries = cluster.entries;
-    // A repeated attempt gets the response of the one that was executed, so two clients never get the same number.
+    // A retry gets the response of the attempt that was executed, so two clients never get the same number.
     assert_eq!(count(&mut cluster, Some(("one", "attempt=2; max=4"))), "1");
     assert_eq!(count(&mut cluster, Some(("two", "attempt=1; max=4"))), "2");
     assert_eq!(count(&mut cluster, Some(("three", "1/100/500"))), "3");
@@ -492,7 +492,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(count(&mut cluster, Some(("three", "1/50"))), "3");
     assert_eq!(cluster.entries, entries);
     cluster.check();
-    // If a client uses one id for all calls, each call still counts.
+    // If a client uses one id for all calls, each call is still executed.
     assert_eq!(count(&mut cluster, Some(("one", "attempt=1"))), "4");
     assert_eq!(count(&mut cluster, None), "5");
     cluster.now_ms += 3 * 60 * 1000;
@@ -505,7 +505,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     assert_eq!(cluster.leader.records.len(), records);
 }
 
-/// Terraform and Laravel release their locks without a condition. PHP sessions release theirs by removing an attribute.
+/// Terraform and Laravel release locks without a condition. PHP sessions release locks by removing an attribute.
 #[test]
 fn a_release_that_an_sdk_repeats_removes_no_newer_lock() {
     let mut cluster = Cluster::with_table("pk S");

@@ -24,7 +24,7 @@ use crate::number::{self, Number};
 /// How deeply values may be nested.
 pub(crate) const DEPTH_MAX: usize = 32;
 
-/// Lengths below this one share a byte with the kind.
+/// A length below this value is stored in the same byte as the kind.
 const SHORT_LEN: usize = 15;
 
 /// The type of a value. Logs and disks contain these numbers.
@@ -229,7 +229,7 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// How many levels the value has; 1 if it contains no other.
+    /// The nesting depth of the value; 1 if it contains no other value.
     pub(crate) fn levels(self) -> usize {
         let elements = self.elements().map(ValueRef::levels);
         let entries = self.entries().map(|(_, value)| value.levels());

@@ -1,7 +1,8 @@
 //! Encodes nested values without copying them once per level.
 //!
-//! A value begins with its head: its kind and the length of its payload. The size of a head depends on that length. So
-//! the heads of inner lists and maps are inserted at the end, when all lengths are known.
+//! A value begins with a head, which holds its kind and the length of its payload. The size of the head depends on that
+//! length, so space for it cannot be reserved in advance. Instead, the heads of inner lists and maps are inserted in a
+//! final pass, when all lengths are known.
 
 use super::{Kind, head_len, put_head};
 
@@ -22,8 +23,8 @@ struct Head {
     /// Its position in [`Nested::bytes`].
     at: usize,
     kind: Kind,
-    /// The length of the payload. Between [`Nested::begin`] and [`Nested::end`], it temporarily holds the value that
-    /// [`Nested::heads_len`] had at the beginning.
+    /// The length of the payload. Between [`Nested::begin`] and [`Nested::end`], this field instead holds the value of
+    /// [`Nested::heads_len`] at the time of `begin`.
     len: usize,
 }
 

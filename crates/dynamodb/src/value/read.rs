@@ -43,7 +43,7 @@ impl Error {
 /// Reads a value.
 ///
 /// # Errors
-/// When it is malformed, or a value that DynamoDB does not store.
+/// When the value is malformed, or DynamoDB cannot store it.
 pub(crate) fn read(json: Json<'_>) -> Result<Value, Error> {
     let (kind, value) = read_kind(json, 0)?;
     Ok(Value::new(kind, read_payload(kind, value, 0)?.into_owned()))
@@ -190,7 +190,7 @@ fn number(text: &str) -> Result<Vec<u8>, Error> {
     Ok(payload)
 }
 
-// Conversions of JSON types, with DynamoDB's errors for all others.
+// Each of these functions accepts one JSON type, and returns DynamoDB's error for any other type.
 
 pub(crate) fn object(json: Json<'_>) -> Result<Members<'_>, Error> {
     match json {
