@@ -1,9 +1,9 @@
 //! Builds Lua: the sources of the crate `lua-src` with `quorate.patch`. See `README.md` in this directory.
 //!
-//! `mlua-sys` builds the unchanged sources as well. Ours come first on the linker's command line and are linked as a
-//! whole, so the linker takes nothing from that library. Its feature `external` would avoid the second build, but mlua
-//! then allocates differently, and scripts at feature level 1 would be aborted at different steps than in earlier
-//! releases.
+//! `mlua-sys` also builds Lua, from the unpatched sources. Our library comes first on the linker's command line and is
+//! linked as a whole, so the linker takes nothing from the unpatched library. The `external` feature of `mlua-sys`
+//! would avoid the second build, but mlua then allocates memory differently. Scripts at feature level 1 would be
+//! aborted at different steps than in earlier releases.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,8 +42,8 @@ fn main() {
 
 /// The directory with Lua's sources, which cargo has downloaded because `lua-src` is a build dependency.
 ///
-/// Runs `cargo metadata` on a stub package that depends only on `lua-src`. On our own workspace, the command would need
-/// the dependencies of all tests and platforms, which a build does not download.
+/// Runs `cargo metadata` on a stub package that depends only on `lua-src`. Running it on our own workspace would
+/// require the dependencies of all tests and platforms, and a build does not download those.
 fn find_sources(out_dir: &Path) -> PathBuf {
     let package = out_dir.join("find-lua");
     let manifest = format!(
@@ -51,8 +51,8 @@ fn find_sources(out_dir: &Path) -> PathBuf {
          [dependencies]\nlua-src = \"={LUA_SRC_VERSION}\"\n"
     );
     let mut errors = String::new();
-    // Try both directories: cargo searches for its configuration, which may name a mirror or vendored crates, from its
-    // working directory upwards.
+    // Try both working directories. Cargo searches for its configuration from the working directory upwards, and that
+    // configuration may name a mirror or vendored crates.
     for directory in [out_dir, Path::new(".")] {
         // Start afresh: the lock file of an earlier attempt may name crates that are gone.
         drop(fs::remove_dir_all(&package));

@@ -41,13 +41,14 @@ impl View<'_> {
 }
 
 impl Work<'_> {
-    /// Executes a command. A script that reaches a limit has no effect.
+    /// Executes a command. If a script reaches a limit, its changes are rolled back.
     pub fn call(&mut self, args: Args<'_>) -> Reply {
         let answer = self.checked(args).and_then(|spec| {
             self.space.count_command(self.number, spec, args);
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
-                // The limit of replies stops neither a transaction nor the commands of other clients.
+                // Charge for the size of the reply. The size limit on replies is not enough to bound this work, because
+                // reaching that limit stops neither a transaction nor the commands of other clients.
                 if let Ok(reply) = &answer
                     && (self.space.transaction.is_some() || copies_entries(spec))
                 {
@@ -69,7 +70,8 @@ impl Work<'_> {
 
     /// Evicts keys if a command needs memory, and executes it.
     fn run_with_room(&mut self, spec: &Spec, args: Args<'_>) -> Answer {
-        // A script evicts keys only before it starts: its later commands must not lose keys that it has already read.
+        // For a script, keys are evicted only before the script starts. Otherwise a later command of the script could
+        // find that a key it has already read is gone.
         if spec.is(flag::DENYOOM) || spec.name.starts_with("eval") {
             self.make_room();
         }
@@ -83,7 +85,7 @@ impl Work<'_> {
         answer
     }
 
-    /// As [`checked`], but commands that the cluster's feature level does not include are unknown.
+    /// Like [`checked`], but treats a command as unknown if the cluster's feature level does not include it.
     fn checked(&self, args: Args<'_>) -> Result<&'static Spec, Error> {
         let is_known = args.first().is_none_or(|name| is_known_at(self.space.rules, name));
         if is_known { checked(args) } else { Err(unknown(args)) }
@@ -94,7 +96,7 @@ impl Keyspace {
     /// Begins a transaction with these commands. Unless this fails, [`Keyspace::end_transaction`] has to follow.
     ///
     /// # Errors
-    /// If one of them needs memory, and the memory limit is reached.
+    /// If one of the commands needs memory, and the memory limit is reached.
     pub fn begin_transaction<'c>(
         &mut self,
         commands: impl IntoIterator<Item = &'c [Bytes]>,
@@ -103,7 +105,7 @@ impl Keyspace {
     }
 }
 
-/// Whether the command can increase memory usage. Scripts are assumed to.
+/// Whether the command can increase memory usage. Always true for EVAL and EVALSHA.
 fn needs_memory(args: Args<'_>) -> bool {
     let found = args.first().and_then(|name| find(name));
     found.is_some_and(|(spec, _)| spec.is(flag::DENYOOM) || matches!(spec.name, "eval" | "evalsha"))

@@ -1,7 +1,7 @@
 //! Executes a command that has already been looked up, for a client or for a script.
 //!
-//! A command publishes the event `keymiss` for each key that it reads and does not find. A command in the log publishes
-//! the event on every member. A local read publishes it only on the member that executes the read.
+//! A command publishes a `keymiss` event for each key that it reads but does not find. A command that goes through the
+//! log publishes the event on every member. A local read publishes the event only on the member that executes the read.
 
 use bytes::Bytes;
 
@@ -46,7 +46,8 @@ impl Work<'_> {
             self.space.missed += misses.len();
             self.space.notices.splice(misses_at..misses_at, misses);
         }
-        // The commands of a script have counted their own notices.
+        // Charge for the notices of this command. Skip scripts, because each command within a script has already been
+        // charged for its notices.
         if self.space.notices.len() > misses_at && !spec.name.starts_with("eval") {
             let bytes = self.space.notices[misses_at..].iter().map(Notice::bytes).sum();
             self.space.count_kept(bytes);

@@ -1,8 +1,8 @@
-//! Positions on earth as geohashes of 52 bits. Nearby positions usually share a prefix, so a sorted set finds them by
-//! score.
+//! Positions on earth as 52-bit geohashes. The hashes of nearby positions usually share a prefix. So if a sorted set
+//! uses the hashes as scores, nearby positions can be found with range queries.
 //!
-//! The earth is halved 26 times by longitude and 26 times by latitude, in turn. A [`Cell`] is the area that remains
-//! after some of these steps. The hashes of all positions in a cell form one interval.
+//! The earth is halved 26 times by longitude and 26 times by latitude, alternating between the two. A [`Cell`] is the
+//! area that remains after some of these steps. The hashes of all positions in a cell form one interval.
 
 use libm::{asin, cos, sin};
 
@@ -63,7 +63,7 @@ impl Cell {
         spread(self.row) | spread(self.column) << 1
     }
 
-    /// The lowest hash in the cell, and the first one after it.
+    /// The half-open range of the hashes in the cell.
     fn places(self) -> (u64, u64) {
         let free = 2 * (STEPS - self.steps);
         (self.number() << free, (self.number() + 1) << free)
@@ -123,7 +123,7 @@ impl Point {
         (0..10).map(letter).chain(['0']).collect()
     }
 
-    /// The great-circle distance to `other`, in metres. At level 1, it is NaN for some antipodal positions.
+    /// The great-circle distance to `other`, in metres. At feature level 1, it is NaN for some antipodal positions.
     pub(crate) fn distance(self, other: Point, rules: Rules) -> f64 {
         let across = sin((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0);
         if across == 0.0 {
@@ -133,7 +133,8 @@ impl Point {
         let there = other.latitude.to_radians();
         let up = sin((there - here) / 2.0);
         let chord = up * up + cos(here) * cos(there) * across * across;
-        // From level 2 on, clamp to 1: rounding can push antipodal positions just above 1, which has no arc sine.
+        // From feature level 2 on, clamp the sine to 1. For antipodal positions, rounding can push it just above 1,
+        // where the arc sine is undefined.
         let sine_max = if rules >= Rules::Level2 { 1.0 } else { f64::INFINITY };
         2.0 * EARTH_RADIUS_METERS * asin(chord.sqrt().min(sine_max))
     }
@@ -154,7 +155,7 @@ impl Shape {
         }
     }
 
-    /// The distance of `point` from `center`, if it is within this area around `center`.
+    /// The distance from `center` to `point`; `None` if `point` is outside this area around `center`.
     pub(crate) fn distance_within(self, center: Point, point: Point, rules: Rules) -> Option<f64> {
         let distance = center.distance(point, rules);
         let is_within = match self {
@@ -168,7 +169,7 @@ impl Shape {
         is_within.then_some(distance)
     }
 
-    /// Intervals of hashes that cover this area around `center`. They also contain positions outside of it.
+    /// Intervals of hashes that cover this area around `center`. The intervals also contain positions outside the area.
     pub(crate) fn places(self, center: Point, rules: Rules) -> Vec<(u64, u64)> {
         let (low, high) = self.bounds(center);
         let mut steps = self.steps(center.latitude);
@@ -197,8 +198,8 @@ impl Shape {
         let around = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let mut cells: Vec<Cell> = Vec::new();
         let beside = |to| match to {
-            // At the eastern and northern edges of the map, the centre's cell is outside the grid and must not wrap
-            // around: positions on these edges also have hashes outside the grid.
+            // At the eastern and northern edges of the map, the centre's cell lies outside the grid. Do not wrap this
+            // cell around, because the stored positions on these edges also have hashes outside the grid.
             (0, 0) if rules >= Rules::Level2 => cell,
             to => cell.beside(to),
         };

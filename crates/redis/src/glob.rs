@@ -1,7 +1,7 @@
 //! Glob patterns: `*`, `?`, `[a-c]`, `[^x]`, and `\` to escape a character.
 //!
-//! Matching can take time proportional to the length of the pattern times that of the text, and one command matches
-//! many texts. So a [`Meter`] counts its steps.
+//! Matching can take O(pattern length × text length) time, and one command may match many texts. So a [`Meter`] counts
+//! and limits the steps.
 
 use crate::cost::Meter;
 use crate::reply::Error;
@@ -9,7 +9,7 @@ use crate::reply::Error;
 /// The steps for starting a match.
 const START_STEPS: u64 = 8;
 
-/// Each name adds four steps to the budget for each of this many bytes.
+/// Each name adds four steps per byte to the budget, but only for up to this many bytes.
 const NAME_BYTES: usize = 128;
 
 const TOO_MANY_STEPS: Error = Error::new("ERR matching the pattern takes too many steps");
@@ -36,24 +36,26 @@ pub fn fits_name(pattern: &[u8], name: &[u8], meter: &mut Meter) -> Result<bool,
     fits(pattern, name, meter)
 }
 
-/// Whether `text` matches `pattern`, as in release 0.3.0: false after a fixed number of steps per byte.
+/// Whether `text` matches `pattern`, computed as in release 0.3.0. Gives up and returns false after a fixed number of
+/// steps per byte.
 pub(crate) fn fits_at_level_2(pattern: &[u8], text: &[u8]) -> bool {
     let mut steps = 1000 + 64 * (pattern.len() + text.len()) as u64;
     search::<false>(pattern, text, &mut steps).unwrap_or(false)
 }
 
-/// Whether `pattern` takes about the usual steps for a text of any length: it is short, and literal but for a final
-/// star.
+/// Whether matching `pattern` takes only a few steps, whatever the length of the text. That holds for a short pattern
+/// that is a literal, optionally followed by a star.
 pub(crate) fn is_simple(pattern: &[u8]) -> bool {
     pattern.len() <= NAME_BYTES && matches!(&pattern[literal_prefix(pattern).len()..], b"" | b"*")
 }
 
-/// Whether `text` matches `pattern`; `None` if that takes more than `steps`. With `IS_EXACT`, the steps are
-/// proportional to the time.
+/// Whether `text` matches `pattern`; `None` if matching takes more than `steps`. If `IS_EXACT` is set, the counted
+/// steps are proportional to the actual time.
 fn search<const IS_EXACT: bool>(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
     let mut at = 0;
     let mut read = 0;
-    // Where to continue if the part after the last star does not match: the star then consumes one more byte.
+    // The position to backtrack to if the part after the last star does not match. The star then consumes one more
+    // byte.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         *steps = steps.saturating_sub(1);

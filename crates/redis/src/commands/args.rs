@@ -13,7 +13,7 @@ pub(crate) fn is(arg: &[u8], word: &str) -> bool {
 }
 
 /// Parses `args`, which may only contain the option `word`, and returns its value. As in Redis, the last value of a
-/// repeated option applies. At level 1, repeated options are refused.
+/// repeated option applies. At feature level 1, repeated options are refused.
 pub(crate) fn option_value<T>(
     args: Args<'_>,
     word: &str,
@@ -40,7 +40,7 @@ pub(crate) fn unknown_subcommand(command: &str, part: &str) -> Error {
     Error(format!("ERR {text} '{part}'. Try {command} HELP.").into())
 }
 
-/// The requested number of elements.
+/// The number of elements that the command `name` asks for, if its arguments give a count.
 pub(crate) fn count_of(name: &str, args: Args<'_>) -> Option<i64> {
     let count = match args {
         [.., word, count] if name.ends_with("mpop") => is(word, "COUNT").then_some(count),

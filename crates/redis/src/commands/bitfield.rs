@@ -54,7 +54,7 @@ impl Field {
         Ok(Field { is_signed, bits, offset })
     }
 
-    /// The bytes that contain the integer, and the number of bits after it in the last one.
+    /// The range of bytes that contain the integer, and the number of bits that follow the integer in the last byte.
     fn place(self) -> (RangeInclusive<usize>, usize) {
         let last = self.offset + self.bits as usize - 1;
         (self.offset / 8..=last / 8, 7 - last % 8)

@@ -8,7 +8,7 @@ use crate::rules::Rules;
 
 const INVALID_ID: Error = Error::new("ERR Invalid stream ID specified as stream command argument");
 
-/// Parses the time or the sequence number of an id. At level 1, it must not have a sign.
+/// Parses the time or the sequence number of an id. At feature level 1, it must not have a sign.
 pub(super) fn number(rules: Rules, text: &[u8]) -> Result<u64, Error> {
     if rules >= Rules::Level2 {
         return c_unsigned(text).ok_or(INVALID_ID);
@@ -27,7 +27,7 @@ pub(super) fn id(rules: Rules, text: &[u8], missing: u64) -> Result<Id, Error> {
     }
 }
 
-/// The first id of a range that starts with `text`.
+/// Parses `text` as the start of a range, and returns the first id in the range.
 pub(super) fn first(rules: Rules, text: &[u8]) -> Result<Id, Error> {
     match text {
         b"-" => Ok(Id::default()),
@@ -40,7 +40,7 @@ pub(super) fn first(rules: Rules, text: &[u8]) -> Result<Id, Error> {
     }
 }
 
-/// The last id of a range that ends with `text`.
+/// Parses `text` as the end of a range, and returns the last id in the range.
 pub(super) fn last(rules: Rules, text: &[u8]) -> Result<Id, Error> {
     match text {
         b"-" => Ok(Id::default()),

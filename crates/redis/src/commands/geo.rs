@@ -134,9 +134,10 @@ struct GeoSearchArgs<'a> {
     /// The area, and the length in metres of the unit in which distances are returned.
     shape: Option<(Shape, f64)>,
     count: Option<usize>,
-    /// Whether any matches suffice, instead of the nearest ones.
+    /// Whether the search may return any matches rather than the nearest matches (the ANY option).
     takes_any: bool,
-    /// Whether the nearest positions come first, or the furthest; `None` if they are not sorted.
+    /// True if the nearest positions come first, false if the furthest come first, and `None` if the result is not
+    /// sorted.
     nearest_first: Option<bool>,
     with_distance: bool,
     with_number: bool,
@@ -211,9 +212,9 @@ impl<'a> GeoSearchArgs<'a> {
         rest
     }
 
-    /// Whether an option is allowed, given `earlier`, the value already parsed for the same option or its alternative.
-    /// Alternatives are mutually exclusive. As in Redis, the last value of a repeated option applies. At level 1,
-    /// repeated options are refused.
+    /// Whether an option is allowed at this point. `earlier` is the value already parsed for the same option or for its
+    /// mutually exclusive alternative. As in Redis, an option may be repeated, and its last value applies. At feature
+    /// level 1, repeated options are refused.
     fn may_follow<T>(&self, earlier: Option<&T>, is_same: impl Fn(&T) -> bool) -> bool {
         earlier.is_none_or(|earlier| self.rules >= Rules::Level2 && is_same(earlier))
     }
@@ -352,12 +353,13 @@ impl<'a> GeoSearchArgs<'a> {
         let sorted = view.get::<Sorted>(key)?;
         let places = |sorted| self.places(sorted, view.space.rules);
         let found = sorted.map_or(Ok(Vec::new()), places)?;
-        // At level 1, the distance may be NaN, which is not a valid score. Store 0, which WITHDIST also returns.
+        // At feature level 1, the distance may be NaN, which is not a valid score. Store 0 instead, which is also what
+        // WITHDIST returns for NaN.
         let score =
             |it: &Match<'_>| if self.stores_distance { it.distance.max(0.0) } else { it.score };
         let members: Vec<_> = found.iter().map(|it| (score(it), Data::clone(it.member))).collect();
         if event != "geosearchstore" {
-            // The estimate of GEORADIUS does not include storing the members.
+            // The cost estimate of GEORADIUS does not include storing the members, so charge for that work here.
             let nanos = members.iter().map(|(_, member)| 600 + member.len()).sum();
             work.space.count_unestimated(nanos);
         }
@@ -452,7 +454,7 @@ pub(super) fn keys_of(args: Args<'_>) -> Vec<&Bytes> {
     args.get(1).into_iter().chain(parsed.ok().and(search.to)).collect()
 }
 
-/// [`keys_of`] at level 1, where a key named `store` is mistaken for the option.
+/// [`keys_of`] at feature level 1, where a key named `store` is mistaken for the option.
 pub(super) fn keys_at_level_1(args: Args<'_>) -> Vec<&Bytes> {
     let stored =
         args.windows(2).rev().find(|pair| is(&pair[0], "STORE") || is(&pair[0], "STOREDIST"));
@@ -465,7 +467,7 @@ mod tests {
 
     use crate::command::checked;
 
-    /// Regression: a key named like an option hid the target of STORE from the permission check.
+    /// Regression: if a key had the same name as an option, the target of STORE escaped the permission check.
     #[test]
     fn keys_may_be_named_like_options() {
         let keys = |line: &str| {

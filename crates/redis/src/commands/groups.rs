@@ -299,7 +299,7 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         read.group.ok_or(Error::new("ERR Missing GROUP option for XREADGROUP"))?;
     let view = work.view();
     for _ in read.keys {
-        // Each stream looks up the names, and copies that of the consumer.
+        // For each stream, the group and consumer names are looked up, and the consumer name is copied.
         view.count_bytes(2 * (name.len() + consumer.len()))?;
     }
     let meter = view.meter.get();
@@ -358,7 +358,7 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Named(found) })
 }
 
-/// Delivers the consumer's pending entries after `known` again, and returns their ids.
+/// Redelivers the consumer's pending entries with ids after `known`, and returns their ids.
 fn redeliver(
     stream: &Stream,
     group: &mut Group,
@@ -414,7 +414,7 @@ fn fresh(
     Some(new.collect())
 }
 
-/// Whether no entry after `last`, the id of an existing entry, was deleted.
+/// Whether all entries after `last` still exist. `last` is the id of an existing entry.
 fn is_whole_from(stream: &Stream, last: Id) -> bool {
     stream.first().is_none_or(|first| first.id() <= last) && !stream.has_gap(last)
 }
@@ -423,7 +423,8 @@ fn is_whole_from(stream: &Stream, last: Id) -> bool {
 fn lag(rules: Rules, stream: &Stream, group: &Group) -> Reply {
     let left = match stream.first().map(Entry::id) {
         None => Some(0),
-        // The group has read none of the remaining entries, so they are its lag, however many were trimmed before.
+        // If the group has read none of the remaining entries, its lag is their number. It does not matter how many
+        // earlier entries were trimmed.
         Some(first) => (group.last.max(stream.deleted) < first).then(|| stream.count()),
     };
     if let Some(left) = left.filter(|_| rules >= Rules::Level2) {
@@ -474,7 +475,7 @@ pub(super) fn consumers_of(group: &Group, now_ms: u64) -> Reply {
     Reply::Array(replies.collect())
 }
 
-/// Replies with a time of the keys' clock, converted to Unix time.
+/// Converts a time on the keys' clock to Unix time, and returns it as a reply.
 fn time_of_day(view: &View<'_>, clock_ms: u64) -> Reply {
     signed(view.space.day_of(clock_ms))
 }

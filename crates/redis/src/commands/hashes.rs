@@ -185,8 +185,8 @@ pub(super) fn random_count(
 /// Up to this many distinct elements are drawn one by one instead of by shuffling the collection.
 pub(crate) const DRAWN_MAX: usize = 128;
 
-/// Chooses random elements of a collection of `len` elements. `all` iterates over the collection, and `any` returns the
-/// element that a random number selects.
+/// Chooses random elements from a collection of `len` elements. `all` iterates over the collection, and `any` maps a
+/// random number to an element.
 pub(super) fn chosen<T: Clone + PartialEq>(
     view: &View<'_>,
     wanted: RandomCount,
@@ -198,7 +198,8 @@ pub(super) fn chosen<T: Clone + PartialEq>(
     if may_repeat {
         return (0..count).map_while(|_| any(view.random())).collect();
     }
-    // Draw a few elements of a large collection individually, because collecting all of them would be slow.
+    // If only a few elements of a large collection are needed, draw them one by one. Collecting all elements would be
+    // slow.
     if view.space.rules >= Rules::Level2 && (1..=DRAWN_MAX).contains(&count) && count < len / 4 {
         let mut drawn = Vec::with_capacity(count);
         for one in (0..count * 8).map_while(|_| any(view.random())) {

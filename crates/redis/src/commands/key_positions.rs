@@ -28,7 +28,8 @@ impl Spec {
     }
 }
 
-/// The keys of a command with movable keys: either an argument gives their number, or they follow an option.
+/// The keys of a command whose keys are not at fixed positions (`movablekeys` in Redis). Either an argument gives the
+/// number of keys, or the keys follow an option.
 fn movable_keys<'a>(rules: Rules, name: &str, args: Args<'a>) -> Vec<&'a Bytes> {
     // The position of the argument with the number of keys, and the positions of further keys.
     let (count_at, fixed): (usize, &[usize]) = match name {

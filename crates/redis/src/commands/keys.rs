@@ -339,8 +339,8 @@ fn object(view: &View<'_>, args: Args<'_>) -> Answer {
     }
 }
 
-/// Redis's LFU counter for a key that was read this many times. A new key starts at 5, and further reads count less and
-/// less, as with the default `lfu-log-factor`.
+/// The value of Redis's LFU counter for a key that was read `reads` times. A new key starts at 5, and the counter grows
+/// logarithmically, as it does with the default `lfu-log-factor`.
 fn frequency(reads: u32) -> i64 {
     (5 + i64::from((reads / 5).isqrt())).min(255)
 }

@@ -11,7 +11,7 @@ use crate::spec::Args;
 /// The maximum result of [`words`]. A comparison of this size takes 128 MB of memory, and blocks the apply loop for
 /// tens of milliseconds.
 pub(crate) const WORDS_MAX: usize = 1 << 24;
-/// At level 1, the maximum product of the two lengths.
+/// At feature level 1, the maximum product of the two lengths.
 const LEVEL_1_PAIRS_MAX: usize = 1 << 24;
 
 /// The number of 64-bit words that LCS computes for strings of these lengths.
@@ -19,7 +19,7 @@ pub(crate) fn words(one: usize, other: usize) -> usize {
     one.saturating_mul(other.div_ceil(64))
 }
 
-/// Equal ranges in both strings, each with its first and last offset.
+/// A range that is equal in both strings, with its first and last offset in each string.
 struct Match {
     one: (usize, usize),
     other: (usize, usize),
@@ -93,9 +93,10 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
 
 /// The common subsequence, and its ranges from the last to the first.
 ///
-/// Row N describes the first N bytes of `one`: bit C of the row is clear if these bytes have a longer subsequence in
-/// common with the first C + 1 bytes of `other` than with the first C. An addition computes 64 of these bits at once,
-/// as described by Hyyrö in "Bit-parallel LCS-length computation revisited".
+/// Row N of the bit matrix describes the first N bytes of `one`. Let L(C) be the length of the longest subsequence that
+/// these N bytes have in common with the first C bytes of `other`. Bit C of the row is clear if L(C + 1) is greater
+/// than L(C). One addition computes 64 of these bits at once, as described by Hyyrö in "Bit-parallel LCS-length
+/// computation revisited".
 fn compare(one: &[u8], other: &[u8]) -> (Vec<u8>, Vec<Match>) {
     let width = other.len().div_ceil(64);
     // For each byte value in `one`, a bitmap of its positions in `other`.

@@ -1,7 +1,7 @@
-//! Lists, also as queues: elements are pushed and popped at both ends.
+//! Lists. They also serve as queues, because elements can be pushed and popped at both ends.
 //!
-//! Blocking and non-blocking pops are the same command here. If a blocking one finds nothing, the connection retries it
-//! once the key has elements.
+//! A blocking pop is executed here exactly like a non-blocking pop. If a blocking pop finds nothing, the connection
+//! retries it once the key has elements.
 
 use bytes::Bytes;
 
@@ -224,8 +224,8 @@ fn move_element(
         return Ok(Reply::Null);
     }
     view.get::<List>(to)?;
-    // A rotation is a single change. Otherwise, a list with one element would be deleted in between and lose its
-    // expiry, as it does at level 1.
+    // Rotate a list in a single change. With a separate pop and push, a list with one element would be deleted in
+    // between and lose its expiry. That is what happens at feature level 1.
     let is_rotation = from == to && work.space.rules >= Rules::Level2;
     let element = work.change(from, |list: &mut List| {
         let element = list.pop(out);
@@ -269,16 +269,17 @@ pub(super) fn affected(view: &View<'_>, args: Args<'_>) -> usize {
     if is(&args[0], "LTRIM") { len - found } else { found }
 }
 
-/// Splits an LTRIM into commands that remove up to `count_max` elements at one end each.
+/// Splits an LTRIM into several commands, each of which removes up to `count_max` elements at one end of the list.
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (mut start, mut end) = (integer(&args[2]).ok()?, integer(&args[3]).ok()?);
     let len = view.get::<List>(&args[1]).ok().flatten()?.len();
-    // Normalize a range that is empty for every list length. The range from 20000 to -1 is not one of them: it is no
-    // longer empty once other clients have added enough elements.
+    // Normalize a range that is empty whatever the length of the list. A range such as 20000 to -1 does not qualify: it
+    // may be empty now, but other clients can add enough elements to change that.
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }
-    // Do not split: if other clients change the list between two parts, `start` moves relative to `end`.
+    // Do not split the command. `start` counts from the tail and `end` from the head, so they would move relative to
+    // each other if other clients changed the list between two parts.
     if start < 0 && end >= 0 {
         return None;
     }
@@ -286,8 +287,8 @@ pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option
     let each = count_max as i64;
     let mut left = len as i64;
     let mut parts = Vec::new();
-    // Each part indexes from the same end of the list as the original command, because other clients may add or remove
-    // elements.
+    // Each part counts its indexes from the same end of the list as the original command, because other clients may add
+    // or remove elements between the parts.
     for _ in 0..(len - kept.end) / count_max {
         left -= each;
         parts.push([0, if end < 0 { -each - 1 } else { left - 1 }]);

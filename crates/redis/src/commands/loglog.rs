@@ -1,8 +1,11 @@
 //! HyperLogLog: estimates the number of distinct elements, in a string of at most 12 KB.
 //!
-//! An element's hash selects one of 16,384 registers. A register stores the length of the longest run of zero bits in
-//! the rest of such a hash, plus one; 0 if no element has selected it. The strings have Redis's format: a header of
-//! 16 bytes, then either six bits per register (dense), or run lengths of equal registers while few are used (sparse).
+//! Part of an element's hash selects one of 16,384 registers, and the run of zero bits in the rest of the hash is
+//! measured. Each register stores the longest such run that it has seen, plus one. A register is 0 if no element has
+//! selected it.
+//!
+//! The strings have Redis's format, which starts with a 16-byte header. The dense format continues with six bits per
+//! register. The sparse format run-length encodes the registers, and is used while few registers are set.
 
 use crate::keyspace::events::class;
 use crate::keyspace::{View, Work};
@@ -17,14 +20,14 @@ pub(crate) const TABLE: &[Spec] = table! {
 };
 
 const REGISTERS: usize = 1 << 14;
-/// The longest run of zero bits, plus one.
+/// The highest register value: the longest possible run of zero bits, plus one.
 const RANK_MAX: usize = 64 - 14 + 1;
 const HEAD_BYTES: usize = 16;
 /// The first bytes of a dense string and of a sparse one.
 const DENSE: &[u8; 5] = b"HYLL\0";
 const SPARSE: &[u8; 5] = b"HYLL\x01";
 const DENSE_BYTES: usize = REGISTERS * 6 / 8;
-/// A sparse string that would be longer becomes dense.
+/// A sparse string is converted to the dense format if it would exceed this length.
 const SPARSE_BYTES_MAX: usize = 3000;
 /// The highest register value that the sparse format can represent.
 const SPARSE_RANK_MAX: u8 = 32;
@@ -209,7 +212,7 @@ fn murmur(data: &[u8]) -> u64 {
 }
 
 fn registers(view: &View<'_>, key: &[u8]) -> Result<Option<Registers>, Error> {
-    // Copy only the start of a longer string: it is invalid in the same way as the whole.
+    // A string longer than this is invalid. Copy only its first bytes, which cause the same error as the whole string.
     const BYTES_MAX: usize = HEAD_BYTES + 2 * (REGISTERS + 1);
     view.string(key)?
         .map(|text| Registers::read(&text.part(0..text.len().min(BYTES_MAX))))

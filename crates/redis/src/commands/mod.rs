@@ -1,6 +1,8 @@
-//! The implementations of the commands, by group. The files define their rows of the table in `command`.
+//! The implementations of the commands, with one file per group. Each file defines its own rows of the command table in
+//! `command`.
 //!
-//! Several groups share `args`, `subcommands` and, for streams, `entries`. `key_positions` finds the keys of a command.
+//! The helper modules `args` and `subcommands` are shared by several groups, and `entries` is shared by the stream
+//! commands. `key_positions` finds the keys of a command.
 
 pub(crate) mod args;
 pub(crate) mod bitfield;

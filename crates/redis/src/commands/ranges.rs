@@ -51,12 +51,12 @@ impl ScoreEnd {
         Ok(ScoreEnd { score, is_open })
     }
 
-    /// Whether `score` lies before the range, if `self` is its lower bound.
+    /// Whether `score` is below the range, with `self` as the lower bound of the range.
     fn is_after(&self, score: f64) -> bool {
         score < self.score || self.is_open && score == self.score
     }
 
-    /// Whether `score` does not lie beyond the range, if `self` is its upper bound.
+    /// Whether `score` satisfies `self` as the upper bound of the range.
     fn reaches(&self, score: f64) -> bool {
         score < self.score || !self.is_open && score == self.score
     }
@@ -203,7 +203,8 @@ impl<'a> RangeArgs<'a> {
         Ok(RangeArgs { part, downwards, with_scores, offset, limit: limit.unwrap_or(-1) })
     }
 
-    /// Returns the ranks of all members in the range, followed by the offset and the count of those that LIMIT selects.
+    /// Returns the ranks of all members in the range. Also returns the offset and the count of the members that LIMIT
+    /// selects from the range.
     fn found(&self, sorted: &Sorted) -> (std::ops::Range<usize>, usize, usize) {
         let found = self.part.ranks(sorted, self.downwards);
         let offset = if self.part.by == By::Rank { 0 } else { self.offset };
@@ -257,8 +258,8 @@ pub(super) fn affected(view: &View<'_>, command: &str, args: Args<'_>) -> usize 
     part.zip(sorted).map_or(0, |(part, sorted)| part.ranks(sorted, false).len())
 }
 
-/// Splits a command that removes a range into commands that remove up to `count_max` members each, or more if members
-/// have equal scores. `None` if the command cannot be split.
+/// Splits a command that removes a range into several commands, each of which removes up to `count_max` members. A part
+/// may remove more if members have equal scores. Returns `None` if the command cannot be split.
 pub(crate) fn removals(
     view: &View<'_>,
     command: &str,
@@ -276,7 +277,8 @@ pub(crate) fn removals(
     let count = found.len();
     let parts = (0..count).step_by(count_max);
     let ends: Vec<[Bytes; 2]> = match part.ends {
-        // Do not split: if other clients change the set between two parts, `start` moves relative to `end`.
+        // Do not split the command. `start` and `end` count from opposite ends, so they would move relative to each
+        // other if other clients changed the set between two parts.
         Ends::Ranks(start, end) if start < 0 && end >= 0 => return None,
         Ends::Ranks(start, end) => {
             // Each part counts ranks from the same end as the original command, because other clients may add members.
@@ -300,8 +302,8 @@ pub(crate) fn removals(
             };
             let ends = parts.skip(1).filter_map(end).chain([args[3].clone()]);
             let mut ends: Vec<_> = ends.map(|end| [args[2].clone(), end]).collect();
-            // Members with equal scores stay in one part, so parts may repeat. Drop the repeats, which would remove
-            // nothing.
+            // Members with equal scores are removed by the same part, so consecutive parts may have the same range.
+            // Drop the duplicates, which would remove nothing.
             ends.dedup();
             ends
         }
@@ -350,7 +352,8 @@ fn zrangestore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let found = sorted.map_or(Vec::new(), |sorted| wanted.members(sorted));
     let found: Vec<_> =
         found.into_iter().map(|(score, member)| (score, Data::clone(member))).collect();
-    // The estimate counts the members, but each of them is also hashed, and it may be long.
+    // The cost estimate depends only on the number of members. Each member is also hashed, so charge extra for long
+    // members.
     let long = found.iter().map(|(_, member)| member.len()).filter(|len| *len > 1024);
     work.space.count_unestimated(long.sum());
     store(work, &args[1], found, "zrangestore")

@@ -1,6 +1,7 @@
 //! Iterating over keys and elements: KEYS, SCAN, HSCAN, SSCAN and ZSCAN.
 //!
-//! A cursor is a hash, see `keyspace/table.rs`. It never expires, and is valid on every member.
+//! A cursor is a hash value; see `keyspace/table.rs`. Cursors never expire, and are valid on every member of the
+//! cluster.
 
 use super::args::is;
 use crate::keyspace::View;
@@ -40,7 +41,8 @@ struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    /// Parses the options. TYPE is accepted only if `type_rules` is set, and is validated by those rules.
+    /// Parses the options. TYPE is accepted only if `type_rules` is set. Its value is then validated by the rules of
+    /// that feature level.
     fn read(args: Args<'a>, type_rules: Option<Rules>) -> Result<Self, Error> {
         let mut options = ScanArgs { count: 10, pattern: None, type_name: None };
         let (pairs, rest) = args.as_chunks::<2>();
@@ -54,7 +56,7 @@ impl<'a> ScanArgs<'a> {
             } else if let Some(rules) = type_rules
                 && is(option, "TYPE")
             {
-                // As in Redis, an unknown type matches no key. At level 1, it is refused.
+                // As in Redis, an unknown type matches no key. At feature level 1, it is refused.
                 let types = ["string", "list", "set", "zset", "hash", "stream"];
                 if rules < Rules::Level2 && !types.iter().any(|name| is(value, name)) {
                     let value = value.escape_ascii();

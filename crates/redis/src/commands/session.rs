@@ -1,4 +1,5 @@
-//! Commands that the connection executes. They are in the table for COMMAND and for checking the number of arguments.
+//! Commands that are executed by the connection rather than on the keyspace. They are listed in the command table so
+//! that COMMAND reports them and their number of arguments is checked.
 
 use super::args::{is, option_value};
 use crate::keyspace::entry::Entry;
@@ -67,8 +68,8 @@ pub(crate) const TRANSACTIONS: &[Spec] = table! {
     "unwatch", 1, Session, [NOSCRIPT LOADING STALE FAST], (0 0 0), "Removes all keys from WATCH.";
 };
 
-/// PUBLISH in a transaction or script. Every member delivers the message when it applies the entry, so the number of
-/// receivers is unknown at that time.
+/// PUBLISH in a transaction or script. Each cluster member delivers the message to its own subscribers when it applies
+/// the log entry, so the total number of receivers is not known here.
 fn publish(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     work.publish(&args[1], &args[2], is(&args[0], "SPUBLISH"));
     Ok(Reply::Integer(0))

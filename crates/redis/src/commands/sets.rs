@@ -100,8 +100,8 @@ fn smove(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     work.change(from, |set: &mut Set| ((), set.remove(member).is_some()))?;
     work.notify_removal(class::SET, "srem", from);
-    // Do not touch a target that already contains the member. At level 1, such a target is marked as changed but not
-    // saved, so cluster members that restart later differ from the others.
+    // Do not touch the target set if it already contains the element. At feature level 1, such a set is marked as
+    // changed but is not saved. Cluster members that restart later then differ from the members that keep running.
     if is_known && work.space.rules >= Rules::Level2 {
         return Ok(true.into());
     }
@@ -185,13 +185,13 @@ enum Join {
     Diff,
 }
 
-/// Whether looking up `members` in each of the other collections takes less time than collecting all their members.
-/// `others` contains the sizes of the other collections.
+/// Whether it is faster to look up `members` in each of the other collections than to collect all members of those
+/// collections. `others` yields the size of each of those collections.
 pub(super) fn is_shorter<'m>(
     members: impl Iterator<Item = &'m Data>,
     others: impl ExactSizeIterator<Item = usize>,
 ) -> bool {
-    // A long member counts as several, because each lookup hashes it.
+    // A long member is weighted like several short members, because each lookup has to hash it.
     let count: usize = members.map(|member| 1 + member.len() / 200).sum();
     count.saturating_mul(others.len()) <= others.sum()
 }
@@ -262,8 +262,8 @@ fn sintercard(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::count(joined(view, Join::Inter, keys, limit)?.len()))
 }
 
-/// Replaces the syntax error of [`counted_keys`] by the one that SINTERCARD returns if there are fewer keys than
-/// announced.
+/// Converts the syntax error of [`counted_keys`] to the error that SINTERCARD returns if there are fewer keys than
+/// `numkeys` says.
 pub(super) fn too_many_keys(error: Error) -> Error {
     if error == Error::SYNTAX {
         return Error::new("ERR Number of keys can't be greater than number of args");
@@ -315,7 +315,8 @@ mod tests {
         all.into_iter().map(data).collect()
     }
 
-    /// Regression: the union and the difference of many sets took quadratic time, and all members waited for it.
+    /// Regression: computing the union or the difference of many sets took quadratic time, and blocked all cluster
+    /// members.
     #[test]
     fn many_sets_are_combined_in_the_order_of_their_members() {
         const SETS: usize = 4000;

@@ -74,8 +74,9 @@ pub(super) fn keys_of<'a>(args: Args<'a>) -> Vec<&'a Bytes> {
     args.get(1).into_iter().chain(options.and_then(|options| options.store)).collect()
 }
 
-/// Looks up the value for `element` at the key that `pattern` describes: a string, or a hash field if the pattern
-/// contains `->`. The bytes are metered, because a long pattern or value may be repeated for each element.
+/// Looks up the value for `element` at the key that `pattern` describes. The value is a string, or a hash field if the
+/// pattern contains `->`. The processed bytes are charged to the meter, because a long pattern or value may be
+/// processed once per element.
 fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Data>, Error> {
     if pattern == b"#" {
         return Ok(Some(Data::clone(element)));
@@ -124,7 +125,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
             // Sort the members of a set, so that the stored list is deterministic.
             all.sort_unstable();
         }
-        // At level 1, DESC is ignored except for sorted sets.
+        // At feature level 1, DESC is ignored except for sorted sets.
         let can_turn =
             view.space.rules >= Rules::Level2 || matches!(source, Some(Value::Sorted(_)));
         if options.downwards && can_turn {
@@ -155,7 +156,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
         if weight.is_empty() {
             return Ok((0.0, element));
         }
-        // At level 1, leading blanks are refused.
+        // At feature level 1, leading blanks are refused.
         let blanks = weight.iter().take_while(|byte| rules >= Rules::Level2 && is_blank(byte));
         let score = float_by(rules, &weight[blanks.count()..]).map_err(refusal)?;
         Ok((score, element))
@@ -205,10 +206,11 @@ fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     work.space.count_metered(view.meter.get());
     let found = found?;
     let Some(to) = options.store else { return Ok(replies(found)) };
-    // Count the full size of the elements: they may share memory with their sources now, but not after a restart.
+    // Count the full size of the elements. They may share memory with the source keys now, but after a restart they are
+    // separate copies.
     let bytes: usize = found.iter().flatten().map(|data| data.len()).sum();
-    // With an eviction policy, memory is nearly always full, so a result may exceed the limit slightly. At level 1, it
-    // may not.
+    // With an eviction policy, memory is nearly always full, so the result is allowed to exceed the memory limit
+    // slightly. At feature level 1, the limit is strict.
     let may_exceed = work.space.rules >= Rules::Level2;
     let bytes_max = if may_exceed { work.space.bytes_max_within() } else { work.space.bytes_max() };
     if (work.space.bytes() + bytes) as u64 > bytes_max {

@@ -32,7 +32,7 @@ pub(crate) const TABLE: &[Spec] = table! {
 
 /// The number of entries in a block (a listpack) of a Redis stream. With `~`, only whole blocks are trimmed.
 const BLOCK_ENTRIES: usize = 100;
-/// A block ends earlier once its entries have about this many bytes.
+/// A block holds fewer than `BLOCK_ENTRIES` entries if its size reaches about this many bytes first.
 const BLOCK_BYTES: usize = 4096;
 
 /// Which entries are kept.
@@ -50,7 +50,7 @@ struct Trim {
 }
 
 impl Trim {
-    /// Parses the options from MAXLEN or MINID on. Also returns the number of arguments that they take.
+    /// Parses the trimming options, starting at MAXLEN or MINID. Also returns the number of arguments consumed.
     fn read(args: Args<'_>, rules: Rules) -> Result<(Trim, usize), Error> {
         let is_len = is(&args[0], "MAXLEN");
         let mut at = 1;
@@ -241,7 +241,8 @@ fn trim_at(args: Args<'_>) -> Option<usize> {
     (is(option, "MAXLEN") || is(option, "MINID")).then_some(at)
 }
 
-/// Whether XADD or XTRIM removes few entries: either none, or a limited number because of `~`.
+/// Whether XADD or XTRIM is certain to remove only a few entries. That is the case if it does not trim at all, or if it
+/// trims with `~`, which limits the number.
 pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
     let is_approximate = |at: usize| {
         let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));

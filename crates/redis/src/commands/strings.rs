@@ -337,7 +337,8 @@ pub(super) fn span(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
     start as usize..end as usize
 }
 
-/// As [`span`], for bytes or bits of a string. An end before the first element means the first element.
+/// Like [`span`], but for the bytes or bits of a string. An `end` that lies before the first element is clamped to the
+/// first element.
 pub(super) fn byte_span(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
     let first = i64::try_from(len).map_or(i64::MIN, |len| -len);
     span(start, if end < 0 { end.max(first) } else { end }, len)

@@ -116,7 +116,7 @@ pub(super) fn xread(view: &View<'_>, args: Args<'_>) -> Answer {
                 let top = stream.and_then(|stream| stream.top()?.id().previous());
                 top.or(stream.map(|stream| stream.last)).unwrap_or_default()
             }
-            // At level 1, the last entry is not found if a later one was deleted.
+            // At feature level 1, `+` finds nothing if the most recently added entry was deleted.
             b"+" => match stream.map(|stream| stream.last.previous()) {
                 Some(known) => known.ok_or(Error::new("ERR the stream last element ID is 0-0"))?,
                 None => Id::default(),
@@ -133,8 +133,8 @@ pub(super) fn xread(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Named(found) })
 }
 
-/// How many seconds XREAD or XREADGROUP may block, 0 for no limit; `None` if it does not block. Before it blocks, its
-/// ids have to be resolved with [`known_ids`].
+/// How many seconds XREAD or XREADGROUP may block: 0 means no limit, and `None` means that the command does not block.
+/// Before blocking, the caller has to resolve the command's ids with [`known_ids`].
 ///
 /// # Errors
 /// If the arguments are invalid.
@@ -195,9 +195,12 @@ pub(super) fn unread(view: &View<'_>, read: &ReadArgs<'_>, key: &[u8], text: &[u
     known.next().map_or(0, |next| stream.count() - stream.count_before(next))
 }
 
-/// Adds the option COUNT to an XREADGROUP for new entries. Returns the new arguments, the index of the count among
-/// them, and two numbers: the entries requested per stream, and the most unread entries in any stream. Returns `None`
-/// if the command reads pending entries or names a stream twice.
+/// Adds a COUNT option to an XREADGROUP that reads new entries. Returns:
+/// - the new arguments;
+/// - the index of the COUNT value in the new arguments;
+/// - the number of entries requested per stream, and the largest number of unread entries in any of the streams.
+///
+/// Returns `None` if the command reads pending entries or names a stream twice.
 pub(crate) fn counted_read(
     view: &View<'_>,
     args: Args<'_>,
@@ -209,7 +212,7 @@ pub(crate) fn counted_read(
     let is_repeated = |(at, key)| read.keys[..at].contains(key);
     (!read.keys.iter().enumerate().any(is_repeated)).then_some(())?;
     let unread = read.keys.iter().map(|key| unread(view, &read, key, b">")).max()?;
-    // Append COUNT after the other options, because the last one applies.
+    // Append COUNT after the other options, so that it overrides any earlier COUNT.
     let (options, streams) = args.split_at(read.ids_at - read.keys.len() - 1);
     let count = [Bytes::from_static(b"COUNT"), Bytes::new()];
     let counts = [read.count.min(i64::MAX as usize), unread];

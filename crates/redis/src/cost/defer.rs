@@ -1,4 +1,5 @@
-//! Charges commands to the budget of a log entry, and decides which ones are deferred; see `keyspace/steps.rs`.
+//! Charges commands to the budget of a log entry, and decides which commands are deferred to a later entry; see
+//! `keyspace/steps.rs`.
 
 use bytes::Bytes;
 
@@ -11,7 +12,8 @@ use crate::keyspace::stream::Stream;
 use crate::keyspace::{Keyspace, View};
 use crate::spec::{Args, Spec};
 
-/// Whether a log entry may defer this command, so that the member that proposes it has to keep a copy.
+/// Whether this command may be deferred to a later log entry. If so, the proposing member has to keep a copy in order
+/// to propose the command again.
 pub fn is_deferrable(args: &[Bytes]) -> bool {
     let Some(name) = args.first() else { return false };
     name.eq_ignore_ascii_case(b"script")
@@ -23,8 +25,8 @@ fn is_of_streams(name: &[u8]) -> bool {
     matches!(name, [b'x' | b'X', ..])
 }
 
-/// Whether the reply of a command has copies of stream entries. Other replies share their data with the keys, or have
-/// an estimate that covers the copy.
+/// Whether the reply of a command contains copies of stream entries. Any other reply either shares its data with the
+/// keys, or is copied at a cost that the command's estimate already covers.
 pub(crate) fn copies_entries(spec: &Spec) -> bool {
     matches!(
         spec.name,
@@ -32,7 +34,8 @@ pub(crate) fn copies_entries(spec: &Spec) -> bool {
     )
 }
 
-/// Whether a command may copy or rewrite a large part of a stream, which is counted only afterwards.
+/// Whether a command may copy or rewrite a large part of a stream. This work is not part of the estimate, and is
+/// charged only after the command has run.
 fn uses_large_stream(view: &View<'_>, spec: &Spec, args: Args<'_>) -> bool {
     const LARGE_BYTES: usize = 64 * 1024;
     let bytes = |stream: &Stream| {
@@ -56,17 +59,17 @@ impl Keyspace {
             let more = view.entry_steps(spec, args);
             let is_estimated = more > 0 && Cost::fixed(args) != Some(Cost::default());
             steps = steps.saturating_add(more);
-            // Do not defer short commands after a long script, or their clients might have to wait for another long
-            // script.
+            // The entry's budget is used up, so scripts are deferred. Short commands still run, because deferring them
+            // could make their clients wait for another long script.
             spec.name == "script"
                 || spec.name.starts_with("eval")
                 || steps > ENTRY_STEPS && (is_estimated || uses_large_stream(&view, spec, args))
         })
     }
 
-    /// Counts the work of a command that its estimate could not know.
+    /// Charges the work that `meter` has recorded beyond the command's estimate.
     pub(crate) fn count_metered(&mut self, meter: Meter) {
-        /// The steps of a meter that take as long as a step of a script.
+        /// The number of meter steps that take as long as one script step.
         const PER_STEP: u64 = 4;
         let steps = meter.unusual_steps() / PER_STEP;
         if steps > 0 {
@@ -74,7 +77,8 @@ impl Keyspace {
         }
     }
 
-    /// Counts `nanos` of work that depends on the size of stored data, unless the estimate of any command covers it.
+    /// Charges `nanos` of work that depends on the size of stored data. The first microsecond is not charged, because
+    /// every command's estimate covers that much.
     pub(crate) fn count_unestimated(&mut self, nanos: usize) {
         const COVERED_NANOS: usize = 1000;
         let steps = nanos.saturating_sub(COVERED_NANOS) as u64 / STEP_NANOS;
@@ -83,13 +87,13 @@ impl Keyspace {
         }
     }
 
-    /// Counts `bytes` that stay in memory until the end of the log entry. A step per byte limits a script or a
-    /// transaction to about the size of a reply.
+    /// Charges `bytes` that stay in memory until the end of the log entry. Each byte costs one step. This limits the
+    /// memory that a script or a transaction can hold to about the maximum size of a reply.
     pub(crate) fn count_kept(&mut self, bytes: usize) {
         self.count_unestimated(bytes * STEP_NANOS as usize);
     }
 
-    /// Counts a command before it is executed in database `number`.
+    /// Charges the estimated cost of a command before it is executed in database `number`.
     pub(crate) fn count_command(&mut self, number: usize, spec: &Spec, args: Args<'_>) {
         if self.rules < Rules::Level3 {
             return;

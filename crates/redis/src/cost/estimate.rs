@@ -1,4 +1,4 @@
-//! What the time of each command depends on, and the estimate for the current keys.
+//! Defines what the execution time of each command depends on, and estimates that time for the current keys.
 
 use std::sync::LazyLock;
 
@@ -26,16 +26,16 @@ pub(super) const FEW_ELEMENTS: u64 = 100;
 /// The time to pick one random element when repeats are allowed.
 const REPEATED_NANOS: u64 = 1200;
 
-/// What the time of a command depends on, with the nanoseconds per unit.
+/// The quantity that a command's execution time depends on. Each variant holds the nanoseconds per unit.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Unit {
     /// Only its arguments and its reply.
     Arguments,
     /// The elements of its keys.
     Element(u64),
-    /// The elements of its keys, of which it usually visits few.
+    /// The elements of its keys, although the command usually visits only a few of them.
     SomeElements(u64),
-    /// The elements that it returns. A script is charged for them when it receives the reply.
+    /// The elements that the command returns. A script is charged for these elements when it receives the reply.
     Returned(u64),
     /// The elements that it stores.
     Stored(u64),
@@ -45,8 +45,8 @@ pub(super) enum Unit {
     Page(u64),
     /// The elements that it removes and returns, according to COUNT.
     Popped(u64),
-    /// The elements of its key if it returns many distinct random elements. If repeats are allowed, only the returned
-    /// elements.
+    /// For a command that returns many distinct random elements, all elements of its key. If repeats are allowed, only
+    /// the returned elements.
     Chosen(u64),
     /// The entries that it reads from streams.
     Read(u64),
@@ -66,13 +66,13 @@ pub(super) enum Unit {
     ReturnedKibiByte(u64),
     /// The 64-bit words that LCS computes for two strings.
     Comparison(u64),
-    /// The HyperLogLogs that it reads or writes, each with all registers.
+    /// The HyperLogLogs that the command reads or writes. Each is charged for all of its registers.
     Sketch(u64),
     /// The keys of the database.
     Key(u64),
-    /// The value that the command contains, in the format of RESTORE.
+    /// The serialized value in the arguments of RESTORE.
     Payload,
-    /// Nothing that can be estimated: scripts have a limit of their own.
+    /// Scripts cannot be estimated. They have a limit of their own instead.
     Script,
 }
 
@@ -156,7 +156,7 @@ fn size(entry: &Entry) -> u64 {
 }
 
 impl View<'_> {
-    /// The steps that a script is charged for a command, excluding those for the arguments and the reply.
+    /// The steps that a script is charged for a command, excluding the steps for the arguments and the reply.
     pub(crate) fn steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
         if self.space.rules < Rules::Level2 {
             return self.steps_at_level_1(spec, args);
@@ -168,7 +168,8 @@ impl View<'_> {
         }
     }
 
-    /// The steps that a command counts towards the budget of its log entry. Scripts count their own.
+    /// The steps that a command is charged against the budget of its log entry. Scripts are not included, because they
+    /// count their own steps as they run.
     pub(crate) fn entry_steps(&self, spec: &Spec, args: Args<'_>) -> u64 {
         self.nanos(unit(spec), spec, args) / STEP_NANOS
     }
@@ -256,7 +257,7 @@ impl View<'_> {
             Unit::KibiByte(each) => text_bytes().sum::<u64>() / 1024 * each,
             Unit::StoredKibiByte { read, stored } => {
                 let written = || texts().map(Text::written_bytes);
-                // NOT turns the unwritten parts of a string into ones, so they have to be stored, too.
+                // NOT turns the unwritten parts of a string into 1 bits, so these parts have to be stored, too.
                 let is_inverted = args.get(1).is_some_and(|operation| is(operation, "NOT"));
                 let written = if is_inverted { usize::MAX } else { written().sum() } as u64;
                 let longest = text_bytes().max().unwrap_or(0).min(written);
@@ -290,7 +291,8 @@ impl View<'_> {
         }
     }
 
-    /// [`View::steps`] as in release 0.2.0, so that a script is aborted at the same step on members of both releases.
+    /// Computes [`View::steps`] the way release 0.2.0 does, so that a script is aborted at the same step on old and new
+    /// members.
     fn steps_at_level_1(&self, spec: &Spec, args: Args<'_>) -> u64 {
         const WHOLE: &[&str] = &[
             "sort",

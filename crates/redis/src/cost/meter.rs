@@ -1,7 +1,7 @@
-//! Counts work that cannot be estimated before a command runs, because it depends on what the command finds: matching
-//! patterns, and lookups of long names. A step takes about two nanoseconds.
+//! Measures work that cannot be estimated before a command runs, because it depends on the data that the command finds.
+//! Such work is pattern matching and looking up long names. It is counted in steps of about two nanoseconds.
 
-/// The steps per element that the estimates of commands include.
+/// The number of steps per element that the estimates of commands already include.
 const USUAL_STEPS: u64 = 40;
 
 /// The bytes that are copied or hashed in one step.
@@ -27,12 +27,12 @@ impl Meter {
         Meter { steps_left: steps, unusual_steps: 0 }
     }
 
-    /// Adds the usual steps of an element, and `more`, to the budget.
+    /// Increases the budget by `USUAL_STEPS` plus `more`, for one element.
     pub(crate) fn allow(&mut self, more: u64) {
         self.steps_left += USUAL_STEPS + more;
     }
 
-    /// Runs `work` for one element. It subtracts its steps from its argument.
+    /// Runs `work` for one element. `work` receives the remaining budget, and must subtract the steps that it uses.
     pub(crate) fn run<T>(&mut self, work: impl FnOnce(&mut u64) -> T) -> T {
         let before = self.steps_left;
         let result = work(&mut self.steps_left);
@@ -52,7 +52,7 @@ impl Meter {
         self.unusual_steps += (nanos as u64 / 2).saturating_sub(USUAL_STEPS);
     }
 
-    /// The steps so far that estimates do not include.
+    /// The steps used so far beyond the steps that estimates already include.
     pub(crate) fn unusual_steps(&self) -> u64 {
         self.unusual_steps
     }

@@ -1,9 +1,11 @@
 //! Estimates how long commands take.
 //!
 //! A member applies a log entry as a whole, and applies no other entry in the meantime. A slow pipeline is therefore
-//! split into several entries, and a command that would block all members for so long that followers could start an
-//! election is refused. Scripts and log entries are charged for their commands, so a changed estimate needs a feature
-//! level. The estimates assume a slow machine.
+//! split into several entries. A command is refused if it would block all members for so long that followers could
+//! start an election.
+//!
+//! The estimates assume a slow machine. They are charged to the budgets of scripts and log entries, so they affect
+//! results. Changing an estimate therefore needs a new feature level.
 //!
 //! - `estimate`: what the time of each command depends on. `defer`: commands in the budget of a log entry.
 //! - `meter`: work that cannot be estimated.
@@ -23,8 +25,8 @@ use crate::spec::{Args, Spec};
 use estimate::{FEW_ELEMENTS, Unit, popped_max, unit};
 pub use meter::Meter;
 
-/// The maximum estimate for a command that usually visits few elements of a large key. The size of its key alone must
-/// not cause a refusal.
+/// The maximum estimate for a command that usually visits only a few elements of a large key. The cap keeps such a
+/// command from being refused merely because its key is large.
 const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 
 /// The time that a command may take for metered work, beyond its estimate.
@@ -69,7 +71,7 @@ fn chosen_max(args: Args<'_>) -> u64 {
     count.map_or(1, i64::unsigned_abs)
 }
 
-/// Whether the time for a pattern of KEYS, SCAN, SORT and the like may depend on the lengths of names or values.
+/// Whether matching the pattern of KEYS, SCAN, SORT or a similar command may take longer for long names or values.
 fn has_slow_pattern(spec: &Spec, args: Args<'_>) -> bool {
     match spec.name {
         "keys" => !glob::is_simple(&args[1]),
@@ -140,7 +142,7 @@ mod tests {
         assert_eq!(names, all);
     }
 
-    /// Regression: scripts could use an hour for commands that counted as a few steps, such as LCS.
+    /// Regression: a script could run for an hour, because slow commands such as LCS were charged only a few steps.
     #[test]
     fn steps_of_a_command_grow_with_the_values_that_it_visits() {
         let words = |line: &str| -> Vec<Bytes> {

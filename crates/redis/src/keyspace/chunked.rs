@@ -1,4 +1,4 @@
-//! Long strings: chunks of equal length, each with its own record.
+//! Long strings, which are stored as chunks of equal length. Each chunk has its own record.
 //!
 //! The cost of SETBIT, SETRANGE, APPEND and BITFIELD is therefore independent of the string's length, in memory and on
 //! disk. A chunk that was never written consists of zeros, and takes neither memory nor a record.
@@ -13,9 +13,10 @@ use crate::reply::Data;
 
 /// The maximum length of a string. Redis allows 512 MiB, but here each member also writes the commands to its log.
 pub(crate) const STRING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The maximum length of a stored string. At level 1, scripts could write longer ones than clients.
+/// The maximum length of a stored string. It exceeds `STRING_BYTES_MAX` because at feature level 1, scripts could write
+/// longer strings than clients could.
 const STORED_BYTES_MAX: usize = 4 * STRING_BYTES_MAX;
-/// At feature level 2, longer strings are written as chunks.
+/// From feature level 2 on, strings longer than this are written as chunks.
 pub(crate) const WHOLE_BYTES_MAX: usize = 16 * 1024;
 /// Together with its two reference counts, a chunk takes 4 KiB of memory.
 const CHUNK_BYTES: usize = 4096 - 16;
@@ -54,7 +55,7 @@ pub(crate) struct Chunked {
     frames: Frames<Frame>,
 }
 
-/// An earlier state of a string: its lengths, and the chunks that have changed since.
+/// An undo frame: the earlier lengths of a string, and the earlier contents of the chunks that have changed since.
 #[derive(Debug, Clone)]
 struct Frame {
     len: usize,
@@ -115,7 +116,7 @@ impl Chunked {
         chunk.and_then(|chunk| chunk.data.get(at % CHUNK_BYTES..)).unwrap_or_default()
     }
 
-    /// All bytes in pieces, which are shared instead of copied.
+    /// The whole string as a list of pieces. The pieces are shared with the string, not copied.
     pub(crate) fn shared(&self) -> Vec<Data> {
         self.chunks.iter().map(|chunk| Data::clone(&chunk.data)).collect()
     }
@@ -161,7 +162,7 @@ impl Chunked {
         }
     }
 
-    /// Saves a chunk in the top frame, unless it is already there. Call this before the chunk changes.
+    /// Saves a chunk in the top undo frame, unless the frame already has it. Call this before the chunk changes.
     fn save_chunk(&mut self, number: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| number * CHUNK_BYTES < frame.len) {
             frame.saved.entry(number).or_insert_with(|| self.chunks[number].clone());
@@ -186,7 +187,7 @@ impl Chunked {
         copy
     }
 
-    /// Writes the part that belongs to the key's record, and the records of changed chunks.
+    /// Appends the data for the key's own record to `out`, and writes the records of changed chunks to `journal`.
     pub(crate) fn save(&mut self, owner: u64, journal: &mut Journal, out: &mut Vec<u8>) {
         for number in std::mem::take(&mut self.changed) {
             let chunk = &mut self.chunks[number];
@@ -234,7 +235,7 @@ mod tests {
     use crate::reply::Reply;
     use crate::{Keyspace, Rules};
 
-    /// Applies a command as an entry of its own. Returns the reply and the size of the written records.
+    /// Applies a command in a log entry of its own. Returns the reply and the size of the written records.
     fn call(space: &mut Keyspace, line: &str) -> (Reply, usize) {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
         space.begin(1000, 7, false);

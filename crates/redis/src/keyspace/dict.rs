@@ -1,9 +1,11 @@
 //! A map of fields to values: the basis of hashes, sets and the scores of sorted sets.
 //!
-//! A small map is an array in insertion order, which users expect, and is part of its key's record. A large one is a
-//! [`Table`] with one record per bucket, so that the cost of a change is independent of the number of fields. A large
-//! map never becomes small again, because the order of fields must be the same on a member that has loaded them from
-//! its disk.
+//! A small map is an array in insertion order, because users expect that order. It is stored inside its key's record. A
+//! large map is a [`Table`] with one record per bucket, so that the cost of a change is independent of the number of
+//! fields.
+//!
+//! A large map is never converted back to a small map. The reason is that the order of fields must be the same on all
+//! members, including a member that has loaded the map from disk.
 
 use super::frames::{Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
@@ -59,7 +61,7 @@ impl Part for f64 {
         let (bytes, rest) = from.split_first_chunk::<8>()?;
         *from = rest;
         let number = f64::from_be_bytes(*bytes);
-        // Read NaN as 0. In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance; it now stores 0.
+        // Read NaN as 0. In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance, where later releases store 0.
         Some(if number.is_nan() { 0.0 } else { number })
     }
 
@@ -87,7 +89,7 @@ pub(crate) struct Dict<V> {
 #[derive(Debug, Clone)]
 struct Frame<V> {
     bytes: usize,
-    /// Its fields, if the map was small. A large map keeps them in a frame of its table.
+    /// The earlier fields, if the map was small. For a large map, the table has its own undo frame instead.
     small: Option<Vec<(Data, V)>>,
 }
 
@@ -120,7 +122,7 @@ impl<V: Part> Dict<V> {
         Dict { seed, form: Form::Small(Vec::new()), bytes: 0, frames: Frames::default() }
     }
 
-    /// As [`Undoable::undo_frame`], and returns the affected fields.
+    /// Like [`Undoable::undo_frame`], but also returns the affected fields.
     pub(crate) fn undo_fields(&mut self) -> Exchanged<(Data, V)> {
         let frame = self.frames.pop();
         self.bytes = frame.bytes;
@@ -248,7 +250,7 @@ impl<V: Part> Dict<V> {
         }
     }
 
-    /// Writes the part that belongs to the key's record, and the records of changed buckets.
+    /// Appends the data for the key's own record to `out`, and writes the records of changed buckets to `journal`.
     pub(crate) fn save(&mut self, owner: u64, journal: &mut Journal, out: &mut Vec<u8>) {
         let table = match &mut self.form {
             Form::Small(row) => {
@@ -272,8 +274,8 @@ impl<V: Part> Dict<V> {
         });
         for (number, location) in emptied {
             journal.replaced(location);
-            // Mark the bucket as deleted, unless one with this number exists again: its new record already replaces the
-            // old one.
+            // Write a deletion mark for the bucket. No mark is needed if a bucket with this number has been created
+            // again, because the new bucket's record already replaces the old record.
             if number >= table.buckets() as u64 {
                 journal.ended(|| journal::part_head(owner, number));
             }
@@ -304,7 +306,7 @@ impl<V: Part> Dict<V> {
             dict.form = Form::Small(row);
             return Some(dict);
         }
-        // Skip records with higher numbers than the last bucket: they mark deleted buckets.
+        // Skip records whose numbers are beyond the last bucket. They are deletion marks of removed buckets.
         let parts = || parts.iter().filter(|(number, ..)| *number < buckets as u64);
         let mut table = (parts().count() == buckets).then(|| Table::with_buckets(buckets))?;
         for (number, location, items) in parts() {

@@ -1,7 +1,7 @@
 //! A key with its value, stored compactly.
 //!
-//! Most keys are short strings. The entry of such a key is simply its record: one allocation with the expiry, the name
-//! and the text, in the on-disk format.
+//! Most keys hold short strings. For such a key, the in-memory entry is simply the key's record in the on-disk format.
+//! So the expiry, the name and the text share one allocation.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -184,7 +184,7 @@ impl Entry {
         Some(Entry { version, ..entry })
     }
 
-    /// The same value with another name or expiry.
+    /// Returns an entry with the same value, but with a new name or expiry.
     pub(super) fn moved(self, database_index: u8, name: &[u8], deadline_ms: u64) -> Entry {
         match self.body {
             Body::Short(record) => {

@@ -1,9 +1,11 @@
 //! Eviction of keys when memory is full, according to `maxmemory-policy`.
 //!
-//! Usually the leader evicts keys in advance: it knows how keys are used, selects some of the [`Candidate`]s, and
-//! evicts those that have not changed meanwhile. If writes are faster than that, every command that needs memory evicts
-//! keys itself, and selects the least recently written ones: members must evict the same keys, and they all know when
-//! keys were written, but not when they were read.
+//! Usually the leader evicts keys in advance, because it knows how keys are used. It selects some [`Candidate`]s and
+//! proposes their eviction. A candidate is evicted only if it has not changed in the meantime.
+//!
+//! If writes fill the memory faster than the leader evicts, each command that needs memory evicts keys itself. It then
+//! selects the least recently written keys. Reads are ignored because all members must evict the same keys: they all
+//! know when a key was written, but not when it was read.
 
 use bytes::Bytes;
 
@@ -53,8 +55,8 @@ impl Keyspace {
         self.evicted
     }
 
-    /// About `count` keys of one database that `policy` may evict; empty if there are no such keys. `random` selects
-    /// the database and the keys.
+    /// Samples about `count` keys that `policy` may evict, all from one database. The result is empty if there are no
+    /// such keys. `random` selects the database and the keys.
     pub fn candidates(&self, policy: Policy, random: u64, count: usize) -> Vec<Candidate> {
         let (database, entries) = self.some_entries(policy, random, count);
         let candidate = |entry: &Entry| Candidate {
@@ -211,7 +213,7 @@ mod tests {
         assert_eq!(space.evicted() as usize, 2000 - left.len());
         // The oldest key in a sample of five is evicted, so few of the first 1000 keys remain.
         let old = left.iter().filter(|number| **number < 1000).count();
-        // Random eviction would leave a fifth.
+        // With random eviction, a fifth of the remaining keys would be old.
         assert!(old * 10 < left.len(), "{old} old keys of {}", left.len());
     }
 
@@ -243,7 +245,7 @@ mod tests {
             let read = [view.call(&words(&freq)), view.call(&words(&idle))];
             assert_eq!(read.each_ref().map(refused), [!is_lfu, is_lfu], "{policy}: {read:?}");
             assert!(!is_lfu || read[0] == Reply::Integer(19), "{read:?}");
-            // In MULTI, all members must return the same reply, including those of earlier releases.
+            // Inside MULTI, all members must return the same reply, including members of earlier releases.
             assert_eq!(refused(&execute(&mut space, &freq)), !is_lfu);
             space.set_rules(Rules::Level1);
             assert!(refused(&execute(&mut space, &freq)) && !refused(&execute(&mut space, &idle)));

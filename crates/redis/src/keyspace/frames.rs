@@ -39,16 +39,18 @@ impl<F> Frames<F> {
 
 /// A collection whose changes can be undone in time proportional to their size.
 pub(crate) trait Undoable {
-    /// Begins a frame. `epoch` differs from that of every other frame of this collection, except for undone ones.
+    /// Begins a frame. `epoch` is unique among the frames of this collection, but the epoch of an undone frame may be
+    /// reused.
     fn begin_frame(&mut self, epoch: u64);
-    /// Restores the state at the beginning of the top frame, including the division into parts, and removes the frame.
+    /// Restores the state at the beginning of the top frame, and removes the frame. The collection is also divided into
+    /// the same parts as it was then.
     fn undo_frame(&mut self);
     /// Removes all frames, and keeps the changes.
     fn drop_frames(&mut self);
 }
 
-/// The elements that an undo has removed and restored, so that indexes can be updated. An unchanged element may be in
-/// both lists.
+/// The elements that an undo has removed, and the elements that it has restored. Callers use them to update indexes. An
+/// unchanged element may be in both lists.
 pub(crate) struct Exchanged<T> {
     pub(crate) removed: Vec<T>,
     pub(crate) restored: Vec<T>,

@@ -17,9 +17,11 @@ const CONSUMER_BYTES: usize = 128;
 
 /// The approximate size of a group without consumers in its stream's record, besides its name.
 const GROUP_RECORD_BYTES: usize = 64;
-/// The limit for the names of a stream's groups, each with [`GROUP_RECORD_BYTES`] more.
+/// The maximum total size of a stream's groups. Each group counts as the length of its name plus
+/// [`GROUP_RECORD_BYTES`].
 const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// From level 3 on, the record of a stream with more groups contains neither consumers nor pending entries.
+/// From feature level 3 on, if a stream has more groups than this, their consumers and pending entries are stored in
+/// separate records instead of the stream's record.
 const FEW_GROUPS: usize = 16;
 
 /// An entry that was delivered to a consumer, but not acknowledged.
@@ -50,7 +52,8 @@ impl Part for Pending {
     }
 }
 
-/// Identifies a consumer within its group. Work per entry uses it instead of the name, which may be megabytes long.
+/// Identifies a consumer within its group. Code that runs once per entry uses this number instead of the consumer's
+/// name, which may be megabytes long.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConsumerNumber(u32);
 
@@ -107,7 +110,7 @@ pub(crate) struct Group {
     /// The number of entries up to `last`; `None` if it is unknown.
     pub(crate) read: Option<u64>,
     consumers: BTreeMap<u32, Consumer>,
-    /// The keys of `consumers`, by name.
+    /// Maps each consumer's name to its key in `consumers`.
     numbers: BTreeMap<Data, u32>,
     /// The consumers in their stored form.
     known: Dict<ConsumerInfo>,
@@ -127,7 +130,7 @@ impl Undoable for Group {
         self.pending.begin_frame(epoch);
     }
 
-    /// Restores the stored forms, and applies their differences to the indexes.
+    /// Restores `known` and `pending`, and then updates the in-memory indexes to match.
     fn undo_frame(&mut self) {
         let id_of = |bytes: &Data| Id::read(&mut &bytes[..]).expect("the name is an id");
         (self.last, self.read) = self.frames.pop();
@@ -143,7 +146,8 @@ impl Undoable for Group {
             removed.extend(self.consumers.remove(&info.number).map(|it| (it.name, it.pending)));
         }
         for (name, info) in known.restored {
-            // A consumer that existed throughout keeps those of its pending entries that have not changed.
+            // If the consumer also existed before the undo, keep its set of pending entries. The entries that have
+            // changed are corrected separately.
             let pending = removed.remove(&name).unwrap_or_default();
             self.numbers.insert(Data::clone(&name), info.number);
             self.consumers.insert(info.number, Consumer { name, info, pending });
@@ -239,7 +243,7 @@ impl Group {
         }
     }
 
-    /// Removes a consumer with its pending entries, and returns their number.
+    /// Removes a consumer and its pending entries. Returns the number of these entries.
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
         self.known.remove(name);
@@ -250,7 +254,7 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Assigns the pending entry `id` to a consumer, regardless of its previous one.
+    /// Assigns the pending entry `id` to a consumer, even if the entry belonged to another consumer.
     pub(crate) fn assign_pending(&mut self, id: Id, to: ConsumerNumber, given_ms: u64, times: u64) {
         let ConsumerNumber(number) = to;
         let pending = Pending { consumer: number, given_ms, times };
@@ -271,7 +275,7 @@ impl Group {
         }
     }
 
-    /// Removes the entry `id` from the pending entries; returns whether it was one.
+    /// Removes the entry `id` from the pending entries. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: Id) -> bool {
         let Some(pending) = self.pending.remove(&id.bytes()) else { return false };
         self.ids.remove(&id);
@@ -283,8 +287,8 @@ impl Group {
         self.pending.get(&id.bytes()).copied()
     }
 
-    /// The pending entries from `from` on with the names of their consumers, optionally only those of the consumer
-    /// `of`.
+    /// The pending entries starting at the id `from`, each with the name of its consumer. If `of` is set, only the
+    /// entries of that consumer are returned.
     pub(crate) fn pending_from<'a>(
         &'a self,
         from: Id,
@@ -364,7 +368,7 @@ pub(crate) struct Groups {
     frames: Frames<Frame>,
 }
 
-/// Sums over all groups. Every change of the stream needs them.
+/// Sums over all groups. They are cached because every change of the stream needs them.
 #[derive(Debug, Clone, Copy, Default)]
 struct Totals {
     name_bytes: usize,
@@ -465,12 +469,13 @@ impl Groups {
         Some(result)
     }
 
-    /// The approximate size of the groups in the stream's record, which every change of the stream rewrites.
+    /// The approximate size of the groups in the stream's record. Every change of the stream rewrites this record.
     pub(crate) fn record_bytes(&self) -> usize {
         self.totals.name_bytes + self.len() * GROUP_RECORD_BYTES
     }
 
-    /// Checks that the groups are within their limit after one with the name `added`, if any, has been added.
+    /// Checks that the groups are within their size limit. If `added` is set, the check includes a new group with that
+    /// name.
     pub(crate) fn check_size(&self, added: Option<&[u8]>, rules: Rules) -> Result<(), Error> {
         let bytes = self.record_bytes() + added.map_or(0, |name| name.len() + GROUP_RECORD_BYTES);
         if bytes > GROUPS_BYTES_MAX && rules >= Rules::Level3 {

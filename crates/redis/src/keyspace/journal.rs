@@ -1,11 +1,12 @@
 //! The changes that a log entry makes on disk: added and removed records.
 //!
-//! A record describes a key or a part of a large value. Its slot is a number that increases from record to record. A
-//! change adds a new record and removes the previous one, because the storage is append-only. Of several records for
-//! the same thing, the one with the highest slot is valid.
+//! A record describes a key or a part of a large value. Each record has a slot, which is a number that increases from
+//! record to record. The storage is append-only, so a change adds a new record and removes the previous record. If
+//! there are several records for the same key or part, the record with the highest slot is the valid one.
 //!
-//! While a snapshot reads the records, none may be removed. During this time, a deletion adds a record that marks the
-//! key or part as deleted. The outdated records are removed later, in the order of [`Journal::removed`].
+//! While a snapshot is reading the records, no record may be removed. During this time, a deletion instead adds a
+//! *deletion mark*: a record that marks the key or part as deleted. The outdated records are removed later, in the
+//! order of [`Journal::removed`].
 
 use quorate_data_model::Slot;
 
@@ -35,7 +36,7 @@ pub(crate) mod kind {
 pub struct Journal {
     /// New records.
     pub added: Vec<(Slot, Vec<u8>)>,
-    /// Outdated records with their lengths. If they are removed later, that must happen in this order.
+    /// Outdated records with their lengths. If their removal is postponed, they must still be removed in this order.
     pub removed: Vec<(Slot, u32)>,
     /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so their order does not matter.
     pub orphaned: Vec<(Slot, u32)>,
@@ -103,11 +104,11 @@ impl Journal {
         }
     }
 
-    /// Records a deletion. If outdated records are being kept, adds the deletion mark that `end` creates.
+    /// Records a deletion. If outdated records are being kept, calls `end` to create a deletion mark and adds the mark.
     pub(crate) fn ended(&mut self, end: impl FnOnce() -> Vec<u8>) {
         if self.keeps_removed {
             self.ends += 1;
-            // The slot lies after all existing records, and before the next one.
+            // Use a sub-slot, which sorts after all existing records but before the next record.
             let slot = Slot { main: self.next_slot - 1, sub: self.ends };
             let end = end();
             self.removed.push((slot, record_len(&end)));
@@ -125,8 +126,8 @@ fn record_len(record: &[u8]) -> u32 {
     u32::try_from(record.len()).expect("values have a bound far below this")
 }
 
-/// The parts of a record that are the same on all members. The owner numbers of values are excluded: they may differ if
-/// the cluster ran release 0.2.0; see [`super::FIRST_SLOT`].
+/// The parts of a record that are the same on all members. The owner numbers of values are excluded, because they may
+/// differ between members if the cluster once ran release 0.2.0. See [`super::FIRST_SLOT`].
 pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     let (&kind, mut rest) = record.split_first()?;
     if matches!(kind, kind::STRING | kind::NO_KEY) {
@@ -197,7 +198,7 @@ pub(crate) fn part_head(owner: u64, number: u64) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Regression test: each of a million changes in one MULTI kept its record until the entry was finished.
+    /// Regression test: a MULTI with a million changes kept a record for each change until the log entry was finished.
     #[test]
     fn repeated_changes_in_one_entry_write_one_record() {
         let mut space = crate::Keyspace::default();

@@ -1,10 +1,11 @@
-//! A list: an array of short rows. If there are several rows, each has its own record.
+//! A list, stored as an array of rows. A row is a short run of consecutive elements. If there are several rows, each
+//! row has its own record.
 //!
-//! The cost of a push or pop is therefore independent of the list's length, also on disk. An element in the middle is
-//! found by adding up the lengths of rows.
+//! The cost of a push or pop is therefore independent of the list's length, both in memory and on disk. An element in
+//! the middle is found by adding up the lengths of rows.
 //!
-//! Removing an element writes only tombstones (since feature level 2): the row keeps its record, and a second record
-//! contains the positions of the removed elements. A command that deletes elements all over a long list or stream
+//! From feature level 2 on, removing an element writes only a tombstone. The row keeps its record, and a second record
+//! lists the positions of the removed elements. A command that deletes elements all over a long list or stream
 //! therefore writes a few bytes per row instead of 4 KB. Once half of a row's elements or bytes are removed, the whole
 //! row is written again.
 
@@ -17,25 +18,26 @@ use super::table::RecordLocation;
 use crate::Rules;
 use crate::reply::Data;
 
-/// From level 3 on, a larger row is split when one of its elements is replaced or inserted. Otherwise each small change
-/// of it could write gigabytes. Pushes alone never make a row this large.
+/// From feature level 3 on, a row larger than this is split when one of its elements is replaced or an element is
+/// inserted. Otherwise each small change to the row could write gigabytes. Pushes alone never make a row this large.
 const SPLIT_BYTES: usize = 128 << 20;
 /// The approximate memory of an element besides its bytes.
 const ELEMENT_BYTES: usize = 32;
-/// The number of the first row, which leaves equal room to grow at both ends.
+/// The number of the first row. It is chosen so that the list has equal room to grow at both ends.
 const FIRST_ROW: u64 = 1 << 62;
-/// The number of the first row of a list that is divided into rows at feature level 2. Such lists leave gaps between
-/// row numbers, so that splitting a row can give the new row a number in between.
+/// The number of the first row if the list is divided into rows at feature level 2 or later. Such a list leaves gaps
+/// between its row numbers. When a row is split, the new row gets a number from the gap.
 const FIRST_SPACED_ROW: u64 = 3 << 61;
-/// The boundary between the two kinds of lists: row numbers are consecutive below this value, and spaced at or above
-/// it. No list is long enough to reach the boundary from either side.
+/// The boundary between the two numbering schemes. Row numbers below this value are consecutive, and row numbers at or
+/// above it have gaps. No list is long enough to reach the boundary from either side.
 const SPACED_ROWS: u64 = 5 << 60;
-/// The distance between spaced numbers. A row can be split this many times at the same position.
+/// The distance between row numbers in a list with gaps. A row can be split this many times at the same position before
+/// the gap is used up.
 const ROW_DISTANCE: u64 = 1 << 10;
 /// Added to a row's number to get the number of its tombstone record.
 const TOMBSTONES: u64 = 1 << 63;
 
-/// The gap between the row `number` at an end of the list and a new row next to it.
+/// The difference between `number`, the number of a row at an end of the list, and the number of a new row next to it.
 fn distance(number: u64) -> u64 {
     if number >= SPACED_ROWS { ROW_DISTANCE } else { 1 }
 }
@@ -69,7 +71,7 @@ pub(crate) struct List {
     frames: Frames<Frame>,
 }
 
-/// An earlier state of a list: its lengths, and what has happened to its rows since.
+/// An undo frame: the earlier lengths of a list, and the changes to its rows since then.
 #[derive(Debug, Clone)]
 struct Frame {
     epoch: u64,
@@ -86,7 +88,8 @@ enum RowChange {
     /// The row before its first change.
     Changed(Box<Row>),
     Inserted,
-    /// The row was removed. Its content is not needed, because `Changed` or `Inserted` always precedes this.
+    /// The row was removed. Its content need not be saved here, because a `Changed` or `Inserted` for the same row
+    /// always comes first.
     Removed,
 }
 
@@ -177,7 +180,7 @@ impl List {
         self.remove(Position { row, at: if end == End::Left { 0 } else { last } })
     }
 
-    /// As [`List::changes`], for all changes except removals.
+    /// Like [`List::changes`], but also marks the row to be written in full. Used for all changes except removals.
     fn rewrites(&mut self, at: usize, bytes: isize, elements: isize) {
         self.save_row(at);
         self.rows[at].is_rewritten = true;
@@ -284,7 +287,8 @@ impl List {
         self.split_if_large(row, at, rules)
     }
 
-    /// Inserts `element` before the one at `index`, or at the end. Returns the same as [`List::replace`].
+    /// Inserts `element` before the element at `index`, or at the end. The result has the same meaning as for
+    /// [`List::replace`].
     pub(crate) fn insert(&mut self, index: usize, element: Data, rules: Rules) -> bool {
         let Some((row, at)) = self.find(index) else {
             self.push(End::Right, element);
@@ -295,7 +299,7 @@ impl List {
         self.split_if_large(row, at, rules)
     }
 
-    /// Splits a row that has grown too large by a change at index `at`. Returns whether that took a rebuild.
+    /// Splits a row if a change at index `at` has made it too large. Returns whether the whole list had to be rebuilt.
     fn split_if_large(&mut self, row: usize, at: usize, rules: Rules) -> bool {
         let Row { ref elements, bytes, .. } = self.rows[row];
         let is_heavy = rules >= Rules::Level3 && bytes > SPLIT_BYTES && elements.len() > 1;
@@ -309,10 +313,14 @@ impl List {
         true
     }
 
-    /// Splits a row in half. Returns false if no number is free for another row. `at` is the index of the last
-    /// insertion. More insertions at that position are likely, so the half without `at` moves to the new row, which
-    /// gets the free row number farthest from the old row's. Both halves of a row that `is_heavy` are likely to be split
-    /// again, so they share the free numbers.
+    /// Splits a row in half. Returns false if there is no free row number for the new row.
+    ///
+    /// `at` is the index of the last insertion, and more insertions at that position are likely. So the half that
+    /// contains `at` stays in the old row. The other half moves to the new row, which gets the free number farthest
+    /// from the old row's number. That leaves the most free numbers for further splits of the old row.
+    ///
+    /// If `is_heavy` is set, both halves are likely to be split again, so the new row gets the number in the middle of
+    /// the gap.
     fn split_row(&mut self, row: usize, at: usize, is_heavy: bool) -> bool {
         let Row { number, ref elements, .. } = self.rows[row];
         let half = elements.len() / 2;
@@ -363,8 +371,8 @@ impl List {
         }
     }
 
-    /// Removes up to `count_max` elements that equal `element`, and returns their number. The search begins at `end`
-    /// and stops after the last one to remove, because lists may be long.
+    /// Removes up to `count_max` elements that equal `element`, and returns how many were removed. The search begins at
+    /// `end`. Because lists may be long, it stops as soon as it has found `count_max` matches.
     pub(crate) fn remove_equal(&mut self, element: &[u8], count_max: usize, end: End) -> usize {
         let is_equal = |other: &Data| other[..] == *element;
         // The affected rows, each with the matches to remove from it.
@@ -408,12 +416,13 @@ impl List {
         rows.skip(at).take(count)
     }
 
-    /// Writes the part that belongs to the key's record, and the records of changed rows.
+    /// Appends the data for the key's own record to `out`, and writes the records of changed rows to `journal`.
     pub(crate) fn save(&mut self, owner: u64, journal: &mut Journal, out: &mut Vec<u8>) {
         if self.is_large() && !self.is_parted {
             self.is_parted = true;
             self.changed.clear();
-            // Renumber the rows, because a restarted member does not know how they were created.
+            // Renumber the rows. Their current numbers depend on how the rows were created, which a restarted member
+            // does not know.
             let is_spaced = journal.rules >= Rules::Level2;
             let first = if is_spaced { FIRST_SPACED_ROW } else { FIRST_ROW };
             let numbers = (first..).step_by(distance(first) as usize);
@@ -479,8 +488,8 @@ impl List {
         *from = rest;
         let mut list = List::default();
         if is_parted == 0 {
-            // Keep a single row as one row, however full it is. Otherwise, this member would write different records
-            // than the others.
+            // A list that was stored as a single row is loaded as a single row, however full that row is. Otherwise,
+            // this member would write different records than the other members.
             let mut row = Row::new(FIRST_ROW);
             row.load(std::mem::take(from))?;
             list.add_stored(row);
@@ -569,7 +578,8 @@ mod tests {
     }
 
     /// Regression: a few large elements used up the free row numbers, so that the whole list was written again. The
-    /// orders are fixed, because one in which two rows are split towards each other ten times still ends in a rebuild.
+    /// test uses fixed orders rather than random ones, because some orders still cause a rebuild. That happens when two
+    /// rows are split towards each other ten times.
     #[test]
     fn rows_of_large_elements_are_split_without_a_rebuild() {
         let large = Data::from(vec![b'x'; 64 << 20]);

@@ -1,7 +1,8 @@
 //! Loads a keyspace from its records.
 //!
-//! The records arrive in the order of their slots, so the last one for a key or part is valid. Obsolete records (older
-//! versions, parts of deleted collections, keys from before a flush) are returned, so that they can be removed.
+//! The records arrive in the order in which they were written (slot order), so the last record for a key or part is the
+//! valid one. The loader returns the obsolete records, so that they can be removed. These are older versions, parts of
+//! deleted collections, and keys from before a flush.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -44,7 +45,8 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Starts with the result of [`Keyspace::encoded_metadata`]; `None` if it is damaged.
+    /// Creates a loader from `metadata`, the output of [`Keyspace::encoded_metadata`]. Returns `None` if the metadata
+    /// is damaged.
     pub fn new(metadata: &[u8]) -> Option<Loader> {
         let space = Keyspace::new(Metadata::decode(metadata)?);
         Some(Loader { space, heads: BTreeMap::new(), parts: HashMap::new(), stale: Vec::new() })
@@ -147,8 +149,8 @@ impl Loader {
         }
         let orphans = self.parts.into_values().flat_map(BTreeMap::into_values);
         self.stale.extend(orphans.map(|part| (part.stored.slot, part.stored.len)));
-        // Sort by slot, so that each deletion mark is removed after the records that it invalidates. Otherwise, they
-        // could be loaded again.
+        // Sort by slot, so that each deletion mark is removed after the records that it invalidates. If the mark were
+        // removed first, a later load could take those records as valid.
         self.stale.sort_unstable();
         Some((self.space, self.stale))
     }

@@ -13,13 +13,13 @@ use crate::Rules;
 /// The maximum number of expired keys that [`Keyspace::expire`] removes.
 const EXPIRED_AT_ONCE: usize = 200;
 
-/// The maximum number of expired keys that are removed at the start of a log entry. It is lower, because clients are
-/// waiting.
+/// The maximum number of expired keys that are removed at the start of a log entry. It is lower than `EXPIRED_AT_ONCE`,
+/// because clients are waiting for the entry's commands.
 const EXPIRED_PER_ENTRY_MAX: usize = 16;
 
 impl Keyspace {
-    /// Begins a log entry at `cluster_ms` on the cluster's clock. `seed` is used if the keyspace has none yet. With
-    /// `keeps_removed`, outdated records may be kept for a while, see [`Journal`].
+    /// Begins a log entry at `cluster_ms` on the cluster's clock. `seed` is used if the keyspace has no seed yet.
+    /// `keeps_removed` says that outdated records may be kept for a while; see [`Journal`].
     pub fn begin(&mut self, cluster_ms: u64, seed: u64, keeps_removed: bool) {
         if self.metadata.seed == 0 {
             self.metadata.seed = seed.max(1);
@@ -84,8 +84,8 @@ impl Keyspace {
             touched.dedup();
         }
         if !touched.is_empty() {
-            // Reserve a slot, because deletion marks use sub-slots of the last reserved one, which must belong to this
-            // log entry.
+            // Reserve a slot. Deletion marks use sub-slots of the most recently reserved slot, and that slot must
+            // belong to this log entry.
             self.journal.reserve();
         }
         for (database_index, name) in touched {
@@ -112,8 +112,8 @@ impl Keyspace {
         self.metadata.next_slot = self.journal.next_slot;
         self.begun_slot = self.metadata.next_slot;
         if self.rules >= Rules::Level2 {
-            // Leave deletion marks, which have a sub-slot, out of the checksum: they exist only on members that are
-            // keeping outdated records.
+            // Leave deletion marks out of the checksum, because they exist only on members that are keeping outdated
+            // records. Deletion marks are the records with a sub-slot.
             let shared = self.journal.added.iter().filter(|(slot, _)| slot.sub == 0);
             self.metadata.sum = shared.fold(self.metadata.sum, |sum, (slot, record)| {
                 let sum = crc32c::crc32c_append(sum, &slot.main.to_be_bytes());

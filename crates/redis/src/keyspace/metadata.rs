@@ -13,10 +13,11 @@ pub(crate) const STORED_DATABASES: usize = DATABASES + 1;
 
 /// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
-/// The checksum of the written records is stored as a setting for the same reason.
+/// The checksum of the written records is also stored as a setting, so that older releases preserve it.
 const SUM: &str = "quorate-sum";
 
-/// The limit for slots and clocks, which is never reached: a million changes per second take 146,000 years.
+/// The upper limit for slots and clocks. It is never reached: at a million changes per second, that would take 146,000
+/// years.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// The metadata.
@@ -26,13 +27,14 @@ pub(crate) struct Metadata {
     pub(crate) next_slot: u64,
     /// The seed for hashes, chosen at random when the first command is applied.
     pub(crate) seed: u64,
-    /// How far the keys' clock is ahead of the cluster's clock.
+    /// How far the keys' clock, on which expiry is measured, is ahead of the cluster's clock.
     pub(crate) ahead_ms: u64,
     /// The difference between the time of day and the keys' clock; negative if the time of day is behind.
     pub(crate) day_offset_ms: i64,
-    /// The index at which each database is stored, by its number. Swapping two databases only swaps their indexes.
+    /// Maps each database number to the index at which the database is stored. Swapping two databases only swaps their
+    /// indexes.
     pub(crate) database_indexes: [u8; STORED_DATABASES],
-    /// The first valid slot, by database index. Records in lower slots were flushed.
+    /// The first valid slot, by database index. Records in lower slots were deleted by FLUSHDB or FLUSHALL.
     pub(crate) floors: [u64; STORED_DATABASES],
     /// The last time that TIME returned to a script, in microseconds. Every script gets a different time.
     pub(crate) script_time_us: u64,
@@ -77,8 +79,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Store this value under the empty name, which no setting has. Release 0.2.0 cannot read such an entry, but
-        // none is written at feature level 1, where the value stays 0.
+        // Store this value under the empty name, which no real setting has. Release 0.2.0 cannot read a setting with an
+        // empty name. That is safe, because the value stays 0 at feature level 1 and is then not written.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);
@@ -145,7 +147,7 @@ mod tests {
         // A tampered file: valid slots are below 2^62.
         let wrong = Metadata { next_slot: 1 << 63, ..Metadata::default() };
         assert_eq!(Metadata::decode(&wrong.encode()), None);
-        // A floor above the next slot is refused: records that are written later would count as flushed.
+        // A floor above the next slot is refused, because records written later would be treated as flushed.
         let mut wrong = Metadata { next_slot: 9, ..Metadata::default() };
         wrong.floors[2] = 10;
         assert_eq!(Metadata::decode(&wrong.encode()), None);

@@ -78,9 +78,9 @@ pub use trace::{ScriptCalls, ScriptStats};
 pub use view::View;
 pub use work::{Guard, Work, unique_time_us};
 
-/// The first slot at feature level 2, far above all slots that level 1 can have used. At level 1, SMOVE could leave
-/// members with different slots, and random choices and versions depend on slots. Level 2 begins at a common slot, so
-/// that members agree again.
+/// The first slot at feature level 2. It is far above all slots that can have been used at level 1. At level 1, SMOVE
+/// could leave cluster members with different slot counters, and random choices and key versions depend on slots. So
+/// all members jump to this slot when level 2 begins, which makes them agree again.
 const FIRST_SLOT: u64 = 1 << 48;
 
 /// How much a log entry has changed so far.
@@ -100,14 +100,15 @@ pub(crate) struct Steps {
     commands: u64,
 }
 
-/// A transaction, which began below the memory limit and may exceed it slightly.
+/// The state of a running transaction. A transaction begins below the memory limit, and may then exceed the limit
+/// slightly.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     /// The result of [`Keyspace::changes`] before its first command.
     changes: ChangeCounts,
-    /// From level 3 on: the steps that its commands have used.
+    /// From feature level 3 on: the steps that its commands have used.
     steps: Steps,
-    /// The limit that it has reached.
+    /// The error for the limit that the transaction has reached, if any.
     refusal: Option<Error>,
 }
 
@@ -122,7 +123,7 @@ pub struct Keyspace {
     pub(crate) events: u32,
     /// The eviction policy, from `maxmemory-policy`.
     policy: Option<Policy>,
-    /// Whether commands that need memory are refused. It is updated before each of them.
+    /// Whether commands that need memory are refused. The flag is updated before each such command.
     pub(crate) is_out_of_memory: bool,
     /// The transaction that is being executed.
     pub(crate) transaction: Option<Transaction>,
@@ -139,7 +140,7 @@ pub struct Keyspace {
     times: Times,
     removals: Removals,
     undo: UndoLog,
-    /// From level 3 on: the steps that this log entry has used.
+    /// From feature level 3 on: the steps that this log entry has used.
     steps: Steps,
     expired: u64,
     evicted: u64,
@@ -148,7 +149,7 @@ pub struct Keyspace {
     pub(crate) programs: Programs,
     /// The maximum number of script steps, if it is not the default.
     script_steps: Option<u64>,
-    /// Whether the last script reached a limit after it had changed something, and has to be undone.
+    /// Whether the last script has to be rolled back, because it reached a limit after it had changed something.
     pub(crate) is_torn: bool,
     /// See [`Keyspace::set_room`].
     room_bytes_max: u64,
@@ -219,8 +220,8 @@ impl Keyspace {
         self.rules
     }
 
-    /// The version of `entry` for clients and other members. Everything written before level 2 has the same version,
-    /// because members may have different slots for it.
+    /// The version of `entry` as it is shown to clients and other members. All keys written before feature level 2
+    /// report the same version, because their slots may differ between members.
     pub(crate) fn version_of(&self, entry: &Entry) -> u64 {
         if self.rules >= Rules::Level2 { entry.version.max(FIRST_SLOT - 1) } else { entry.version }
     }
@@ -247,7 +248,8 @@ impl Keyspace {
         self.metadata == Metadata::default()
     }
 
-    /// Counts the changes of this log entry. The result differs after every change.
+    /// Counters for the changes that this log entry has made so far. Every change alters the result, so comparing two
+    /// results shows whether anything changed in between.
     pub(crate) fn changes(&self) -> ChangeCounts {
         ChangeCounts {
             next_slot: self.journal.next_slot,
@@ -310,18 +312,18 @@ impl Keyspace {
         self.metadata.ahead_ms += forward_ms;
     }
 
-    /// Advances the keys' clock by `omitted_ms`, which the leader has left out of the cluster's clock. The clock
-    /// advances at most to the time of day `unix_ms`, so that repeating the call has no effect.
+    /// Advances the keys' clock by `omitted_ms`, a span of time that the leader has not counted on the cluster's clock.
+    /// The keys' clock never advances past the time of day `unix_ms`, which makes the call idempotent.
     pub fn count_omitted_time(&mut self, unix_ms: u64, omitted_ms: u64) {
         let missed_ms = unix_ms.saturating_sub(self.day_of(self.now_ms)).min(omitted_ms);
         self.set_ahead(self.metadata.ahead_ms + missed_ms);
     }
 
-    /// Sets the time of day: the members' wall clocks show `unix_ms` at the start of the log entry.
+    /// Sets the time of day. `unix_ms` is the wall clock time at the start of the log entry.
     ///
-    /// Expiry is measured on the keys' clock, which does not follow corrections of the wall clocks, so that no lock
-    /// expires early or late because of them. After an outage, during which the cluster's clock stood still, the keys'
-    /// clock advances by the missed time, but by at most `outage_ms_max`.
+    /// Expiry is measured on the keys' clock. This clock ignores corrections of the wall clocks, so that a correction
+    /// cannot make a lock expire early or late. The cluster's clock stands still during an outage. Afterwards, the
+    /// keys' clock is advanced by the missed time, up to `outage_ms_max`.
     pub fn set_time_of_day(&mut self, unix_ms: u64, outage_ms_max: u64) {
         // A shorter gap does not count as an outage: the clocks of members may differ by this much.
         const OUTAGE_MS_MIN: u64 = 1000;
@@ -357,15 +359,15 @@ impl Keyspace {
         self.databases.iter().map(|database| database.bytes).sum()
     }
 
-    /// The memory that the keys may take at the end of a script or SORT that begins now: the limit or the current
-    /// memory, whichever is larger, plus an eighth of the limit.
+    /// The maximum memory that the keys may take at the end of a script or SORT that begins now. It is the larger of
+    /// the memory limit and the current memory use, plus an eighth of the limit.
     pub(crate) fn bytes_max_within(&self) -> u64 {
         let bytes_max = self.bytes_max();
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)
     }
 
-    /// Sets the total size of keys that the members have room for. From level 3 on, scripts and SORT may not make the
-    /// keys grow beyond it. It applies until the next call.
+    /// Sets the total size of keys that the cluster members have room for. The value applies until the next call. From
+    /// feature level 3 on, scripts and SORT may not make the keys grow beyond this size.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
         self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }

@@ -1,13 +1,13 @@
 //! The members of a sorted set in the order of their scores, indexed by score and by rank.
 //!
-//! They are stored in rows of a few hundred members. Finding a rank adds up the lengths of the previous rows, of which
-//! there are few.
+//! The members are stored in rows of a few hundred each. A rank is found by adding up the lengths of the preceding
+//! rows, which is fast because there are few rows.
 
 use std::cmp::Ordering;
 
 use crate::reply::Data;
 
-/// A row with more members is split.
+/// A row is split when it has more members than this.
 const ROW_MEMBERS: usize = 256;
 
 /// Members with scores, in order.
@@ -78,8 +78,9 @@ impl Ranks {
         before + rest.map_or(0, |row| row.partition_point(|(at, it)| is_before(*at, it)))
     }
 
-    /// As [`Ranks::count_before`], by name only. Names are sorted only among equal scores. If scores differ, the result
-    /// is of little use, but does not depend on the division into rows.
+    /// Like [`Ranks::count_before`], but compares only names. Members are ordered by name only if their scores are
+    /// equal. If the scores differ, the result is of little use, but it still does not depend on how the members are
+    /// divided into rows.
     pub(crate) fn count_names_before(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         let score_at = |rank| self.from(rank).next().map(|(score, _)| score);
         if score_at(0) == score_at(self.len.saturating_sub(1)) {

@@ -27,7 +27,7 @@ impl View<'_> {
         self.space.trace.stopwatch.get_or_init(|| stopwatch);
     }
 
-    /// Copies the recording settings from `before`, the keyspace that this one replaces.
+    /// Copies the recording settings from `before`, the keyspace that `self` replaces.
     pub fn record_like(&self, before: &View<'_>) {
         let before = &before.space.trace;
         self.trace_scripts(before.is_on.load(Relaxed));
@@ -41,8 +41,8 @@ impl View<'_> {
         self.space.trace.now()
     }
 
-    /// If the command that started at `began` was slow, attaches it to its reply. Resets `began` to now, for the next
-    /// command.
+    /// If the command that started at `began` was slow, attaches a record of the command to its reply. Also resets
+    /// `began` to the current time, for the next command.
     pub fn timed(
         &self,
         database: usize,

@@ -1,13 +1,13 @@
-//! The versions of removed keys, for WATCH: a missing key has no version of its own that would show whether it existed
-//! in the meantime.
+//! Tracks the versions of removed keys for WATCH. A missing key has no version of its own. Without this table, WATCH
+//! could not tell whether a key was created and deleted again while it was being watched.
 
 use super::metadata::Metadata;
 
 /// The number of buckets that names are hashed into. A collision only makes a client retry its transaction.
 const BUCKETS: usize = 1 << 14;
 
-/// The versions of removed keys. They cover only what this member has executed since it loaded the keys, so members
-/// must not use them when they apply log entries.
+/// The versions of removed keys. They cover only the commands that this member has executed since it loaded the keys.
+/// So they differ between members, and must not be used to apply log entries.
 #[derive(Debug)]
 pub(super) struct Removals {
     /// The highest version that any missing key may have had.
@@ -17,8 +17,8 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// Starts at this metadata. Nothing is known about earlier removals, so any missing key may have had any earlier
-    /// version.
+    /// Starts tracking at the state that `metadata` describes. Nothing is known about earlier removals, so any missing
+    /// key may have had any earlier version.
     pub(super) fn since(metadata: &Metadata) -> Removals {
         Removals { any: metadata.next_slot.saturating_sub(1), newest: Vec::new() }
     }
@@ -37,7 +37,7 @@ impl Removals {
         self.any = version.max(self.any);
     }
 
-    /// Forgets the versions from `slot` on, which were undone and will be used again.
+    /// Forgets all versions from `slot` on. These versions were rolled back and will be reused.
     pub(super) fn forget_from(&mut self, slot: u64) {
         for version in self.newest.iter_mut().chain([&mut self.any]) {
             *version = (*version).min(slot - 1);

@@ -1,4 +1,5 @@
-//! A row of a [list](super::list): consecutive elements that share a record, and the tombstones of removed ones.
+//! A row of a [list](super::list): consecutive elements that share a record, plus tombstones for the elements that were
+//! removed.
 
 use std::collections::VecDeque;
 
@@ -21,7 +22,8 @@ pub(super) struct Row {
     pub(super) is_changed: bool,
     /// Whether the next record has to contain the whole row.
     pub(super) is_rewritten: bool,
-    /// The elements that were removed since the row's record was written. Boxed, because there are many short lists.
+    /// The elements that were removed since the row's record was written. Boxed to keep rows small, because there are
+    /// many short lists.
     pub(super) tombstones: Option<Box<Tombstones>>,
     /// The epoch of the last frame that can restore the row.
     pub(super) epoch: u64,

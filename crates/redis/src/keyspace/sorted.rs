@@ -19,7 +19,8 @@ impl Undoable for Sorted {
         self.scores.begin_frame(epoch);
     }
 
-    /// Restores the scores and updates the ranks. The ranks may end up in different rows, as after a restart.
+    /// Restores the scores and updates the ranks. The rank index may end up divided into different rows than before,
+    /// just as it may after a restart.
     fn undo_frame(&mut self) {
         let members = self.scores.undo_fields();
         members.removed.iter().for_each(|(member, score)| self.ranks.remove(*score, member));

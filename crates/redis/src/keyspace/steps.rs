@@ -1,19 +1,23 @@
-//! The budget of a log entry and of a transaction, from level 3 on.
+//! The execution budget of a log entry and of a transaction, from feature level 3 on. The budget is measured in steps.
 //!
-//! Scripts count their steps, and other commands count their estimate (see `cost`), so all members get the same sum. A
-//! command that has started gets its full limit. Once an entry has used [`ENTRY_STEPS`], its remaining scripts and
-//! expensive commands are *deferred*: they are not executed, and the member that proposed them proposes them again. So
-//! an entry takes little longer than its slowest command or transaction.
+//! Scripts are charged the steps that they execute, and other commands are charged their estimate (see `cost`). Both
+//! are deterministic, so all members compute the same sum. Once a command has started, it may run up to its own limit,
+//! however little of the entry's budget is left.
 //!
-//! A transaction cannot be divided. It is refused as a whole once its scripts together, or its other commands together,
-//! take longer than one script may.
+//! Once an entry has used [`ENTRY_STEPS`], its remaining scripts and expensive commands are *deferred*: they are not
+//! executed, and the member that proposed them proposes them again. So an entry takes only a little longer than its
+//! slowest command or transaction.
+//!
+//! A transaction cannot be split across entries. Instead, it has two budgets: one for all of its scripts, and one for
+//! all of its other commands. Each budget is about the limit of a single script. A transaction that exceeds either
+//! budget is refused as a whole.
 
 use super::Keyspace;
 use crate::Rules;
 use crate::reply::Error;
 use crate::script::Limits;
 
-/// The steps after which an entry defers commands: 10 to 40 ms.
+/// The number of steps after which a log entry defers commands. This many steps take 10 to 40 ms.
 pub(crate) const ENTRY_STEPS: u64 = 4_000_000;
 
 const TOO_MANY_STEPS: Error = Error::new("ERR the transaction takes too many steps");
@@ -36,7 +40,8 @@ impl Keyspace {
         }
     }
 
-    /// Adds steps to those of the log entry, and to those of the transaction if there is one.
+    /// Adds `of_entry` to the steps of the log entry. If a transaction is running, also adds `of_transaction` to its
+    /// steps.
     pub(crate) fn count_steps(&mut self, of_entry: u64, of_transaction: u64) {
         self.steps.commands = self.steps.commands.saturating_add(of_entry);
         let Some(transaction) = &mut self.transaction else { return };
@@ -60,8 +65,8 @@ impl Keyspace {
         }
     }
 
-    /// The limit for all scripts of a transaction together. It leaves room for short scripts after one has reached its
-    /// own limit.
+    /// The step limit for all scripts of a transaction together. It is a little higher than the limit of one script, so
+    /// that short scripts can still run after one script has reached its own limit.
     fn transaction_steps_max(&self) -> u64 {
         self.script_steps.unwrap_or(Limits::of(self.rules).steps) + ENTRY_STEPS
     }

@@ -76,7 +76,8 @@ impl Undoable for Stream {
 }
 
 impl Stream {
-    /// The number of entries plus one, because an empty stream continues to exist.
+    /// The number of entries plus one. The result is never 0, because a stream, unlike other collections, is not
+    /// deleted when it becomes empty.
     pub(crate) fn len(&self) -> usize {
         self.count() + 1
     }
@@ -165,7 +166,7 @@ impl Stream {
         self.count() > 0 && self.deleted != Id::default() && from <= self.deleted
     }
 
-    /// The number of entries that were ever added up to `id`; `None` if it is unknown.
+    /// The number of entries that were ever added with ids up to `id`; `None` if the number is unknown.
     pub(crate) fn number_of(&self, id: Id) -> Option<u64> {
         let Some(first) = self.first().map(Entry::id) else {
             return (self.added == 0 || id <= self.last).then_some(self.added);

@@ -1,12 +1,12 @@
 //! A hash table that iterates in the order of hashes.
 //!
 //! SCAN must return every name that exists throughout the iteration. An iteration may pause for days and continue on
-//! another member. So the order depends only on the names and the seed: the cursor is the next hash, and the server
-//! keeps no state for it.
+//! another member. So the iteration order depends only on the names and the seed. The cursor is simply the next hash,
+//! and the server keeps no state for it.
 //!
 //! The table is an array of buckets that grows by one bucket at a time (linear hashing), so that no insertion has to
 //! rehash all names. A bucket contains the names whose hashes start with the same bits. The bucket's number consists of
-//! these bits in reverse order, so a new bucket takes its names from a single other one.
+//! these bits in reverse order, so a new bucket is filled by splitting a single existing bucket.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use siphasher::sip::SipHasher13;
 use super::frames::{Exchanged, Frames};
 use crate::reply::Data;
 
-/// The number of bits in a hash. Even clients that store numbers as floating point can represent a cursor of this size
-/// exactly.
+/// The number of bits in a hash. A cursor of this size is exactly representable even in clients that store numbers as
+/// floating point.
 const HASH_BITS: u32 = 52;
 /// The average number of names in a bucket at which the table grows.
 const BUCKET_NAMES: usize = 8;
 
-/// The hash of `name`, which is at least 1: cursor 0 means the start.
+/// The hash of `name`. It is never 0, because cursor 0 means the start of an iteration.
 pub(crate) fn hash(seed: u64, name: &[u8]) -> u64 {
     let hash = SipHasher13::new_with_keys(seed, 0).hash(name);
     (hash >> (64 - HASH_BITS)).max(1)
@@ -85,7 +85,7 @@ pub(crate) struct Table<T> {
     frames: Frames<Frame<T>>,
 }
 
-/// An earlier state of a table: its lengths, and the buckets that have changed since.
+/// An undo frame: the earlier lengths of a table, and the earlier contents of the buckets that have changed since.
 #[derive(Debug, Clone)]
 struct Frame<T> {
     len: usize,
@@ -129,7 +129,7 @@ impl<T: Named + Clone> Table<T> {
         if wide < self.buckets.len() { wide } else { low(level) }
     }
 
-    /// The first hash after those of bucket `at`.
+    /// The first hash after the range of bucket `at`.
     fn end_of(&self, at: usize, hash: u64) -> u64 {
         let level = self.level();
         let has_split = at >= 1 << level || at + (1 << level) < self.buckets.len();
@@ -153,7 +153,7 @@ impl<T: Named + Clone> Table<T> {
         place.ok().map(|at| &self.buckets[bucket].items[at].it)
     }
 
-    /// The element with this name, for changes that keep the name.
+    /// The element with this name, for modification. The caller must not change the name.
     pub(crate) fn get_mut(&mut self, hash: u64, name: &[u8]) -> Option<&mut T> {
         let (bucket, place) = self.place(hash, name);
         let at = place.ok()?;
@@ -161,7 +161,7 @@ impl<T: Named + Clone> Table<T> {
         Some(&mut self.buckets[bucket].items[at].it)
     }
 
-    /// Inserts `it`, whose name has this hash, and returns the previous element with this name.
+    /// Inserts the element `it`, whose name has the hash `hash`. Returns the previous element with the same name.
     pub(crate) fn insert(&mut self, hash: u64, it: T) -> Option<T> {
         let (bucket, place) = self.place(hash, it.name());
         self.mark(bucket);
@@ -219,13 +219,14 @@ impl<T: Named + Clone> Table<T> {
         }
         let to = self.buckets.len() - (1 << self.level());
         self.mark(to);
-        // Appending keeps the order, because all hashes of the last bucket are higher than those of the other.
+        // Appending keeps the order, because all hashes in the removed bucket are higher than the hashes in bucket
+        // `to`.
         let items = &mut self.buckets[to].items;
         items.reserve_exact(last.items.len());
         items.extend(last.items);
     }
 
-    /// Saves a bucket in the top frame, unless it is already there.
+    /// Saves a bucket in the top undo frame, unless the frame already has it.
     fn save(&mut self, bucket: usize) {
         if let Some(frame) = self.frames.top().filter(|frame| bucket < frame.buckets) {
             frame.saved.entry(bucket).or_insert_with(|| self.buckets[bucket].clone());
@@ -340,7 +341,7 @@ impl<T: Named + Clone> Table<T> {
 
     /// Removes an arbitrary bucket with its elements; `None` if there are none left.
     ///
-    /// Afterwards, the only valid operation on the table is to call this again.
+    /// After the first call, the only valid operation on the table is to call this method again.
     pub(crate) fn take_apart(&mut self) -> Option<(Vec<Item<T>>, RecordLocation)> {
         let bucket = self.buckets.pop()?;
         Some((bucket.items, bucket.location))
@@ -364,8 +365,8 @@ impl<T: Named + Clone> Table<T> {
         (&self.buckets[at].items, Some(end).filter(|end| *end < 1 << HASH_BITS))
     }
 
-    /// `count` elements from the hash `cursor` on, and the next cursor, which is 0 at the end. The result does not
-    /// depend on the division into buckets.
+    /// Returns `count` elements starting at the hash `cursor`, and the next cursor, which is 0 at the end. The result
+    /// does not depend on how the table is divided into buckets.
     pub(crate) fn scan(&self, cursor: u64, count: usize) -> (Vec<&Item<T>>, u64) {
         let mut found = Vec::new();
         let mut next = Some(cursor).filter(|at| *at < 1 << HASH_BITS);
@@ -384,8 +385,8 @@ impl<T: Named + Clone> Table<T> {
         (found, 0)
     }
 
-    /// The first element from a random hash on; `None` if the table is empty. The result does not depend on the
-    /// buckets, which may differ after a restart.
+    /// The first element at or after a random hash; `None` if the table is empty. The result does not depend on how the
+    /// table is divided into buckets, which may differ after a restart.
     pub(crate) fn near(&self, random: u64) -> Option<&Item<T>> {
         let first = |cursor| self.scan(cursor, 1).0.first().copied();
         first(cursor(random)).or_else(|| first(0))

@@ -1,5 +1,5 @@
-//! Estimates when keys were written, for OBJECT IDLETIME. Slots increase with time, so it is enough to record the
-//! current slot periodically.
+//! Estimates when keys were written, for OBJECT IDLETIME. Each key stores the slot (sequence number) of its last write,
+//! and slots increase with time. So it is enough to sample the current slot periodically.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 const NOTE_MS: u64 = 1000;
 const NOTES_MAX: usize = 4096;
 
-/// Samples of the next slot, with their times. They cover only what this member has executed since its start.
+/// Samples of the next slot, with their times. They cover only the time since this member started.
 #[derive(Debug, Default)]
 pub(super) struct Times(VecDeque<(u64, u64)>);
 

@@ -1,5 +1,5 @@
-//! Records commands: counts the commands of scripts for INFO and keeps them for MONITOR, and keeps slow commands for
-//! SLOWLOG. The trace is local to this member and does not affect results.
+//! Records commands. The commands that scripts call are counted for INFO and kept for MONITOR. Slow commands are kept
+//! for SLOWLOG. The trace is local to this member and does not affect results.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use crate::reply::{Answer, Error, RecordedCall, Reply};
 
-/// The maximum size of the commands of all scripts in a log entry. Further ones are not recorded.
+/// The maximum total size of the script commands that are recorded for one log entry. Commands beyond this limit are
+/// not recorded.
 const CALLS_BYTES_MAX: usize = 16 << 20;
 
 /// How often scripts have called a command.

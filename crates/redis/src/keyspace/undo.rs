@@ -1,12 +1,12 @@
 //! Savepoints, which undo a script or a transaction that reaches a limit.
 //!
-//! While a savepoint is open, changes of keys are logged here. A collection is not copied: it keeps the previous state
-//! of each part that changes, in a frame (see `frames`). Time and memory therefore depend on what was changed, and not
-//! on the size or the number of the keys.
+//! While a savepoint is open, changes of keys are logged here. Collections are not copied. Instead, a collection saves
+//! the previous state of each changed part in an undo frame (see `frames`). So time and memory depend on the amount of
+//! changed data, not on the size or the number of the keys.
 //!
-//! Each savepoint begins an *epoch*. A value that was created in the current epoch is *new*: undoing its insertion
-//! removes it, so its changes and its removal are not logged. A collection gets one frame in each epoch that changes
-//! it. A script in a transaction has a savepoint of its own.
+//! Each savepoint begins an *epoch*. A value that was created in the current epoch is *new*. Changes to a new value and
+//! its removal are not logged, because undoing its insertion removes the value anyway. A collection gets one frame for
+//! each epoch in which it changes. A script in a transaction has a savepoint of its own.
 //!
 //! **Invariant:** after [`Keyspace::roll_back`], all replies, events and records are as if nothing had been executed
 //! since the savepoint.
@@ -108,8 +108,8 @@ impl Keyspace {
         self.random = saved.random;
     }
 
-    /// Undoes one change, and returns the entry that it has detached from its key, if any. `taken` is what the previous
-    /// call returned.
+    /// Undoes one change. If that detaches an entry from its key, returns the entry. `taken` is the result of the
+    /// previous call.
     fn undo_change(
         &mut self,
         database_index: usize,

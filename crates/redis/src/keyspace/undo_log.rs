@@ -1,4 +1,5 @@
-//! The undo log: the open savepoints, and the changes of keys since the first one. `undo` explains how they are used.
+//! The undo log: the open savepoints, and the changes of keys since the first savepoint. The `undo` module explains how
+//! they are used.
 
 use super::database::Database;
 use super::entry::Entry;
@@ -10,7 +11,8 @@ use super::value::Value;
 /// A change of the keys of one database.
 #[derive(Debug)]
 pub(super) enum Change {
-    /// A key was inserted. `is_moved` is set if its value is an older collection, which may have frames.
+    /// A key was inserted. `is_moved` is set if the value is a collection that is older than the current epoch, for
+    /// example after RENAME. Such a collection may have undo frames.
     Inserted { name: Box<[u8]>, is_moved: bool },
     /// This string was removed or overwritten.
     Replaced(Entry),
@@ -24,7 +26,8 @@ pub(super) enum Change {
     Flushed(Box<Database>),
 }
 
-/// The state of the keyspace besides its keys. Lists only grow during a log entry, so their lengths suffice.
+/// The state of the keyspace besides its keys. Lists such as the journal's records and the notices only grow during a
+/// log entry, so it is enough to save their lengths.
 #[derive(Debug)]
 pub(super) struct Savepoint {
     pub(super) changes: usize,

@@ -11,7 +11,7 @@ use super::stream::Stream;
 use super::table::RecordLocation;
 use crate::reply::Data;
 
-/// A value with more elements is freed later, on another thread.
+/// A value with more elements than this is freed later, on another thread.
 const TAKEN_APART_AT_ONCE: usize = 256;
 
 /// Fields with values.
@@ -124,12 +124,14 @@ impl Undoable for Value {
 }
 
 impl Value {
-    /// The number under which its parts are stored: a slot from the time of its creation. `None` for a plain string.
+    /// The number under which the value's parts are stored; `None` for a plain string. The number is a slot from the
+    /// time when the value was created.
     pub(crate) fn owner(&self) -> Option<u64> {
         for_each_type!(self, _ => None, kept => Some(kept.owner))
     }
 
-    /// The epoch of its top frame. It is only reliable for comparisons with the current epoch.
+    /// The epoch of the value's top undo frame. The result is reliable only for checking whether it equals the current
+    /// epoch.
     pub(crate) fn epoch(&self) -> u64 {
         for_each_type!(self, _ => 0, kept => kept.epoch)
     }
@@ -205,9 +207,9 @@ impl Value {
         for_each_type!(self, data => data.len() + 16, kept => kept.counted_bytes)
     }
 
-    /// Marks all parts as saved, as they normally are between two log entries. At feature level 1, however, SMOVE could
-    /// leave unsaved parts. Without this call, members that have not restarted since would write different records than
-    /// the others.
+    /// Marks all parts as saved. Between two log entries, all parts are normally saved already. At feature level 1,
+    /// however, SMOVE could leave parts marked as unsaved, and only a restart cleared these marks. Without this call,
+    /// members that have not restarted since then would write different records than members that have.
     pub(crate) fn forget_marks(&mut self) {
         match self {
             Value::Hash(kept) => kept.it.forget_marks(),
@@ -222,7 +224,7 @@ impl Value {
         for_each_type!(self, _ => Vec::new(), kept => kept.it.record_locations())
     }
 
-    /// Writes the part that belongs to the key's record, and the records of changed parts.
+    /// Appends the data for the key's own record to `out`, and writes the records of changed parts to `journal`.
     pub(crate) fn save(&mut self, journal: &mut Journal, out: &mut Vec<u8>) {
         for_each_type!(self, data => out.extend_from_slice(data), kept => {
             super::journal::put_number(out, kept.owner);
@@ -236,7 +238,8 @@ impl Value {
         for_each_type!(self, _ => None, kept => Some(kept.stored_len))
     }
 
-    /// The time to write the key's record again after a small change, if that may be long.
+    /// The time in nanoseconds to rewrite the key's record after a small change. It is 0 except for streams, whose
+    /// record can be large because it contains the consumer groups.
     pub(crate) fn rewrite_nanos(&self) -> usize {
         match self {
             Value::Stream(kept) => 4 * kept.it.groups.record_bytes(),
