@@ -1,7 +1,8 @@
 //! etcd's file formats: databases, snapshots and logs ([`log`]). Also decodes text files in various encodings
 //! ([`text`]).
 //!
-//! A database (bbolt) has buckets of ordered pairs, in pages. A snapshot is a database followed by a checksum.
+//! A database (bbolt) consists of buckets of ordered key-value pairs, stored in pages. A snapshot is a database
+//! followed by a checksum.
 //!
 //! ```text
 //! page 0, 1    two meta pages, of which the newer one is used: page size, root page, number of pages, checksum

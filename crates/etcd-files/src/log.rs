@@ -115,14 +115,14 @@ impl Log {
         Ok(log)
     }
 
-    /// The term and index of the newest committed snapshot; zeros if there is none. The database includes it, unless
-    /// etcd was killed while it installed the snapshot.
+    /// The term and index of the newest committed snapshot; zeros if there is none. The database already reflects this
+    /// snapshot, unless etcd was killed while installing it.
     pub fn snapshot(&self) -> (u64, u64) {
         let mut committed = self.snapshots.iter().rev().filter(|(_, at)| *at <= self.committed);
         committed.next().copied().unwrap_or_default()
     }
 
-    /// The entries after `applied`, which must not be lower than in [`Log::read`].
+    /// The entries after `applied`. `applied` must not be lower than the value that was passed to [`Log::read`].
     ///
     /// # Errors
     /// If an entry is missing.
@@ -136,7 +136,7 @@ impl Log {
         }
     }
 
-    /// Reads a segment. The error is the offset of the damage.
+    /// Reads a segment. On failure, returns the offset of the damage.
     fn read_file(
         &mut self,
         bytes: &[u8],
@@ -179,8 +179,8 @@ impl Log {
             }
         }
         if kind == CHECKSUM {
-            // Any checksum is accepted at first, because the oldest existing segment can start in the middle of the
-            // log.
+            // The first checksum record is accepted with any value, because the oldest remaining segment can start in
+            // the middle of the log.
             let is_next = sum.is_none_or(|sum| sum == crc);
             *sum = Some(crc);
             return is_next.then_some(());
@@ -232,7 +232,8 @@ pub fn is_segment(path: &Path) -> bool {
         .is_some_and(|(sequence, first)| is_number(sequence) && is_number(first))
 }
 
-/// Whether the record can be a torn write: it is incomplete, and the missing sectors are zeros.
+/// Whether the record may be the result of a torn write. A torn record is incomplete, and its unwritten sectors contain
+/// only zeros.
 fn is_truncated(record: &[u8], at: usize) -> bool {
     let until_sector = (SECTOR_BYTES - at % SECTOR_BYTES).min(record.len());
     let (first, rest) = record.split_at(until_sector);

@@ -205,9 +205,10 @@ impl<S: Source> Reader<S> {
 
 /// The newer of the two meta pages, located as bbolt does it.
 ///
-/// The position of the second meta page depends on the page size, which is stored in the first. A stored value at
-/// another position can look like a meta page. So other positions are only tried if the first page is invalid, and then
-/// the lowest valid one is used, because it precedes all values.
+/// The position of the second meta page depends on the page size, which is stored in the first meta page. Searching for
+/// the second meta page is risky, because a stored value can look like a meta page. So other positions are tried only
+/// if the first meta page is invalid. The lowest valid position is then used, because the real meta page precedes all
+/// values.
 fn find_meta(source: &impl Source) -> Option<Meta> {
     let second = |page_bytes| {
         read_meta(source, page_bytes).filter(|meta: &Meta| meta.page_bytes == page_bytes)
@@ -251,7 +252,8 @@ struct VisitedPages {
 }
 
 impl VisitedPages {
-    /// Allocates a bit for each page. This is bounded: the file was checked to be large enough for all pages.
+    /// Allocates a bit for each page. The allocation is bounded by the file size, because the file was checked to be
+    /// large enough for all pages.
     fn new(pages: u64) -> VisitedPages {
         VisitedPages { words: vec![0; pages.div_ceil(64) as usize], pages, count: 0 }
     }
@@ -379,7 +381,7 @@ mod tests {
         Ok(pairs)
     }
 
-    /// Flips each bit once. The file is refused, or its pairs are still in order.
+    /// Flips each bit of a file in turn. The damaged file must either be refused, or still yield its pairs in order.
     #[test]
     fn damaged_files_do_not_panic_or_loop() {
         let pairs: Vec<_> =
@@ -400,8 +402,8 @@ mod tests {
         assert!(refused > 500 && harmless > 500, "{refused} refused, {harmless} harmless");
     }
 
-    /// Security: if such a value were accepted as a meta page, a user with write access to a single key could replace
-    /// all other keys, and the users, in every backup.
+    /// Security: a value that looks like a meta page must not be accepted as one. Otherwise a user with write access to
+    /// a single key could replace all other keys and all users in every backup.
     #[test]
     fn value_that_looks_like_a_meta_page_is_ignored() {
         let meta = |page_bytes: u32| {

@@ -1,7 +1,7 @@
-//! Decodes text files written by editors and shells: UTF-8 with or without a byte-order mark, or UTF-16 with one, as
-//! written by PowerShell's `>` and Notepad's "Unicode".
+//! Decodes text files written by editors and shells. UTF-8 is accepted with or without a byte-order mark. UTF-16 is
+//! accepted with a byte-order mark, as written by PowerShell's `>` and Notepad's "Unicode".
 //!
-//! Other encodings are errors with a line number, because guessing could store wrong data.
+//! Any other encoding is reported as an error with a line number, because guessing the encoding could store wrong data.
 
 use std::io::{self, BufRead, Read};
 
@@ -34,7 +34,7 @@ impl<R: BufRead> Lines<R> {
         Lines { input, encoding: Encoding::Utf8, count: 0 }
     }
 
-    /// The next line including its `\n`, which the last one may lack; `None` at the end.
+    /// The next line including its `\n`; `None` at the end of the input. The last line may lack the `\n`.
     ///
     /// # Errors
     /// If the input cannot be read or decoded.
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn all_encodings_are_decoded() {
-        // One byte of each of the first three characters is a line feed.
+        // In UTF-16, each of the first three characters contains a byte that equals a line feed.
         for text in ["\u{a0a}\u{10a}\u{a41}\r\nname: grün 🦀\n\nend", "a\n", "\n", ""] {
             assert_eq!(read(text.as_bytes()).unwrap(), text);
             assert_eq!(read(&[&b"\xef\xbb\xbf"[..], text.as_bytes()].concat()).unwrap(), text);

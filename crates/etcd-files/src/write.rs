@@ -9,8 +9,8 @@
 //! and value lengths and lays out its pages, then the same pairs are passed again to be written. A tree takes about
 //! forty bytes per page, regardless of the length of the values.
 //!
-//! **Invariant:** every branch has at least two children, because etcd would otherwise fail on it, possibly weeks
-//! later. Keys are in order, within pages and across them.
+//! **Invariant:** every branch has at least two children. etcd would fail on a branch with a single child, possibly
+//! weeks later. Keys are in order, both within a page and across pages.
 
 use crate::{
     BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META, Pair, VERSION, checksum,
@@ -18,9 +18,9 @@ use crate::{
 
 /// etcd's page size on most machines.
 pub const PAGE_BYTES: usize = 4096;
-/// Pages are filled up to this size, so that later insertions do not split all of them.
+/// Pages are filled only up to this size, so that later insertions do not have to split every page.
 const FILLED_BYTES: usize = PAGE_BYTES * 9 / 10;
-/// The maximum number of pairs in a page. The header has 16 bits for it.
+/// The maximum number of pairs in a page. The page header stores this count in 16 bits.
 const ELEMENTS_MAX: usize = 60_000;
 
 /// A reference to a page, with its first key.
@@ -77,9 +77,9 @@ impl Tree {
         let mut level = self.children;
         while level.len() > 1 {
             let longest = level.iter().map(|child| child.first_key.len()).max().unwrap_or(0);
-            // Children are distributed evenly, so that each branch has at least two. A branch must fit three: with at
-            // most two, an odd number of children would leave one on its own. Branches with long keys take several
-            // pages.
+            // Children are distributed evenly, so that each branch has at least two. For this to work, a branch must
+            // have room for at least three children. With room for only two, an odd number of children would leave a
+            // branch with a single child. A branch with long keys therefore spans several pages.
             let fit = ((FILLED_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + longest)).max(3);
             let count = level.len().div_ceil(fit);
             let mut above = Vec::with_capacity(count);
@@ -102,7 +102,7 @@ impl Tree {
 #[derive(Debug)]
 struct PlacedTree {
     leaves: Vec<Leaf>,
-    /// The encoded branches. There are few.
+    /// The encoded branches. A tree has only a few.
     branches: Vec<Vec<u8>>,
     /// The root page; 0 if the bucket is empty.
     root: u64,
@@ -122,8 +122,8 @@ pub struct File {
 }
 
 impl File {
-    /// A file with `small` buckets, whose pairs are passed here, and `large` ones, whose pairs are passed later. The
-    /// keys must be in order.
+    /// Lays out a file. The pairs of the `small` buckets are passed here, and the pairs of the `large` buckets are
+    /// passed later. The keys must be in order.
     pub fn new(small: &[(&str, Vec<Pair>)], large: Vec<(&str, Tree)>) -> File {
         let mut roots = Vec::new();
         let mut pages = Vec::new();
