@@ -1,6 +1,7 @@
 //! Parses durations such as `1h2m3.5s` like Go's `time.ParseDuration`, for the flags of `quorate` and `quoratectl`.
 //!
-//! Errors have no text, because the two programs reproduce different ones: those of etcd and of etcdctl.
+//! Errors have no message text, because the two programs need different messages: `quorate` reproduces etcd's, and
+//! `quoratectl` reproduces etcdctl's.
 
 /// Why a text is not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tables that describe the API's messages, for code that translates messages without knowing their types.
 //!
-//! The JSON gateway uses them. They are generated from the `.proto` files together with the types, so they always
-//! contain all fields. They need no initialization and no further crate.
+//! The JSON gateway uses these tables. They are generated from the `.proto` files together with the types, so they
+//! always contain all fields. They need no initialization at run time and no additional crate.
 
 /// A message type.
 pub struct Message {
@@ -23,7 +23,7 @@ pub struct Field {
     pub kind: Kind,
     /// Whether it is a `repeated` field.
     pub is_repeated: bool,
-    /// The full name of its `oneof`; empty if it is in none.
+    /// The full name of the field's `oneof`; empty if the field is not in a `oneof`.
     pub oneof: &'static str,
 }
 

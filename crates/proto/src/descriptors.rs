@@ -29,7 +29,7 @@ impl File {
         FILES.iter().find(|file| file.symbols.binary_search(&symbol).is_ok())
     }
 
-    /// This file, followed by all that it imports directly or indirectly.
+    /// This file, followed by all files that it imports directly or indirectly.
     pub fn with_imports(&'static self) -> Vec<&'static File> {
         let mut files = vec![self];
         let mut next = 0;

@@ -1,8 +1,8 @@
 //! The messages of etcd's API and Quorate's own, generated from the `.proto` files in `proto/`.
 //!
-//! The types are in `generated/`, so that a build needs no protobuf compiler. After a change of a `.proto` file,
-//! `QUORATE_BLESS=1 cargo test -p quorate-proto` generates them again; until then, that test fails. Every `bytes` field
-//! is a shared [`bytes::Bytes`].
+//! The types are checked in under `generated/`, so that a build needs no protobuf compiler. After changing a `.proto`
+//! file, run `QUORATE_BLESS=1 cargo test -p quorate-proto` to regenerate them. That test fails as long as they are out
+//! of date. Every `bytes` field is a shared [`bytes::Bytes`].
 #![allow(
     missing_docs,
     unreachable_pub,
@@ -51,7 +51,7 @@ pub mod quorate {
     pub mod command {
         include!("generated/quorate.command.rs");
     }
-    /// Calls for operators that etcd's API lacks.
+    /// Operator calls that have no counterpart in etcd's API.
     pub mod operate {
         include!("generated/quorate.operate.rs");
     }

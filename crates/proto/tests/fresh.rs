@@ -24,7 +24,8 @@ const FILES: [&str; 9] = [
 
 const REFLECTION: &str = "grpc/reflection/v1/reflection.proto";
 
-/// The earlier version of [`REFLECTION`]. It differs only in its name, so it is derived from that file.
+/// The earlier version of [`REFLECTION`]. The two versions differ only in their names, so this one is derived from the
+/// newer file.
 const REFLECTION_ALPHA: &str = "grpc/reflection/v1alpha/reflection.proto";
 
 /// The files with the services of the client port. Reflection describes these and their imports.
@@ -82,7 +83,8 @@ fn tables(files: &FileDescriptorSet) -> String {
         + &requests.into_iter().collect::<String>()
 }
 
-/// The Rust type of the message `name`: of several consecutive capitals, only the first stays a capital.
+/// The Rust type name of the message `name`. Acronyms are converted to camel case: only their first letter stays a
+/// capital.
 fn rust_type(name: &str) -> String {
     let (package, name) = name[1..].rsplit_once('.').expect("a package and a name");
     let package = package.replace('.', "::");
@@ -171,7 +173,8 @@ fn write_descriptors(sources: &Path, out: &Path) {
         protox::compile(REFLECTED, [sources, derived.path()]).expect("the files are well formed");
     let mut table = String::from("// This file is made by tests/fresh.rs.\n&[\n");
     for mut file in files.file {
-        // Keep only the locations with comments, which tools show. The others would double the size.
+        // Keep only the source locations that have comments, because tools show the comments. The remaining locations
+        // would double the size.
         let source = file.source_code_info.as_mut().expect("protox includes it");
         source.location.retain(|location| location.leading_comments.is_some());
         let encoded = format!("{}.binpb", file.package());
