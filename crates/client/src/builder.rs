@@ -10,13 +10,13 @@ use crate::transport::connector::Connector;
 use crate::transport::settings::{Credentials, Notice, Settings};
 use crate::transport::tls::Tls;
 
-/// Minimum interval of keepalive pings; etcd refuses more frequent ones.
+/// Minimum interval of keepalive pings. etcd refuses pings that arrive more often.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Longer timeouts, such as `Duration::MAX`, are reduced to ten years, so that deadlines cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Minimum timeout of probes, which is also their minimum interval.
+/// Minimum timeout of health probes. This is also the minimum interval between probes.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
 /// The settings of a new [`Client`]; see [`Client::builder`].
@@ -63,13 +63,14 @@ impl Client {
 }
 
 impl Builder {
-    /// Uses TLS for all endpoints except those with `http://`. Without this, `https://` trusts the system's CAs.
+    /// Uses TLS for all endpoints except those with `http://`. If this method is not called, `https://` endpoints are
+    /// verified against the system's CAs.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Logs in with a password, and again whenever the token has expired.
+    /// Logs in with a password, and logs in again whenever the token has expired.
     pub fn user(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.settings.credentials =
             Credentials::Password { user: user.into(), password: password.into() };
@@ -82,42 +83,43 @@ impl Builder {
         self
     }
 
-    /// Limits each request, including connecting, failover and retries. The default is 10 seconds.
+    /// Sets the timeout of each request, including connecting, failover and retries. The default is 10 seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout.min(TIMEOUT_MAX);
         self
     }
 
-    /// Limits each attempt to connect, and the first attempt to log in. The default is 2 seconds.
+    /// Sets the timeout of each attempt to connect, and of the first attempt to log in. The default is 2 seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.settings.connect_timeout = timeout.min(TIMEOUT_MAX);
         self
     }
 
-    /// Sets how soon the client leaves a member that hangs or is cut off from the others. The default is 1 second.
+    /// Sets how soon the client fails over from a member that hangs or is partitioned. The default is 1 second.
     ///
-    /// The member is probed when a request has waited this long, or a watch three times as long. If it does not pass
-    /// the probe within this time, the client continues on another member.
+    /// The client probes the member when a request has waited for this timeout, or when a watch has waited three times
+    /// as long. If the probe does not succeed within this timeout, the client continues on another member.
     pub fn probe_timeout(mut self, timeout: Duration) -> Self {
         self.settings.probe_timeout = timeout.clamp(PROBE_TIMEOUT_MIN, TIMEOUT_MAX);
         self
     }
 
-    /// Sends HTTP/2 pings on connections with open requests, and closes those that do not respond within `timeout`.
-    /// The defaults are 10 and 6 seconds. As in grpc-go, an interval below 10 seconds is raised to that.
+    /// Sends HTTP/2 pings on connections with open requests, and closes a connection if a ping is not answered within
+    /// `timeout`. The defaults are 10 and 6 seconds. As in grpc-go, a shorter interval is raised to 10 seconds.
     pub fn keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
         self.settings.keepalive_interval = interval.clamp(KEEPALIVE_INTERVAL_MIN, TIMEOUT_MAX);
         self.settings.keepalive_timeout = timeout.min(TIMEOUT_MAX);
         self
     }
 
-    /// Refuses larger requests without sending them. The default is 2 MiB; members have a limit of their own.
+    /// Sets the maximum size of a request. Larger requests fail without being sent. The default is 2 MiB. Members
+    /// enforce a limit of their own.
     pub fn request_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.request_bytes_max = bytes;
         self
     }
 
-    /// Refuses larger responses. The default is 2 GiB.
+    /// Sets the maximum size of a response. The default is 2 GiB.
     pub fn response_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.response_bytes_max = bytes;
         self
@@ -125,8 +127,8 @@ impl Builder {
 
     /// Sets whether requests wait for a member that is in contact with a majority, which is the default.
     ///
-    /// Tools that inspect a broken cluster turn this off. The client then behaves like etcd's: it uses the first member
-    /// that accepts a connection, and retries fewer errors.
+    /// Tools that inspect a broken cluster turn this off. The client then behaves like etcd's client: it uses the first
+    /// member that accepts a connection, and retries after fewer kinds of errors.
     pub fn wait_for_leader(mut self, waits: bool) -> Self {
         self.settings.waits_for_leader = waits;
         self
@@ -145,7 +147,7 @@ impl Builder {
         Ok(client)
     }
 
-    /// Creates the client, which connects with its first request. This needs neither a cluster nor a runtime.
+    /// Creates the client without connecting, which needs neither a cluster nor a runtime. The first request connects.
     pub fn build(self) -> Result<Client, Error> {
         Connector::new(&self.endpoints, self.tls.as_ref(), self.settings).map(Client::new)
     }

@@ -1,7 +1,8 @@
 //! [`Client`], and the loop that retries requests.
 //!
 //! Reads are retried on other members until the timeout. A write is retried only if it certainly had no effect.
-//! Otherwise its error says that the outcome is unknown. `once` makes writes as safe to retry as reads.
+//! Otherwise its error says that the outcome is unknown. The module `once` adds a request id to a write, which makes
+//! the write as safe to retry as a read.
 
 use std::fmt;
 use std::pin::pin;
@@ -27,8 +28,8 @@ const ATTEMPTS_MAX: usize = 100;
 /// Whether a request may be sent again after an attempt whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// Reads, and writes for which it does not matter how often or how late they are applied. The error is never
-    /// [`Error::OutcomeUnknown`].
+    /// For reads, and for writes that do no harm if they are applied repeatedly or late. Such a request never fails
+    /// with [`Error::OutcomeUnknown`].
     Safe,
     /// Other writes. They are applied at most once.
     Never,
@@ -42,14 +43,14 @@ pub struct Client {
     pub(crate) current: Arc<Current>,
 }
 
-/// What follows a failed attempt.
+/// What the client does after a failed attempt.
 enum Next {
     LogInAgain,
     FailOver,
     GiveUp,
 }
 
-/// The plumbing below the other methods; see [`raw`](crate::raw).
+/// The low-level methods on which the other methods are built; see [`raw`](crate::raw).
 impl Client {
     pub(crate) fn new(connector: Connector) -> Self {
         Self { current: Current::new(connector) }
@@ -99,10 +100,10 @@ impl Client {
         }
     }
 
-    /// The session that calls currently use, or a new one. Pass a session that has `failed` to get another one,
-    /// preferably with another member.
+    /// Returns the session that calls currently use, or opens one if there is none. If a session has failed, pass it as
+    /// `failed` to get a different session, preferably with another member.
     ///
-    /// This waits until a member is available, so the caller sets the deadline.
+    /// This waits indefinitely for a member to become available, so the caller must set a deadline.
     pub async fn session(&self, failed: Option<&Session>) -> Result<Session, Error> {
         if let Some(failed) = failed {
             self.current.fail(failed);
@@ -110,7 +111,8 @@ impl Client {
         self.current.get().await
     }
 
-    /// Opens a separate session with the endpoint `number`, modulo their count. The caller sets the deadline.
+    /// Opens a separate session with the endpoint at index `number`, modulo the number of endpoints. The caller must
+    /// set a deadline.
     pub async fn session_at(&self, number: usize) -> Result<Session, Error> {
         let connector = &self.current.connector;
         connector.connect_to(number % connector.targets.len()).await
@@ -159,7 +161,8 @@ impl Client {
         result.unwrap_or_else(|_| Err(Error::Timeout(self.failures_since(begun))))
     }
 
-    /// `unanswered` holds the session while a request is in flight, so that the caller knows it after a timeout.
+    /// Sends the request, with retries. While a request is in flight, its session is stored in `unanswered`, so that
+    /// after a timeout the caller knows which member did not respond.
     async fn attempts<Q, R, F>(
         &self,
         repeat: Repeat,
@@ -175,7 +178,8 @@ impl Client {
         let mut attempts = 0;
         loop {
             let session = match self.current.get_checked().await {
-                // Retry: an earlier call may have started this login, which then ended at that call's deadline.
+                // Retry. An earlier call may have started this login, in which case it timed out at that call's
+                // deadline.
                 Err(error) if self.current.connector.is_login_temporary(&error) => continue,
                 session => session?,
             };
@@ -190,7 +194,8 @@ impl Client {
                 }
                 Some(Err(status)) => status,
                 None => {
-                    // Wait longer next time: a large response on a slow network delays probes, too.
+                    // Wait longer next time: on a slow network, a large response can delay the probe of a healthy
+                    // member.
                     patience = (patience * 2).min(self.settings().timeout);
                     continue;
                 }
@@ -208,7 +213,7 @@ impl Client {
 
     fn request<Q>(&self, session: &Session, message: Q) -> Request<Q> {
         let mut request = session.request(message);
-        // Lets the server abandon the request. The client enforces the timeout itself.
+        // This only tells the server when it may abandon the request. The client enforces the timeout itself.
         request.set_timeout(self.settings().timeout);
         if self.settings().waits_for_leader {
             require_leader(&mut request);

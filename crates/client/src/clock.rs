@@ -1,4 +1,4 @@
-//! The clocks of deadlines.
+//! The clocks that are used for deadlines.
 
 use std::time::{Duration, Instant};
 

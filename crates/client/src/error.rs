@@ -6,8 +6,8 @@ use tonic::{Code, Status};
 
 /// The failure of an operation.
 ///
-/// A write that fails with [`Error::OutcomeUnknown`] may have been applied. After every other error it was not, and
-/// never will be.
+/// A write that fails with [`Error::OutcomeUnknown`] may have been applied. A write that fails with any other error was
+/// not applied, and never will be.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -20,10 +20,10 @@ pub enum Error {
     /// A member refused the request, or the connection failed.
     #[error("{}", status_text(.0))]
     Rpc(Status),
-    /// No member responded within the client's timeout. Contains what is known about the endpoints.
+    /// No member responded within the client's timeout. Contains the known failures of the endpoints.
     #[error("timed out{}", listed(.0))]
     Timeout(Vec<Failure>),
-    /// A write was sent, but not confirmed. It may have been applied, or may still be. Contains the cause.
+    /// A write was sent, but not confirmed. It may have been applied, or may be applied later. Contains the cause.
     #[error("the outcome of the write is unknown: {0}")]
     OutcomeUnknown(Box<Error>),
     /// Other clients kept changing a key until the timeout, so it was not updated.
@@ -76,7 +76,7 @@ pub struct Failure {
     pub endpoint: String,
     /// The root cause, such as `Connection refused (os error 111)`.
     pub reason: String,
-    /// Whether the connection failed. Otherwise the member is silent or has no leader.
+    /// Whether the connection failed. If false, the member did not respond or has no leader.
     pub is_transport: bool,
     /// Whether connections to the endpoint use TLS.
     pub uses_tls: bool,

@@ -19,7 +19,7 @@ pub struct KeyValue {
     pub mod_revision: i64,
     /// The number of writes since the key was created, starting at 1.
     pub version: i64,
-    /// The lease whose end deletes the key; 0 if there is none.
+    /// The lease that the key is attached to; 0 if there is none. The key is deleted when the lease ends.
     pub lease: i64,
 }
 

@@ -18,13 +18,14 @@ use crate::txn::{Compare, Op, OpResult};
 /// Maximum number of attempts to read a prefix. The read starts over if its revision is compacted meanwhile.
 const PASSES_MAX: usize = 5;
 
-/// After a conflict, [`Client::update`] pauses for a random time. Its limit doubles from 1 ms up to this.
+/// After a conflict, [`Client::update`] backs off for a random time. The upper bound of that time starts at 1 ms and
+/// doubles up to this maximum.
 const CONFLICT_PAUSE_MAX: Duration = Duration::from_millis(128);
 
 /// The keys with a prefix at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The revision that was read. A watch from the next one sees every later change.
+    /// The revision that was read. A watch from the next revision sees every later change.
     pub revision: i64,
     /// The keys, in the order of their bytes.
     pub kvs: Vec<KeyValue>,
@@ -100,7 +101,7 @@ impl Client {
         self.delete_range(&DeleteRangeRequest { key, range_end, prev_kv: false }).await
     }
 
-    /// Writes a key if its `mod_revision` is still the given one. Pass 0 to write it only if it does not exist.
+    /// Writes a key if its `mod_revision` still has the given value. Pass 0 to write the key only if it does not exist.
     pub async fn compare_and_swap(
         &self,
         key: impl AsRef<[u8]>,
@@ -116,11 +117,11 @@ impl Client {
         })
     }
 
-    /// Atomically replaces the value of a key with one that is computed from it, and returns the key as it was written.
-    /// The key keeps its lease.
+    /// Atomically replaces the value of a key with a new value that is computed from the current one. Returns the key
+    /// as it was written. The key keeps its lease.
     ///
-    /// If another client changes the key in between, `compute` is called again with the new value, until the client's
-    /// timeout. At most one of its results is written.
+    /// If another client changes the key in between, `compute` is called again with the new value. These retries
+    /// continue until the client's timeout. At most one result of `compute` is written.
     pub async fn update<V: AsRef<[u8]>>(
         &self,
         key: impl AsRef<[u8]>,

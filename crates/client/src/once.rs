@@ -1,8 +1,8 @@
-//! Writes with a request id, which are retried like reads and still take effect once.
+//! Writes that carry a request id. They are retried like reads, but take effect at most once.
 //!
-//! etcd and earlier releases ignore the id, and would apply every attempt. So each session first asks its member
-//! whether request ids are supported. If the cluster lacks the feature, or has no room for the id, the write is sent
-//! without one, and at most once.
+//! etcd and earlier releases of Quorate ignore the id, and would apply every attempt. So each session first asks its
+//! member whether request ids are supported. If the cluster lacks the feature, or has no room to store the id, the
+//! write is sent without an id, and is not retried once it may have been applied.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -34,13 +34,15 @@ struct Sent {
 
 impl Attempts {
     fn new() -> Attempts {
-        // Use hashers, which the operating system seeds: an application may have seeded `fastrand` with a constant.
+        // Take the randomness from hashers, which the operating system seeds. `fastrand` is unsuitable, because an
+        // application may have seeded it with a constant.
         let [high, low] = [(); 2].map(|()| RandomState::new().hash_one(uptime()));
         let id = format!("{high:016x}{low:016x}").try_into().expect("hexadecimal digits are ASCII");
         Attempts { id, in_doubt: Mutex::default() }
     }
 
-    /// Makes one attempt with the id. The response is `None` if the member would not recognize the id.
+    /// Makes one attempt with the id. The response is `None` if the id would not prevent a duplicate, or if the cluster
+    /// has no room to store it.
     async fn make<Q, R, F>(
         &self,
         session: Session,
@@ -53,8 +55,8 @@ impl Attempts {
         let lifetime = session.request_id_lifetime().await?;
         let sent = Sent { at: uptime(), is_logged_in: session.is_logged_in() };
         let first = self.in_doubt.lock().first().copied().unwrap_or(sent);
-        // Leave half of the lifetime for this attempt to reach the log. Ids are scoped to a user, so do not retry after
-        // authentication was enabled or disabled.
+        // Stop retrying after half of the id's lifetime, which leaves the other half for the last attempt to reach the
+        // log. Also stop if authentication was enabled or disabled meanwhile, because ids are scoped to a user.
         if sent.at - first.at >= lifetime / 2 || sent.is_logged_in != first.is_logged_in {
             return Ok(Response::new(None));
         }
@@ -73,7 +75,7 @@ impl Attempts {
 
 impl Client {
     /// Sends a `Put`, `DeleteRange`, `Txn`, `LeaseGrant` or `LeaseRevoke` so that it is applied at most once. Unlike
-    /// [`Client::call`] with [`Repeat::Never`], this continues after a lost response or a failover, if the cluster
+    /// [`Client::call`] with [`Repeat::Never`], this retries after a lost response or a failover, if the cluster
     /// supports request ids. Other writes must not be sent this way: every attempt would be applied.
     ///
     /// If the future is dropped, the outcome is unknown.

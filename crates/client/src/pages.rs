@@ -20,8 +20,9 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Reads the range of `request`, which must not be sorted otherwise. Its limit is the size of a page, or 0 for the
-    /// default. If its revision is 0, all pages have the revision of the first one.
+    /// Reads the range of `request`, which must not ask for any order but ascending keys. The request's limit is the
+    /// page size; 0 selects the default. If the request's revision is 0, all pages are read at the revision of the
+    /// first page.
     pub fn new(client: &Client, mut request: RangeRequest) -> Self {
         if request.limit <= 0 {
             request.limit = PAGE_KEYS;
@@ -60,7 +61,7 @@ impl Pages {
     /// Continues with `key`, which must not precede the keys read so far.
     pub fn skip_to(&mut self, key: Bytes) {
         let end = &self.request.range_end;
-        // A single zero byte means no end.
+        // As a range end, a single zero byte means that the range is unbounded.
         self.is_done |= &key[..] == b"\0" || (&end[..] != b"\0" && key >= end);
         self.request.key = key;
     }

@@ -25,7 +25,7 @@ pub fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(key), prefix_end(prefix))
 }
 
-/// The first key after all keys with this prefix. If there is none, `\0`, which means that the range has no end.
+/// The first key after all keys with this prefix. If there is no such key, returns `\0`, which makes a range unbounded.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let length = prefix.iter().rposition(|byte| *byte < 0xff).map_or(0, |last| last + 1);
     let mut end = prefix[..length].to_vec();

@@ -1,4 +1,4 @@
-//! The gRPC API itself, for what the rest of the crate does not cover.
+//! Direct access to the gRPC API, for requests that the rest of the crate does not cover.
 //!
 //! [`Client::call`](crate::Client::call) sends any unary request with failover, login and the client's timeout:
 //!

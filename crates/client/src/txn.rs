@@ -1,4 +1,4 @@
-//! Transactions: conditions, and two lists of operations of which one is applied atomically.
+//! Transactions. The conditions of a transaction select one of two lists of operations, which is applied atomically.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -65,7 +65,7 @@ pub struct NumberOf(Bytes, fn(i64) -> TargetUnion);
 pub struct Op(Request);
 
 impl Client {
-    /// Starts to build a transaction. By default, members accept up to 128 conditions, and as many operations in each
+    /// Starts to build a transaction. By default, members accept up to 128 conditions, and up to 128 operations in each
     /// branch. A branch may write each key only once.
     pub fn txn(&self) -> Txn {
         Txn { client: self.clone(), request: TxnRequest::default() }

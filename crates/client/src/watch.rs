@@ -1,4 +1,4 @@
-//! Watches that return whole revisions, each exactly once and in order, whichever members fail.
+//! Watches that return whole revisions, each exactly once and in order, even if members fail.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -58,16 +58,16 @@ pub struct WatchBuilder {
 
 /// A running watch. Dropping it ends the watch.
 ///
-/// It continues on another member if its own fails, hangs or loses contact with the majority. While no member is
-/// available, it waits.
+/// The watch continues on another member if the current member fails, hangs or loses contact with the majority. While
+/// no member is available, the watch waits.
 #[derive(Debug)]
 pub struct Watch {
     watcher: Watcher,
     /// Revisions of the last response that were not returned yet.
     received: VecDeque<Changes>,
     revision: i64,
-    /// The watch asks for its progress regularly. Otherwise, after a long time without events, it would resume at a
-    /// revision that was compacted meanwhile.
+    /// How often the watch requests a progress notification. Without these notifications, a watch that had no events
+    /// for a long time could try to resume at a revision that was compacted meanwhile.
     progress_interval: Duration,
     progress_at: Instant,
     ended: Option<Error>,
@@ -104,7 +104,8 @@ impl WatchBuilder {
     async fn start(self) -> Result<Watch, Error> {
         let Self { client, mut request } = self;
         if request.start_revision == 0 {
-            // Get the start revision with a linearizable read, or a lagging member would replay acknowledged writes.
+            // Get the start revision with a linearizable read. Otherwise a lagging member would report writes that were
+            // acknowledged before the watch started.
             let key = request.key.clone();
             let read = RangeRequest { key, count_only: true, ..RangeRequest::default() };
             let header = client.range(&read).await?.header.unwrap_or_default();
@@ -153,7 +154,7 @@ impl Watch {
         }
     }
 
-    /// The revision up to which all changes were returned. A new watch continues from the next one.
+    /// The revision up to which all changes were returned. To continue with a new watch, start at the next revision.
     pub fn revision(&self) -> i64 {
         self.revision
     }

@@ -52,10 +52,10 @@ pub enum End {
     Failed(Error),
 }
 
-/// A watcher of a key or a range that returns the server's responses as they are.
+/// Watches a key or a range, and returns the server's responses unchanged.
 pub struct Watcher {
     plan: Plan,
-    /// The mutex is never locked. It only makes the watcher `Sync`, which its futures are not.
+    /// The mutex is never locked. It only makes the watcher `Sync`, although the stored futures are not `Sync`.
     state: Mutex<State>,
     /// Progress was requested while there was no stream.
     needs_progress: bool,
@@ -67,14 +67,15 @@ pub struct Watcher {
 #[derive(Clone)]
 struct Plan {
     client: Client,
-    /// Its start revision advances with the events.
+    /// The request that creates the watcher. Its start revision advances as events arrive.
     request: WatchCreateRequest,
     leader: Leader,
     /// Whether an earlier attempt or stream has failed.
     is_retry: bool,
 }
 
-/// The futures are stored, so that they make progress even if the caller of `next` often gives up.
+/// The state of the stream. Futures are stored here, so that their progress is not lost when a call of `next` is
+/// canceled.
 enum State {
     Closed,
     Opening(BoxFuture<'static, Result<Box<Open>, Error>>),
@@ -89,7 +90,7 @@ struct Open {
     session: Session,
     /// The member's revision when it created the watcher.
     revision: i64,
-    /// Completes if the member hangs or is cut off, and another one is healthy.
+    /// Completes if the member hangs or is partitioned, and another member is healthy.
     replaced: BoxFuture<'static, ()>,
 }
 
@@ -150,8 +151,8 @@ impl Watcher {
         }
     }
 
-    /// As [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch, possibly on a
-    /// cluster that was restored from a backup meanwhile. Cancel-safe.
+    /// Like [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch. By then, the
+    /// cluster may have been restored from a backup. Cancel-safe.
     pub async fn next_or_break(&mut self) -> Result<Option<WatchResponse>, End> {
         self.start().await.map_err(End::Failed)?;
         let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
@@ -270,7 +271,7 @@ impl Plan {
         Ok(Ok(Box::new(Open { requests, responses, session: session.clone(), revision, replaced })))
     }
 
-    /// Prepares the next stream after one has failed. Returns the error if that one would fail, too.
+    /// Prepares to open a new stream after a stream has failed. Returns the error if a new stream would fail, too.
     fn recover(&mut self, session: &Session, error: Status) -> Result<(), Error> {
         self.client.record_failure(session, &error);
         if self.client.settings().is_token_expired(error.message()) {
@@ -284,13 +285,14 @@ impl Plan {
         Ok(())
     }
 
-    /// Whether to try again after a failed login, just as a watcher without a login would keep trying.
+    /// Whether to retry after a failed login. The aim is to keep trying in the same situations as a watcher that needs
+    /// no login.
     fn is_login_retried(&self, error: &Error) -> bool {
         if self.client.settings().waits_for_leader && self.leader == Leader::Optional {
             return self.client.current.connector.is_login_temporary(error);
         }
         match error {
-            // A login waits for a leader, so its timeout is temporary unless the watcher requires a leader.
+            // A login times out while there is no leader. Retry it, unless the watcher requires a leader.
             Error::Timeout(_) => self.is_retry && self.leader == Leader::Optional,
             Error::Login(status) => self.is_retry && !self.is_final(status),
             _ => false,

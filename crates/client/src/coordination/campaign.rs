@@ -1,17 +1,21 @@
-//! The protocol behind a [`Guard`](super::Guard): a holder's work has stopped before its successor's begins.
+//! The protocol behind a [`Guard`](super::Guard). It ensures that the holder of a lock has stopped its work before the
+//! next holder starts.
 //!
-//! The order of the candidates is that of etcd's queue (see [`candidate`](super::candidate)). The queue alone is not
-//! enough, because a revoked lease or a deleted key frees it before the holder knows. Two things close that gap:
+//! Candidates wait in the same queue of keys that etcd's clients use (see [`candidate`](super::candidate)). The queue
+//! alone is not enough: if the holder's lease is revoked or its key is deleted, the lock becomes free before the holder
+//! notices. Two mechanisms close that gap:
 //!
-//! 1. **The term lease.** The first candidate in the queue also grants a lease whose ID follows from the name. The
-//!    grant fails while the predecessor's term lease exists. The predecessor revokes that lease to confirm that its
-//!    work has stopped; otherwise it expires after the predecessor's deadline. A lease needs no permission, is
-//!    invisible in the queue, survives the deletion of keys and compactions, and leaves nothing behind.
-//! 2. **Notices.** The term lease could be revoked, too. So a holder announces the beginning and the end of its term
-//!    with a key that exists for a moment. A waiting candidate that has not seen the end waits out the holder's
-//!    deadline on its own clock.
+//! 1. **The term lease.** A term is a candidate's time as the holder. To begin its term, the first candidate in the
+//!    queue grants a second lease, whose ID is derived from the name of the lock. The grant fails while the
+//!    predecessor's term lease exists. The predecessor revokes its term lease to confirm that its work has stopped;
+//!    otherwise the lease expires after the predecessor's deadline. A lease suits this purpose: it needs no permission,
+//!    is invisible in the queue, survives compactions and the deletion of keys, and leaves nothing behind.
+//! 2. **Notices.** Another client could revoke the term lease, too. A holder therefore announces the beginning and the
+//!    end of its term by writing a short-lived key. If a waiting candidate has not seen the end of the term, it waits
+//!    until the holder's deadline has passed on the candidate's own clock.
 //!
-//! If both leases are revoked, a candidate that arrives later finds no trace of the holder. Only fencing covers that.
+//! If both of the holder's leases are revoked, a candidate that arrives afterwards finds no trace of the holder. Only
+//! fencing tokens protect against that case.
 
 use std::time::Duration;
 
@@ -31,11 +35,11 @@ use crate::clock::uptime;
 use crate::error::Error;
 use crate::transport::status;
 
-/// How much longer the term lease lives than the key's lease. After a holder crashes, its successor thus still finds
-/// the term lease, and can tell an expiry from a revocation.
+/// How much longer the term lease lives than the key's lease. When the key of a crashed holder expires, the successor
+/// therefore still finds the term lease, and can tell that the key expired and was not revoked.
 const TERM_MARGIN: Duration = Duration::from_secs(1);
 
-/// How often the term lease is read while its end is awaited. Leases cannot be watched.
+/// How often a candidate polls the term lease while waiting for it to end. Leases cannot be watched.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A candidate's time as the holder.
@@ -43,16 +47,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Term {
     pub(super) ticket: Ticket,
     pub(super) expiry: Expiry,
-    /// The revision at which it began.
+    /// The revision at which the term began.
     pub(super) revision: i64,
 }
 
 /// What a candidate knows about the latest holder.
 #[derive(Clone, Copy)]
 enum Predecessor {
-    /// It may still be renewing leases with this TTL.
+    /// The holder may still be renewing its leases, which have this TTL.
     Running(Duration),
-    /// Its work has stopped by this [`uptime`].
+    /// The holder's work will have stopped by this [`uptime`].
     StoppedBy(Duration),
 }
 
@@ -72,14 +76,14 @@ struct Lease {
     ttl: Duration,
 }
 
-/// One candidate, from its arrival until it has left.
+/// One candidate, from joining the queue until leaving it.
 pub(super) struct Campaign {
     queue: Queue,
     value: Bytes,
     ttl: Duration,
     lease: Option<Lease>,
     predecessor: Predecessor,
-    /// Whether it has reached the queue once. From then on it waits through outages.
+    /// Whether the candidate has ever entered the queue. If so, it retries during outages instead of failing.
     has_entered: bool,
 }
 
@@ -89,7 +93,7 @@ impl Campaign {
         Self { queue, value, ttl, lease: None, predecessor, has_entered: false }
     }
 
-    /// Campaigns, passes the term to `elected`, and holds it until `stop`. Then it leaves the queue.
+    /// Campaigns, sends the new term to `elected`, and holds the term until `stop` completes. Then leaves the queue.
     pub(super) async fn run(
         mut self,
         elected: oneshot::Sender<Term>,
@@ -113,7 +117,7 @@ impl Campaign {
         term.and(left)
     }
 
-    /// Campaigns until a term begins; `None` after `stop`.
+    /// Campaigns until a term begins. Returns `None` if `stop` completes first.
     async fn win(&mut self, stop: &Stop) -> Result<Option<Term>, Error> {
         loop {
             let turn = tokio::select! {
@@ -137,7 +141,8 @@ impl Campaign {
         }
     }
 
-    /// Keeps a key in the queue until it is the oldest and the predecessor has stopped. Returns it with its TTL.
+    /// Keeps a key in the queue until it is the oldest key and the predecessor has stopped. Returns the key's ticket
+    /// and the TTL of its lease.
     async fn wait_for_turn(&mut self) -> Result<(Ticket, Duration), Error> {
         let client = &self.queue.client.clone();
         let Lease { id, ttl } = match self.lease {
@@ -178,7 +183,8 @@ impl Campaign {
             self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
         }
         let mut watcher = self.queue.watch(revision);
-        // Once `Notice::Ended` is deleted, skip reading the term lease. Should it still exist, the grant fails.
+        // The notice `Ended` is deleted together with the term lease, so after that deletion the lease need not be
+        // read. This is safe: if the lease does still exist, the grant in `begin_term` fails.
         let mut is_released = false;
         loop {
             let mut patience = Duration::MAX;
@@ -216,8 +222,8 @@ impl Campaign {
         }
     }
 
-    /// The [`uptime`] by which the predecessor's work has stopped. Its key must be gone, so that it cannot extend its
-    /// deadline any more.
+    /// Returns the [`uptime`] by which the predecessor's work will have stopped. Call this only after the predecessor's
+    /// key is gone, because until then the predecessor can extend its deadline.
     async fn bound_predecessor(&mut self) -> Result<Duration, Error> {
         let time = match self.predecessor {
             Predecessor::StoppedBy(time) => time,
@@ -235,7 +241,8 @@ impl Campaign {
         Ok(lease::inspect(&self.queue.client, self.queue.term_lease).await?.is_some())
     }
 
-    /// Takes the term lease. Returns `None` if another candidate has it, if the key is gone, or if it took too long.
+    /// Grants the term lease. Returns `None` if another candidate holds that lease, if this candidate's key is gone, or
+    /// if the requests took so long that the lease already counts as lost.
     async fn begin_term(&self, ticket: Ticket, ttl: Duration) -> Result<Option<Term>, Error> {
         let Queue { client, term_lease, .. } = &self.queue;
         let sent = uptime();
@@ -260,7 +267,8 @@ impl Campaign {
         term
     }
 
-    /// Renews both leases until `stop` or a loss, and returns after `stop`.
+    /// Renews the key's lease and the term lease until `stop` completes or the lock is lost. Even after a loss, this
+    /// returns only when `stop` completes.
     async fn hold(&self, term: &Term, stop: Stop) {
         let Term { ticket, expiry, revision } = term;
         let guard = async {
@@ -278,7 +286,8 @@ impl Campaign {
                 () = guard => drop(stop.await),
             }
         };
-        // Remove the notice, if one was posted (the revisions then differ). If that fails, it vanishes with its lease.
+        // If a notice was posted, the term began at a later revision than the key was created. Remove that notice. If
+        // the removal fails, the notice is deleted when its lease ends.
         let tidy = async {
             if *revision != ticket.token {
                 self.queue.remove_notice(ticket).await.ok();
@@ -287,15 +296,15 @@ impl Campaign {
         join(hold, tidy).await;
     }
 
-    /// Renews both leases. Returns their TTL, or `None` if one of them or the key is gone.
+    /// Renews both leases. Returns their TTL, or `None` if either lease or the key is gone.
     async fn renew(&self, term: &Term) -> Result<Option<Duration>, Error> {
         let Queue { client, term_lease, .. } = &self.queue;
         let renewals = (lease::renew(client, term.ticket.lease), lease::renew(client, *term_lease));
         let (Some(own), Some(of_term)) = try_join(renewals.0, renewals.1).await? else {
             return Ok(None);
         };
-        // The read comes last: a successor relies on the deadline not moving once the key is gone. It also exposes an
-        // etcd that confirms renewals although it is no longer the leader.
+        // Check that the key exists after the renewals, because a successor assumes that the deadline is never extended
+        // once the key is gone. The read also detects a deposed etcd leader that still confirms renewals.
         let ttl = own.min(of_term.saturating_sub(TERM_MARGIN));
         Ok(self.queue.contains(&term.ticket).await?.then_some(ttl))
     }
@@ -326,12 +335,13 @@ impl Campaign {
         }
     }
 
-    /// Confirms that the work has stopped. After the deadline it does nothing, as the term lease may be a successor's.
+    /// Confirms that the work has stopped, by posting a notice and revoking the term lease. Does nothing after the
+    /// deadline, because the term lease may belong to a successor by then.
     async fn end_term(&self, expiry: &Expiry) -> Result<(), Error> {
         if expiry.time_left().is_zero() {
             return Ok(());
         }
-        // Without the notice, the successor only waits longer.
+        // Continue even if this fails. A missing notice only makes the successor wait longer.
         let posted = self.queue.post_ended().await;
         if expiry.time_left().is_zero() {
             return posted;

@@ -1,14 +1,15 @@
 //! The queue for a lock or an election.
 //!
-//! It is compatible with etcd's concurrency packages. Each candidate writes the key `<name>/<lease in hexadecimal>`,
-//! attached to its lease, and the owner of the oldest key holds the lock. Others wait for the deletion of the key right
-//! before their own, so a release wakes only one of them.
+//! The queue is compatible with etcd's concurrency packages. Each candidate writes the key
+//! `<name>/<lease in hexadecimal>` and attaches it to its lease. The owner of the oldest key holds the lock. Every
+//! other candidate waits for the deletion of the key just before its own, so a release wakes only one candidate.
 //!
-//! As with etcd's clients, the next candidate takes over as soon as a key is gone, even if its holder does not know
-//! yet. [`Election`](super::Election) and [`Lock`](super::Lock) wait for the holder.
+//! As with etcd's clients, the next candidate takes over as soon as the holder's key is gone, even if the holder has
+//! not noticed yet. In contrast, [`Election`](super::Election) and [`Lock`](super::Lock) wait until the holder has
+//! stopped.
 //!
 //! Create revisions increase with each holder, so they serve as fencing tokens: a resource that remembers the largest
-//! one can reject a holder that has lost the lock without noticing.
+//! token can reject a holder that has lost the lock without noticing.
 
 use std::time::Duration;
 
@@ -71,12 +72,13 @@ impl<'a> Candidate<'a> {
         Ok(Self { client, lease: granted.id, ttl, prefix, key })
     }
 
-    /// Renewals of the lease, to be polled concurrently.
+    /// Returns a `KeepAlive` for the lease. The caller must poll it concurrently with its other work.
     pub fn keep_alive(&self) -> KeepAlive<'a> {
         KeepAlive::new(self.client, self.lease, self.ttl)
     }
 
-    /// Writes the key and waits until it is the oldest. Returns the header of the response that proves it.
+    /// Writes the key and waits until it is the oldest in the queue. Returns the header of the response that confirms
+    /// this.
     pub async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
         let response = self.enter(value).await?;
         let header = response.header.unwrap_or_default();
@@ -108,7 +110,7 @@ impl<'a> Candidate<'a> {
 
     /// Leaves the queue by revoking the lease, which deletes the key.
     ///
-    /// etcdctl deletes the key and lets the lease expire. For other clients there is no difference.
+    /// etcdctl instead deletes the key and lets the lease expire. Other clients cannot tell the difference.
     pub async fn leave(&self) -> Result<(), Error> {
         lease::discard(self.client, self.lease).await
     }

@@ -1,4 +1,4 @@
-//! Elections and locks, and the guard of their holder.
+//! Elections and locks, and the guard that a leader or lock holder receives.
 
 use std::time::Duration;
 
@@ -39,30 +39,31 @@ pub struct Election {
 }
 
 impl Election {
-    /// The election `name`. This sends no request.
+    /// Creates a handle for the election `name`. This sends no request.
     pub fn new(client: &Client, name: impl AsRef<[u8]>) -> Self {
         Self { queue: Queue::new(client, name.as_ref()), ttl: TTL_DEFAULT }
     }
 
-    /// Sets how long a leader that has failed keeps its place; by default 10 seconds. It is rounded up to whole seconds
-    /// and to the cluster's minimum, usually two seconds.
+    /// Sets how long a leader that has failed keeps its place. The default is 10 seconds. The TTL is rounded up to
+    /// whole seconds, and raised to the cluster's minimum, usually two seconds.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
 
-    /// Waits until this candidate leads, and its predecessor has released its guard or passed its deadline. Observers
-    /// see `value`.
+    /// Waits until this candidate leads and its predecessor has either released its guard or passed its deadline.
+    /// Observers see `value` as the leader's value.
     ///
     /// Fails if the queue cannot be reached within the client's timeout, or if access is denied. Once in the queue, the
-    /// candidate waits through outages, and joins again if it loses its lease. Drop the future to withdraw.
+    /// candidate keeps waiting during outages, and rejoins the queue if it loses its lease. Drop the future to
+    /// withdraw.
     pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Guard, Error> {
         let guard = self.campaign_until(value, std::future::pending::<()>()).await?;
         Ok(guard.expect("only the future that never completes can end the campaign"))
     }
 
-    /// As [`Election::campaign`], but withdraws when `give_up` completes, such as a timer or a shutdown signal. Returns
-    /// `None` once the candidate has left the queue.
+    /// Like [`Election::campaign`], but withdraws when the future `give_up`, such as a timer or a shutdown signal,
+    /// completes. In that case, returns `None` once the candidate has left the queue.
     pub async fn campaign_until(
         &self,
         value: impl AsRef<[u8]>,
@@ -98,7 +99,7 @@ impl Election {
 pub struct Lock(Election);
 
 impl Lock {
-    /// The lock `name`. This sends no request.
+    /// Creates a handle for the lock `name`. This sends no request.
     pub fn new(client: &Client, name: impl AsRef<[u8]>) -> Self {
         Self(Election::new(client, name))
     }
@@ -122,11 +123,11 @@ impl Lock {
 
 /// A held lock or leadership. A background task renews its lease, so do not block the runtime.
 ///
-/// Stop the work when [`Guard::lost`] completes, and then call [`Guard::release`]. Dropping the guard releases it in
-/// the background, so no work may outlive it.
+/// Stop the work when [`Guard::lost`] completes, and then call [`Guard::release`]. Dropping the guard releases the lock
+/// in the background, so the work must not outlive the guard.
 ///
-/// A process can be paused between any check and the action that follows. Where a late action would do harm, let its
-/// target check the [fencing token](Guard::fencing_token).
+/// A process can be paused between checking the guard and acting on the result. If a late action would do harm, have
+/// the resource that receives it check the [fencing token](Guard::fencing_token).
 #[derive(Debug)]
 #[must_use = "dropping the guard releases it"]
 pub struct Guard {
@@ -137,13 +138,13 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// The create revision of the key. It grows with each holder, so a resource that refuses tokens below the largest
-    /// that it has seen is safe from former holders.
+    /// The create revision of the key. It grows with each holder. A resource can lock out former holders by remembering
+    /// the largest token it has seen and refusing smaller tokens.
     pub fn fencing_token(&self) -> i64 {
         self.term.ticket.token
     }
 
-    /// A condition for transactions in this cluster, which is true only while the key exists.
+    /// Returns a condition for transactions in this cluster. The condition holds only while the holder's key exists.
     pub fn fence(&self) -> Compare {
         Compare::create_revision(self.key()).equals(self.fencing_token())
     }
@@ -153,7 +154,7 @@ impl Guard {
         &self.term.ticket.key
     }
 
-    /// The lease of the key. Other keys that are attached to it vanish with the holder.
+    /// The lease of the holder's key. Other keys that are attached to this lease are deleted when the lease ends.
     pub fn lease(&self) -> i64 {
         self.term.ticket.lease
     }
@@ -168,8 +169,8 @@ impl Guard {
         self.term.expiry.ttl
     }
 
-    /// The time until a successor may start without a release. It counts from when the last confirmed renewal was sent,
-    /// and includes time in which the machine was suspended.
+    /// The time until a successor may start even though this guard was not released. The deadline is measured from when
+    /// the last confirmed renewal was sent. Time in which the machine was suspended counts as elapsed.
     pub fn time_left(&self) -> Duration {
         self.term.expiry.time_left()
     }
@@ -185,12 +186,13 @@ impl Guard {
         self.term.expiry.lost().await
     }
 
-    /// The result of [`Guard::lost`], if that would complete now. A loss is final.
+    /// Returns the result of [`Guard::lost`] without waiting; `None` if the guard is not lost. A loss is final.
     pub fn loss(&self) -> Option<Loss> {
         self.term.expiry.loss()
     }
 
-    /// Waits for the next renewal or loss, for callers that pass the deadline on. Cancel-safe.
+    /// Waits for the next renewal or loss. This is for callers that forward the deadline, for example to another
+    /// process. Cancel-safe.
     pub async fn changed(&mut self) {
         self.changes.changed().await.expect("the guard keeps a sender");
     }
@@ -200,8 +202,8 @@ impl Guard {
         self.queue.proclaim(&self.term.ticket, Bytes::copy_from_slice(value.as_ref())).await
     }
 
-    /// Confirms that the work has stopped, so that the successor starts at once. This helps after a loss, too. If it
-    /// fails, the successor waits for the deadline.
+    /// Confirms that the work has stopped, so that the successor starts at once. Call this even after a loss, since the
+    /// successor may still be waiting. If the release fails, the successor waits for the deadline.
     pub async fn release(self) -> Result<(), Error> {
         self.task.finish().await
     }

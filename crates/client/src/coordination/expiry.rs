@@ -1,7 +1,7 @@
 //! The holder's view of a lease: the earliest time at which it can expire, and the renewals that postpone it.
 //!
 //! The cluster counts the TTL from when it receives a renewal. The holder counts from when it *sent* that renewal, so
-//! its deadline is never the later one, however long the request or the response was under way.
+//! the holder's deadline is never later than the cluster's, however long the request or the response was in flight.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ const PATIENCE_MIN: Duration = Duration::from_millis(500);
 /// Pause before a failed step is tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest sleep between checks of a deadline, because timers stand still while the machine is suspended.
+/// Maximum sleep between checks of a deadline. A single long sleep would miss the deadline, because timers stop while
+/// the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Why a lock, a leadership or a lease was lost.
@@ -52,7 +53,7 @@ pub(super) struct State {
 }
 
 impl Expiry {
-    /// The expiry of a lease that was requested at the [`uptime`] `sent`.
+    /// Tracks a lease whose request was sent at `sent`, a value of [`uptime`].
     pub(super) fn new(sent: Duration, ttl: Duration) -> Self {
         Self { ttl, state: watch::Sender::new(State { deadline: sent + ttl, loss: None }) }
     }
@@ -75,12 +76,12 @@ impl Expiry {
         state.loss.or(is_late.then_some(Loss::NotRenewed))
     }
 
-    /// Notifies of renewals and of the loss.
+    /// Returns a receiver that is notified of each renewal and of the loss.
     pub(super) fn subscribe(&self) -> watch::Receiver<State> {
         self.state.subscribe()
     }
 
-    /// Waits for the loss. It does not depend on the task that renews the lease.
+    /// Waits until the lease is lost. This works even if the task that renews the lease is not running.
     pub(super) async fn lost(&self) -> Loss {
         let mut changes = self.subscribe();
         loop {
@@ -128,8 +129,8 @@ impl Expiry {
     }
 }
 
-/// Waits until a renewal is due, and calls `renew` until that returns the new TTL, or `None` because the lease is gone.
-/// Returns the new deadline.
+/// Waits until a renewal is due, and then retries `renew` until it succeeds. Returns the new deadline, or `None` if
+/// `renew` reports that the lease is gone.
 pub(super) async fn next_renewal<F>(
     client: &Client,
     ttl: Duration,

@@ -101,7 +101,7 @@ impl<'a> KeepAlive<'a> {
         Ok(response)
     }
 
-    /// Opens a stream and sends the first request, without which some servers do not respond.
+    /// Opens a stream and sends the first request. Some servers do not respond until they have received a request.
     async fn open(&mut self, request: LeaseKeepAliveRequest) -> Result<Open, Error> {
         let session = self.client.session(self.failed.as_ref()).await?;
         self.failed = Some(session.clone());

@@ -57,7 +57,8 @@ pub async fn time_to_live(
     client.call(Repeat::Safe, &LeaseTimeToLiveRequest { id, keys }, call).await
 }
 
-/// Revokes a lease whose ID is never used again, unless it is gone already.
+/// Revokes a lease, and succeeds if the lease is already gone. The request may be retried, so the ID must never be
+/// reused.
 pub(super) async fn discard(client: &Client, id: i64) -> Result<(), Error> {
     let call = |session: Session, request| async move {
         LeaseClient::new(session.channel).lease_revoke(request).await
@@ -82,14 +83,14 @@ pub async fn renew(client: &Client, id: i64) -> Result<Option<Duration>, Error> 
     Ok((response.ttl > 0).then(|| duration(response.ttl)))
 }
 
-/// The times of a lease that exists.
+/// The granted and the remaining TTL of an existing lease.
 pub(super) struct Lifetime {
     pub(super) granted: Duration,
     /// Rounded down to whole seconds.
     pub(super) left: Duration,
 }
 
-/// Reads the times of a lease; `None` if it does not exist.
+/// Reads the granted and the remaining TTL of a lease; `None` if the lease does not exist.
 pub(super) async fn inspect(client: &Client, id: i64) -> Result<Option<Lifetime>, Error> {
     let response = time_to_live(client, id, false).await?;
     let lifetime =
@@ -103,12 +104,12 @@ pub(super) fn is_gone(error: &Error) -> bool {
         || error.status().is_some_and(|status| status.code() == Code::NotFound)
 }
 
-/// A TTL for the API, rounded up.
+/// Converts a TTL to seconds for the API, rounding up.
 pub(super) fn seconds(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
 }
 
-/// A TTL from the API; zero if it is negative.
+/// Converts a TTL from the API to a duration. A negative TTL becomes zero.
 pub(super) fn duration(seconds: i64) -> Duration {
     Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

@@ -4,11 +4,11 @@
 //! An [`Observer`] follows the leader, and a [`LeaseSession`] keeps a lease alive. They are built on:
 //!
 //! - `campaign`: the protocol that keeps a successor from starting too early
-//! - `queue`: its keys and requests
+//! - `queue`: the keys and requests of that protocol
 //! - `expiry`: the holder's deadline, and renewals
 //! - `task`: the background task
 //!
-//! These modules offer what etcd's own clients do, and no more:
+//! The following modules offer only the features of etcd's own clients:
 //!
 //! - [`lease`]: grants, renews, revokes and inspects leases
 //! - [`keep_alive`]: a stream of renewals that reconnects

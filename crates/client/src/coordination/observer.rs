@@ -32,7 +32,7 @@ impl Leader {
 #[derive(Debug)]
 pub struct Observer {
     queue: Queue,
-    /// What was returned last.
+    /// The leader that `next` returned last.
     leader: Option<Leader>,
     has_reported: bool,
     /// `None` if the leader has to be read again.
@@ -44,8 +44,8 @@ impl Observer {
         Self { queue, leader: None, has_reported: false, watcher: None }
     }
 
-    /// Returns the current leader at the first call, and then waits until the leader or its value differs. `None` means
-    /// that there is no candidate. A leader that comes and goes between two calls is skipped. Cancel-safe.
+    /// The first call returns the current leader. Later calls wait until the leader or its value has changed. `None`
+    /// means that there is no candidate. A leader that comes and goes between two calls is skipped. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
         loop {
             self.wait_for_change().await;

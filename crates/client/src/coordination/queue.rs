@@ -29,7 +29,7 @@ pub(super) struct Queue {
     prefix: Bytes,
     /// The key that carries a [`Notice`].
     pub(super) notice_key: Bytes,
-    /// The ID of the term lease, which the holder has in addition to its key's lease.
+    /// The ID of the term lease: a second lease that the holder keeps, in addition to the lease of its key.
     pub(super) term_lease: i64,
 }
 
@@ -54,9 +54,9 @@ pub(super) struct Entry {
 /// What a holder tells the waiting candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Notice {
-    /// It starts its work, with this TTL.
+    /// The holder is starting its work. Contains the TTL of its lease.
     Began(Duration),
-    /// Its work has stopped.
+    /// The holder's work has stopped.
     Ended,
 }
 
@@ -77,7 +77,7 @@ impl Notice {
 }
 
 impl Ticket {
-    /// True while the key exists.
+    /// A transaction condition that holds while the key exists.
     fn fence(&self) -> Compare {
         created(&self.key, self.token)
     }
@@ -121,7 +121,7 @@ impl Queue {
         Ok(response.kvs.iter().any(|kv| kv.create_revision == ticket.token))
     }
 
-    /// The oldest key of a candidate, and the revision at which it was read.
+    /// Reads the oldest key that belongs to a candidate. Also returns the revision of the read.
     pub(super) async fn first(&self) -> Result<(Option<KeyValue>, i64), Error> {
         let response =
             self.client.range(&RangeRequest { limit: 2, ..first_of(&self.prefix) }).await?;
@@ -146,7 +146,8 @@ impl Queue {
         Ok(self.send(Repeat::Never, &request).await?.succeeded)
     }
 
-    /// Posts [`Notice::Began`] if others are waiting. Returns the revision, or `None` if the key no longer exists.
+    /// Posts [`Notice::Began`] if other candidates are waiting. Returns the revision, or `None` if the holder's key no
+    /// longer exists.
     pub(super) async fn post_began(
         &self,
         ticket: &Ticket,
@@ -171,15 +172,16 @@ impl Queue {
         self.send(Repeat::Safe, &request).await.map(drop)
     }
 
-    /// Posts [`Notice::Ended`], which vanishes with the term lease. Posts nothing if the queue is empty, because etcd's
-    /// observers would mistake the notice for a leader.
+    /// Posts [`Notice::Ended`], which is deleted when the term lease ends. Posts nothing if the queue is empty, because
+    /// etcd's observers would mistake the notice for a leader.
     pub(super) async fn post_ended(&self) -> Result<(), Error> {
         let is_empty = self.all_created(0);
         let notice = put(&self.notice_key, Notice::Ended.value(), self.term_lease);
         self.send(Repeat::Never, &txn(is_empty, [], [notice])).await.map(drop)
     }
 
-    /// True if all keys were created at `revision`. For an empty queue, that is 0.
+    /// A transaction condition that holds if all keys in the queue were created at `revision`. Pass 0 to test whether
+    /// the queue is empty.
     fn all_created(&self, revision: i64) -> Compare {
         Compare { range_end: prefix_end(&self.prefix), ..created(&self.prefix, revision) }
     }

@@ -9,8 +9,8 @@ use crate::client::Client;
 use crate::clock::uptime;
 use crate::error::Error;
 
-/// A lease that lives as long as this value. Keys that are attached to it vanish when the process dies, which makes it
-/// the basis of service registration.
+/// A lease that is kept alive until this value is dropped. Keys that are attached to the lease are deleted after the
+/// process dies, which is useful for service registration.
 ///
 /// Dropping the session revokes the lease in the background.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct LeaseSession {
 }
 
 impl LeaseSession {
-    /// Grants a lease. `ttl` is rounded up to whole seconds and to the cluster's minimum, usually two seconds.
+    /// Grants a lease. `ttl` is rounded up to whole seconds, and raised to the cluster's minimum, usually two seconds.
     pub async fn new(client: &Client, ttl: Duration) -> Result<Self, Error> {
         let sent = uptime();
         let granted = lease::grant(client, lease::seconds(ttl)).await?;
@@ -48,8 +48,8 @@ impl LeaseSession {
         self.expiry.time_left()
     }
 
-    /// Completes a quarter of the TTL before the lease can expire, or at the first renewal after a revocation. The
-    /// lease is then no longer renewed. Cancel-safe.
+    /// Completes when only a quarter of the TTL is left, or when a renewal finds that the lease was revoked. The lease
+    /// is then no longer renewed. Cancel-safe.
     pub async fn lost(&self) -> Loss {
         self.expiry.lost().await
     }

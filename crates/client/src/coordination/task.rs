@@ -1,4 +1,4 @@
-//! The background task of a guard or a session, which cleans up when its owner lets go.
+//! The background task of a guard or a lease session. The task cleans up when its owner is released or dropped.
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;

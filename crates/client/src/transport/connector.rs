@@ -1,4 +1,4 @@
-//! Creates sessions: connects to all endpoints at once, chooses the first that qualifies, and logs in there.
+//! Creates sessions: connects to all endpoints concurrently, chooses the first usable member, and logs in there.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,22 +27,22 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The pause between attempts to connect to one endpoint doubles up to this.
 const CONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Delay before connecting to an endpoint that has failed, so that another one can accept first.
+/// Delay before connecting to an endpoint that has failed, which gives the other endpoints a head start.
 const OTHERS_FIRST: Duration = Duration::from_millis(500);
 
 /// HTTP/2 receive window of a stream, large enough that large responses do not wait for window updates.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 
-/// The window of a connection is the largest possible. Otherwise watches that are not read would use it up, and block
-/// all calls and lease renewals.
+/// The HTTP/2 receive window of a connection is set to the maximum. Otherwise watches that the application does not
+/// read could exhaust the window, and block all calls and lease renewals.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 
 /// Which member a new session may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// The first that accepts a connection.
+    /// The first member that accepts a connection.
     Reachable,
-    /// The first that passes a probe.
+    /// The first member that passes a health probe.
     Healthy,
 }
 
@@ -106,10 +106,11 @@ impl Connector {
         Ok(Self { targets, settings })
     }
 
-    /// Connects to an endpoint, and logs in. Prefers others to the endpoint `avoided`. Only logins have a deadline.
+    /// Connects to an endpoint, and logs in. The endpoint `avoided` is used only as a fallback. Connecting has no
+    /// deadline, but logging in does.
     ///
-    /// A login that times out is retried until the client's timeout: it needs a majority, and this member may be
-    /// partitioned, or the cluster may recover soon.
+    /// A login that times out is retried until the client's timeout. A login needs a majority, so a retry can succeed
+    /// if only this member is partitioned, or if the cluster recovers soon.
     pub(crate) async fn connect_any(
         &self,
         mut avoided: Option<usize>,
@@ -150,8 +151,8 @@ impl Connector {
         }
     }
 
-    /// Connects to all endpoints, and returns the first that qualifies. The endpoint `avoided` is tried a moment later,
-    /// so it is used only if no other one qualifies soon.
+    /// Connects to all endpoints, and returns the first that satisfies `choice`. The endpoint `avoided` is tried a
+    /// moment later, so it is used only if no other endpoint succeeds soon.
     async fn connect_first(&self, avoided: Option<usize>, choice: Choice) -> (usize, Channel) {
         let count = self.targets.len();
         let first = fastrand::usize(..count);
@@ -165,7 +166,7 @@ impl Connector {
         races.next().await.expect("there is at least one endpoint")
     }
 
-    /// Connects, and retries until the member qualifies. The caller sets the deadline.
+    /// Connects, and retries until the member satisfies `choice`. The caller sets the deadline.
     async fn connect(&self, index: usize, choice: Choice) -> Channel {
         let target = &self.targets[index];
         let mut pause = RETRY_PAUSE;
@@ -189,8 +190,9 @@ impl Connector {
         }
     }
 
-    /// Probes a new connection. A silent member is reported soon, but waited for until the client's timeout: the others
-    /// are tried meanwhile, and if all are slow, new connections would only add to their load.
+    /// Probes a new connection. A member that does not respond is reported after the probe timeout, but this function
+    /// keeps waiting for it until the client's timeout. Waiting does not delay failover, because the other members are
+    /// tried concurrently. If all members are slow, reconnecting would only add to their load.
     async fn is_healthy(&self, session: &Session) -> bool {
         for limit in [self.settings.probe_timeout, self.settings.timeout] {
             let Err(error) = session.probe(limit).await else { return true };
@@ -223,7 +225,7 @@ impl Connector {
         Ok(Session::new(channel, index, token))
     }
 
-    /// Reports a failed call, and records it if the connection is the reason.
+    /// Reports a failed call to the observer. If the connection failed, also records the failure for the endpoint.
     pub(crate) fn record_call(&self, index: usize, error: &Status) {
         self.notify(index, &error.to_string());
         if status::is_transport(error) {

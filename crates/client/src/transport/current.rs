@@ -1,7 +1,7 @@
-//! The session that all calls and streams of a client share, and its replacement when its member fails.
+//! Holds the session that all calls and streams of a client share, and replaces the session when its member fails.
 //!
-//! There is no background task. Callers that need a session drive one shared attempt to connect, so a failure costs one
-//! connection and one login, however many calls notice it.
+//! There is no background task. Instead, all callers that need a session poll one shared attempt to connect. A failure
+//! therefore costs one connection and one login, however many calls notice it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::error::Error;
 use crate::transport::connector::{Choice, Connector};
 use crate::transport::session::Session;
 
-/// A member that has served no call for this many probe timeouts is probed: before the next call, and by open watches.
+/// A member counts as idle once it has served no call for this many probe timeouts. An idle member is probed before the
+/// next call, and open watches probe it, too.
 pub(crate) const IDLE_PROBE_TIMEOUTS: u32 = 3;
 
 /// Provides the current session.
@@ -27,7 +28,7 @@ pub(crate) struct Current {
 #[derive(Default)]
 struct State {
     session: Option<Session>,
-    /// The attempt to connect. It is dropped with the last caller that waits for it.
+    /// The ongoing attempt to connect. It is dropped when no caller waits for it any more.
     connecting: Option<WeakShared<BoxFuture<'static, Result<Session, Error>>>>,
     /// The endpoint that failed last.
     avoided: Option<usize>,
@@ -49,8 +50,8 @@ impl Current {
         self.state.lock().session.clone()
     }
 
-    /// As [`Current::get`], but probes a member that has been idle. A write that is sent to a member that has failed
-    /// meanwhile would have an unknown outcome.
+    /// Like [`Current::get`], but first probes the member if it has been idle. Otherwise a write could be sent to a
+    /// member that has failed meanwhile, and its outcome would be unknown.
     pub(crate) async fn get_checked(self: &Arc<Self>) -> Result<Session, Error> {
         let session = self.get().await?;
         let settings = &self.connector.settings;
@@ -64,7 +65,7 @@ impl Current {
         }
     }
 
-    /// Stops using a session whose member has failed. The next one prefers another endpoint.
+    /// Stops using a session whose member has failed. The next session prefers another endpoint.
     pub(crate) fn fail(&self, session: &Session) {
         let mut state = self.state.lock();
         if state.session.take_if(|current| current.is(session)).is_some() {
@@ -77,8 +78,9 @@ impl Current {
         self.state.lock().session.take_if(|current| current.is(session));
     }
 
-    /// Probes the member of `session` whenever it has been silent for `interval`. Completes only once the member has
-    /// failed a probe and a healthy one is connected, so that callers do not abandon a request that is merely slow.
+    /// Probes the member of `session` whenever it has been silent for `interval`. Completes only when the member has
+    /// failed a probe and the client has connected to a healthy member, so that callers do not abandon a request that
+    /// is merely slow.
     pub(crate) async fn replaced(
         self: Arc<Self>,
         session: Session,

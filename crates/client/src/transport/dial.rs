@@ -24,7 +24,7 @@ use tonic::transport::Endpoint;
 
 use crate::error::Error;
 
-/// Whether the scheme of an endpoint decides on TLS.
+/// Whether an endpoint uses TLS, according to its scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
     /// With TLS.
@@ -61,7 +61,7 @@ impl Address {
         for (scheme, tls_mode) in [("unix:", TlsMode::IfConfigured), ("unixs:", TlsMode::Always)] {
             let Some(path) = text.strip_prefix(scheme) else { continue };
             let path = path.strip_prefix("//").unwrap_or(path);
-            // As in etcd, the certificate must be for the last part of the path, up to a colon.
+            // As in etcd, the name in the certificate must match the last component of the path, up to any colon.
             let name = path.rsplit('/').next().unwrap_or_default();
             let name = name.split(':').next().unwrap_or_default().to_owned();
             return Ok(Address { socket: SocketAddress::Unix(path.to_owned()), tls_mode, name });
@@ -123,7 +123,7 @@ impl Dialer {
     /// Creates a dialer for `address`. It uses TLS if there are `settings`.
     pub fn new(address: Address, settings: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let name = |address: &Address| {
-            // Strip the trailing dot, which names have in SRV records but not in certificates.
+            // Strip the trailing dot: names in SRV records have one, but names in certificates do not.
             let name = address.name.trim_end_matches('.').to_owned();
             ServerName::try_from(name).map_err(|_| {
                 let text = format!("{:?} is not a valid server name for TLS", address.name);
@@ -137,7 +137,7 @@ impl Dialer {
         Ok(Self { address, tls })
     }
 
-    /// The endpoint for tonic, which uses our connections.
+    /// Creates tonic's `Endpoint`. tonic opens its connections through this dialer.
     pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
         let authority = self.address.authority();
         let invalid = |error: &dyn std::fmt::Display| {
@@ -172,7 +172,7 @@ impl Dialer {
         Ok(Box::new(connected.map_err(quorate_tls::readable)?))
     }
 
-    /// The address to which it connects.
+    /// The address to which the dialer connects.
     pub fn address(&self) -> &Address {
         &self.address
     }

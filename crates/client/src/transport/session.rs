@@ -19,7 +19,8 @@ use tonic::{Request, Status};
 use crate::clock::now;
 use crate::transport::status;
 
-/// A member without request ids is asked again after this time, because the cluster may have been upgraded.
+/// A member that does not support request ids is asked again after this time, because the cluster may have been
+/// upgraded.
 const FEATURES_RETRY: Duration = Duration::from_secs(30);
 
 /// A connection to one member, with the token for its calls.
@@ -27,7 +28,7 @@ const FEATURES_RETRY: Duration = Duration::from_secs(30);
 pub struct Session {
     /// The HTTP/2 connection.
     pub channel: Channel,
-    /// Index of its endpoint among those of the client.
+    /// The index of the session's endpoint in the client's list of endpoints.
     pub endpoint: usize,
     /// The auth token; `None` without authentication.
     token: Option<MetadataValue<Ascii>>,
@@ -87,7 +88,7 @@ impl Session {
         self.health.lock().confirmed_at.elapsed()
     }
 
-    /// For how long the cluster recognizes a request id; zero if it does not.
+    /// Returns how long the cluster remembers a request id; zero if the cluster does not support request ids.
     pub(crate) async fn request_id_lifetime(&self) -> Result<Duration, Status> {
         if let Some(lifetime) = self.known_request_id_lifetime() {
             return Ok(lifetime);
@@ -120,7 +121,8 @@ impl Session {
     pub(crate) async fn probe(&self, limit: Duration) -> Result<(), Status> {
         let (started, probe) = {
             let mut health = self.health.lock();
-            // An unfinished probe is kept, so a caller that gives up early does not hide a silent member.
+            // Reuse an unfinished probe instead of restarting it. Otherwise, if callers kept giving up early, no probe
+            // would ever time out, and an unresponsive member would go unnoticed.
             health.probe.take_if(|(at, probe)| probe.peek().is_some() && at.elapsed() >= limit);
             health.probe.get_or_insert_with(|| (now(), self.new_probe())).clone()
         };
@@ -131,8 +133,8 @@ impl Session {
         Ok(())
     }
 
-    /// A linearizable read that needs no permission for any key. If it is refused for lack of a login, the member at
-    /// least responds and has a leader.
+    /// Creates a probe: a linearizable read that needs no permission for any key. A refusal because of a missing login
+    /// counts as success, since it shows that the member responds and has a leader.
     fn new_probe(&self) -> Probe {
         let mut request = self.request(MemberListRequest { linearizable: true });
         require_leader(&mut request);

@@ -30,7 +30,7 @@ pub(crate) enum Credentials {
 
 type Observer = Arc<dyn Fn(&Notice<'_>) + Send + Sync>;
 
-/// The methods of `Builder` describe the fields.
+/// The settings of a client. Each field is documented at the method of `Builder` that sets it.
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) credentials: Credentials,
@@ -53,7 +53,8 @@ impl Settings {
         }
     }
 
-    /// Whether a new login may help. Tokens expire, and changes of users or roles invalidate all of them.
+    /// Whether a new login may resolve `refusal`. Tokens expire, and any change to users or roles invalidates all
+    /// tokens.
     ///
     /// As in etcd's client, clients without credentials retry, too.
     pub(crate) fn is_token_expired(&self, refusal: &str) -> bool {

@@ -15,10 +15,10 @@ const EARLY_REFUSALS: [&str; 4] = [
     "raft proposal dropped",
 ];
 
-/// Whether a write certainly had no effect. In doubt, it may have had one.
+/// Whether a write certainly had no effect. Returns false if there is any doubt.
 ///
-/// `ResourceExhausted` and `OutOfRange` prove nothing: both can mean that the response was too large, and etcd reports
-/// a full database after it has applied the write that filled it.
+/// `ResourceExhausted` and `OutOfRange` do not prove that the write was rejected. Both can mean that the response was
+/// too large. Also, etcd reports a full database only after it has applied the write that filled the database.
 pub(crate) fn had_no_effect(status: &Status) -> bool {
     if is_unsent(status) {
         return true;
@@ -42,7 +42,7 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
 
 /// Whether the request was never sent, because its connection had been closed and could not be reopened.
 pub(crate) fn is_unsent(status: &Status) -> bool {
-    // tonic's text if the task of the channel has ended with the runtime on which it was connected.
+    // tonic returns this message if the channel's task has exited because its runtime was shut down.
     has_cause::<ConnectError>(status) || status.message().starts_with("Service was not ready")
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn is_overloaded(status: &Status) -> bool {
     status.message() == "etcdserver: too many requests"
 }
 
-/// Whether the write was refused only because its request id cannot be kept.
+/// Whether the write was refused only because the cluster has no room to store its request id.
 pub(crate) fn has_no_room_for_id(status: &Status) -> bool {
     status.message().starts_with(NO_ROOM_FOR_ID)
 }
@@ -71,11 +71,11 @@ pub(crate) fn is_transport(status: &Status) -> bool {
     status.source().is_some() && !has_cause::<TimeoutExpired>(status)
 }
 
-/// Whether the member is unavailable, as etcd's client sees it.
+/// Whether the member is unavailable, by the rules of etcd's client.
 pub(crate) fn is_unavailable(status: &Status) -> bool {
     let broken = status.code() == Code::Unknown
         && status.source().is_some_and(|source| source.is::<tonic::transport::Error>());
-    // Also count a connection closed after the TLS handshake, as happens without a client certificate.
+    // Also count a connection that was closed after the TLS handshake, which happens if the client has no certificate.
     let closed = status.code() == Code::Cancelled && status.source().is_some();
     status.code() == Code::Unavailable || broken || closed
 }
@@ -94,8 +94,8 @@ pub(crate) fn is_late(status: &Status) -> bool {
         || is_no_leader(status)
 }
 
-/// Whether the [reason](crate::Failure::reason) of a failure is a client certificate that is missing or that the server
-/// has rejected.
+/// Whether the [reason](crate::Failure::reason) of a failure says that the client certificate is missing or was
+/// rejected.
 pub fn is_certificate_refused(reason: &str) -> bool {
     let alert = reason.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
     matches!(

@@ -1,6 +1,6 @@
 //! TLS settings: trusted CAs and the client certificate.
 //!
-//! Certificates and keys are accepted by the rules of Go, and errors have the texts of etcd's client library.
+//! Certificates and keys are validated by the same rules as in Go. Error messages match those of etcd's client library.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Tls {
         self
     }
 
-    /// Accepts any server certificate, so that any machine on the network can impersonate a member.
+    /// Accepts any server certificate. This allows any machine on the network to impersonate a member.
     pub fn insecure_skip_verify(mut self) -> Self {
         self.skips_verification = true;
         self
@@ -120,7 +120,7 @@ impl Pem {
     }
 }
 
-/// Names the source, and never shows a key.
+/// Prints only where the data comes from, so that a private key is never shown.
 impl fmt::Debug for Pem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

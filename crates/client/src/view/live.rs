@@ -1,5 +1,5 @@
-//! [`View`], and the task that keeps it current: it reads the prefix, watches it from the next revision, and starts
-//! again if the watch ends.
+//! [`View`], and the task that keeps it current. The task reads the prefix, watches it from the next revision, and
+//! starts again if the watch ends.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -61,7 +61,7 @@ impl Client {
         self.view_with(prefix, |value| str::from_utf8(value).map(str::to_owned)).await
     }
 
-    /// Creates a live view whose values are decoded, and perhaps validated, by `decode`.
+    /// Creates a live view whose values are decoded by `decode`, which may also validate them.
     pub async fn view_with<T, E>(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -95,11 +95,11 @@ impl<T> View<T> {
         Arc::clone(&self.state.borrow().snapshot)
     }
 
-    /// Waits for a snapshot that is newer than the initial one and than any that this method has returned. Revisions in
-    /// quick succession may be combined. Cancel-safe.
+    /// Waits for a snapshot that is newer than the last one this method returned. The first call waits for a snapshot
+    /// newer than the initial one. Revisions in quick succession may be combined. Cancel-safe.
     ///
-    /// Fails if the cluster has begun to refuse the view, for example because a permission was revoked. The view keeps
-    /// trying, so a later call returns a snapshot once it is allowed again.
+    /// Fails if the cluster starts to refuse the view's requests, for example because a permission was revoked. The
+    /// view keeps retrying, so a later call returns a snapshot once access is restored.
     pub async fn changed(&mut self) -> Result<Arc<Snapshot<T>>, Error> {
         self.state.changed().await.map_err(|_| stopped())?;
         let state = self.state.borrow_and_update();
@@ -107,7 +107,8 @@ impl<T> View<T> {
     }
 
     /// Waits until the snapshot meets `condition`, which may already be the case. To see a write to the prefix, wait
-    /// for its revision. Fails while the cluster refuses the view. Cancel-safe.
+    /// until the snapshot has reached the write's revision. Fails while the cluster refuses the view's requests.
+    /// Cancel-safe.
     pub async fn wait_for(
         &mut self,
         mut condition: impl FnMut(&Snapshot<T>) -> bool,
@@ -164,7 +165,7 @@ impl<T> Source<T> {
             };
             let revisions = std::iter::successors(Some(first), |_| watch.next_received());
             let events = revisions.flat_map(|changes| changes.events);
-            // Decode before taking the lock, for which readers wait.
+            // Decode before taking the lock, because holding the lock blocks readers.
             let decoded: Vec<_> = events.map(|event| self.decoded(event)).collect();
             state.send_modify(|state| {
                 // Copy-on-write: the snapshot is cloned only if a reader still holds it.
@@ -184,7 +185,7 @@ impl<T> Source<T> {
         }
     }
 
-    /// Loads the prefix until that succeeds. Reports the first refusal.
+    /// Retries loading the prefix until it succeeds. If the cluster refuses, waiters are notified only the first time.
     async fn reload(&self, state: &Sender<State<T>>) -> Watch {
         loop {
             match self.load().await {

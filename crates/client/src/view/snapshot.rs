@@ -61,7 +61,7 @@ impl<T> Snapshot<T> {
     }
 
     /// The keys whose values cannot be decoded, or whose names are not UTF-8. To ignore a bad change, keep using the
-    /// previous snapshot while there are any.
+    /// previous snapshot until there are no errors.
     pub fn errors(&self) -> impl ExactSizeIterator<Item = &DecodeError> {
         self.errors.values()
     }
@@ -82,7 +82,7 @@ impl<T> Snapshot<T> {
             (Ok(_), Some(Err(reason))) => reason,
             (Err(_), Some(_)) => "the key is not UTF-8".to_owned(),
         };
-        // Copy the key, or it would keep its whole response in memory.
+        // Copy the key, because it is a slice of the response and would keep the whole response in memory.
         self.errors.insert(Bytes::copy_from_slice(key), DecodeError { key: escaped(key), reason });
     }
 }

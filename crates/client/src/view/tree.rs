@@ -1,4 +1,4 @@
-//! Deserializes one value from many keys with plain text, whose names are paths such as `db/port`.
+//! Deserializes one value from many keys. The keys hold plain text, and their names are paths such as `db/port`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,11 +14,13 @@ use crate::view::snapshot::{DecodeError, Snapshot, escaped};
 const DEPTH_MAX: usize = 64;
 
 impl Snapshot<String> {
-    /// Makes one value of all keys. The key `<prefix>db/port` with the text `5432` becomes the field `db.port`.
+    /// Deserializes all keys into one value. The key `<prefix>db/port` with the text `5432` becomes the field
+    /// `db.port`.
     ///
     /// The type of a field decides how its text is read, so a `String` stays exactly as it was written. A list is
     /// either one key with JSON, or keys named `0`, `1` and so on. A struct or a map may be one key with JSON, too.
-    /// With `#[serde(flatten)]` and `#[serde(untagged)]`, serde does not tell the type, and all values are strings.
+    /// With `#[serde(flatten)]` and `#[serde(untagged)]`, serde does not say which type it expects, so all values are
+    /// read as strings.
     pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         if let Some(error) = self.errors().next() {
             return Err(error.clone());
@@ -43,7 +45,7 @@ struct Node<'a> {
     children: BTreeMap<&'a str, Node<'a>>,
 }
 
-/// A node does not fit its type.
+/// The error for a node that cannot be read as the expected type.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 struct Mismatch {
@@ -95,13 +97,13 @@ impl<'a> Node<'a> {
         Ok(self.text()?.trim_start_matches('\u{feff}').trim())
     }
 
-    /// The error does not quote the text, which may be a secret.
+    /// Parses the text. The error does not quote the text, which may be a secret.
     fn parse<T: FromStr<Err: Display>>(&self) -> Result<T, Mismatch> {
         let expected = std::any::type_name::<T>();
         self.word()?.parse().map_err(|error| mismatch(format!("expected {expected}: {error}")))
     }
 
-    /// The text of a node without children, unless it is empty, as that of a directory marker is.
+    /// The text of a node without children. Returns `None` if the text is empty, as it is for a directory marker.
     fn leaf(&self) -> Option<&'a str> {
         self.word().ok().filter(|word| self.children.is_empty() && !word.is_empty())
     }
