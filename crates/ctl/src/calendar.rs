@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::{Date, Month, OffsetDateTime};
 
-/// The calendar repeats every 400 years. Whole cycles are counted separately, because `time` stops at the year 9999.
+/// The calendar repeats every 400 years. Whole cycles are counted separately, because the crate `time` supports no
+/// years after 9999.
 const CYCLE_SECONDS: u64 = 146_097 * 86_400;
 
 /// Reads the wall clock.
@@ -25,7 +26,7 @@ pub(crate) fn format(at: SystemTime) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// The inverse of [`format()`]. Days beyond the end of a month carry over into the next one.
+/// The inverse of [`format()`]. Days beyond the end of a month carry over into the next month.
 pub(crate) fn parse(text: &str) -> Option<SystemTime> {
     let numbers: Vec<u64> = text
         .strip_suffix('Z')?

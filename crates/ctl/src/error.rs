@@ -13,7 +13,8 @@ pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// An error status of the server or the connection. Texts of etcd are printed without their code.
+    /// An error status from the server or the connection. etcd's own error messages are printed without their gRPC
+    /// code.
     #[error("{}", status_text(.0))]
     Rpc(Box<Status>),
     /// The server refused a write because disks are full.
@@ -47,13 +48,13 @@ pub(crate) enum Error {
     Usage {
         /// What is wrong with it.
         text: String,
-        /// What may have been meant.
+        /// A suggestion of what the user may have meant.
         hint: Option<String>,
     },
     /// Any other failure.
     #[error("{0}")]
     General(String),
-    /// Any other failure, for which the command knows the next step.
+    /// Any other failure, with a hint on what the user can do next.
     #[error("{text}")]
     Hinted {
         /// What has failed.
@@ -67,7 +68,7 @@ pub(crate) enum Error {
     /// A program run by `lock` or `watch` failed; its exit code is passed on.
     #[error("{text}")]
     Program {
-        /// How the program exited, in Go's words.
+        /// How the program exited, worded as in Go.
         text: String,
         /// The exit code to pass on.
         code: u8,
@@ -96,7 +97,7 @@ impl Error {
             Self::BadFeature(_) => 4,
             Self::Interrupted(_) => 5,
             Self::Program { code, .. } => *code,
-            // The code that shells report for a process killed by SIGPIPE, as etcdctl is.
+            // A broken pipe kills etcdctl with SIGPIPE, which shells report as this exit code.
             Self::Io(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
             Self::Io(_) => 6,
             Self::BadArgs(_) => 128,
@@ -165,7 +166,7 @@ impl From<quorate_client::Error> for Error {
     }
 }
 
-/// Adds the path to the error of a file operation, whose text does not name it.
+/// Adds the path to the error of a file operation, because `io::Error` does not include it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

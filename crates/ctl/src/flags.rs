@@ -1,7 +1,7 @@
 //! The command line as etcdctl parses it: global flags, environment variables, error texts.
 //!
-//! clap does the parsing. This file adapts it to Go's pflag where scripts depend on that: `--flag=false`, values that
-//! begin with a dash, `ETCDCTL_*` variables, and the error texts.
+//! clap does the parsing. This file makes clap behave like Go's pflag wherever scripts depend on that behaviour:
+//! `--flag=false`, values that begin with a dash, `ETCDCTL_*` variables, and the error texts.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -136,7 +136,7 @@ fn arg_with_go_habits(arg: Arg) -> Arg {
         return arg;
     }
     match arg.get_action() {
-        // `--prefix`, `--prefix=true` and `--prefix=false`, but not `--prefix true`.
+        // Accept `--prefix`, `--prefix=true` and `--prefix=false`, but not `--prefix true`.
         ArgAction::SetTrue => {
             let arg =
                 if arg.get_default_values().is_empty() { arg.default_value("false") } else { arg };
@@ -152,7 +152,7 @@ fn arg_with_go_habits(arg: Arg) -> Arg {
     }
 }
 
-/// The commands of etcdctl. It accepts any unambiguous prefix of a command.
+/// The commands of etcdctl. etcdctl accepts any unambiguous prefix of a command.
 const ETCDCTL_COMMANDS: [&str; 25] = [
     "alarm",
     "auth",
@@ -181,7 +181,8 @@ const ETCDCTL_COMMANDS: [&str; 25] = [
     "watch",
 ];
 
-/// Expands an abbreviation as etcdctl does, so that our additional commands do not make it ambiguous.
+/// Expands an abbreviated command as etcdctl does. Only etcdctl's commands are considered, so that our additional
+/// commands do not make an abbreviation ambiguous.
 fn unabbreviated(command: &Command, word: OsString) -> OsString {
     let Some(text) = word.to_str().filter(|text| !text.is_empty()) else { return word };
     let mut matches = ETCDCTL_COMMANDS.iter().filter(|name| name.starts_with(text));
@@ -191,7 +192,8 @@ fn unabbreviated(command: &Command, word: OsString) -> OsString {
     }
 }
 
-/// Moves flags from before the command to after it: in etcdctl `--rev=1 get k` reads at revision 1.
+/// Reorders the arguments so that the command comes first. etcdctl accepts flags before the command: `--rev=1 get k`
+/// reads at revision 1.
 ///
 /// As in etcdctl, a non-global flag without `=` takes the next word as its value, even if the flag is boolean: in
 /// `--prefix get k`, `get` is the value of `--prefix`.
@@ -235,8 +237,8 @@ pub(crate) fn verb<'a>(command: &'a Command, arguments: &[OsString]) -> Option<&
     None
 }
 
-/// The global flags of the environment and of `words`, which need not be a complete command line; `None` if a value is
-/// invalid.
+/// Parses the global flags from the environment and from `words`, which need not be a complete command line. Returns
+/// `None` if a value is invalid.
 pub(crate) fn global_flags_in(command: Command, words: &[String]) -> Option<GlobalFlags> {
     let mut given = vec!["quoratectl".to_owned()];
     let mut words = words.iter();
@@ -391,8 +393,8 @@ pub(crate) fn usage(error: &clap::Error) -> Error {
     Error::Usage { text, hint: hints::for_command_line(error) }
 }
 
-/// The error for an unknown subcommand of `group`, if `error` is about one. etcdctl prints help and exits with 0, so a
-/// script would mistake `auth enabel` for a success.
+/// If `error` is about an unknown subcommand of `group`, returns the error to report. This deliberately differs from
+/// etcdctl, which prints help and exits with 0, so that a script would mistake `auth enabel` for a success.
 pub(crate) fn unknown_subcommand(error: &clap::Error, group: &Command) -> Option<Error> {
     let ContextValue::String(name) = error.get(ContextKind::InvalidSubcommand)? else {
         return None;

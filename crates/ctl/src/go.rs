@@ -1,7 +1,7 @@
-//! Text in the formats of Go programs: quoted strings, numbers and durations as in Go's standard library, sizes as in
-//! the package `go-humanize`.
+//! Text in the formats of Go programs. Quoted strings, numbers and durations follow Go's standard library, and sizes
+//! follow the package `go-humanize`.
 //!
-//! etcdctl uses both, so its users see `1.5s`, `"\x00"` and `2.1 GB`.
+//! etcdctl uses both libraries, so its users see `1.5s`, `"\x00"` and `2.1 GB`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -45,8 +45,8 @@ fn quote_char(out: &mut String, c: char) {
 
 /// Whether Go prints the character as itself.
 ///
-/// `str::escape_debug` uses the same table, but also escapes apostrophes and a leading combining mark. A letter is
-/// prepended to avoid the latter.
+/// `str::escape_debug` uses the same table as Go, but also escapes apostrophes, and a combining mark at the start of
+/// the string. A letter is prepended, so that the character is never at the start.
 fn is_printable(c: char) -> bool {
     let mut text = String::from("a");
     text.push(c);
@@ -55,7 +55,7 @@ fn is_printable(c: char) -> bool {
 
 /// Parses a Go string literal at the start of `text`. Returns its bytes and the rest of the text.
 ///
-/// Strings in double quotes may contain escapes, those in backquotes may not. `None` if the literal is malformed.
+/// Escapes are interpreted in double quotes, but not in backquotes. Returns `None` if the literal is malformed.
 pub(crate) fn unquote_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         let (literal, rest) = raw.split_once('`')?;

@@ -1,4 +1,4 @@
-//! `--help` and `help`: an overview that fits on a terminal of 24 lines, and a sentence on every command.
+//! `--help` prints an overview that fits on a terminal of 24 lines. `help` prints one sentence on every command.
 
 use std::fmt::Write as _;
 

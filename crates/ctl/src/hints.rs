@@ -1,4 +1,4 @@
-//! What to do about an error: suggestions for mistyped words, and for words of other tools.
+//! Hints on what to do about an error, including suggestions for mistyped commands and for commands of other tools.
 //!
 //! The error itself keeps etcdctl's text. A hint follows it on a line of its own.
 
@@ -21,7 +21,8 @@ pub(crate) const TOPICS: [(&str, &[&str]); 8] = [
     ),
 ];
 
-/// Commands of other tools (redis-cli, consul, kubectl, git, zkCli, etcd's v2 API), and ours for the same purpose.
+/// Commands of other tools (redis-cli, consul, kubectl, git, zkCli, etcd's v2 API), each with its equivalent in
+/// `quoratectl`.
 const OTHER_TOOLS: [(&str, &str); 43] = [
     ("add", "put"),
     ("apply", "import"),
@@ -105,8 +106,8 @@ pub(crate) fn for_subcommand(error: &clap::Error, group: &clap::Command) -> Stri
     format!("Its commands are: {}.", names.join(", "))
 }
 
-/// A suggestion for an unknown flag of `group` that one of its subcommands has, as in `backup --dir`. `arguments` are
-/// the command line.
+/// A suggestion for a flag that `group` does not accept but one of its subcommands does, as in `backup --dir`.
+/// `arguments` is the command line.
 pub(crate) fn for_missing_subcommand(
     error: &clap::Error,
     group: &clap::Command,

@@ -1,4 +1,4 @@
-//! Local files that commands write, and standard output in their place.
+//! Local files that commands write, and the use of standard output instead of a file.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, at};
 
-/// Fails if `path` begins with a scheme, as in `s3://`. Tools that normalise paths turn that into `s3:/`.
+/// Fails if `path` begins with a URL scheme, such as `s3://`. It also fails for `s3:/`, because tools that normalise
+/// paths collapse the two slashes.
 ///
 /// To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. A backup to it would succeed,
 /// but stay on the local disk.
@@ -41,7 +42,8 @@ pub(crate) fn standard_output(path: &Path) -> Result<Option<File>, Error> {
     Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()))
 }
 
-/// Replaces a file with a new one that only its owner can read. Snapshots contain all values and password hashes.
+/// Creates or replaces a file so that only its owner can read it, because snapshots contain all values and password
+/// hashes.
 pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     let created = match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -50,7 +52,7 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     created.map_err(at(path))
 }
 
-/// The path of an incomplete file, which is removed unless it has been renamed.
+/// The path of an incomplete file. The file is removed on drop, unless it has been renamed.
 pub(crate) struct Part(pub(crate) PathBuf);
 
 impl Drop for Part {

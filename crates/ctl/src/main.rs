@@ -5,7 +5,8 @@
 //! etcdctl lacks, such as `backup`, `migrate`, `top` and `ls`.
 //!
 //! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
-//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format. They use:
+//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format. The other modules
+//! support these three:
 //!
 //! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
 //! - [`help`]: the overview of all commands
@@ -222,7 +223,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Print the output from before the failure, too.
+            // Flush even after a failure, so that the output written before it is printed.
             let flushed = out.flush();
             if !error.is_silent() && flushed.is_ok() {
                 let text = error.to_string();
@@ -245,7 +246,7 @@ fn command() -> clap::Command {
     flags::with_pflag_syntax(Cli::command())
 }
 
-/// Parses the command line; `None` if it asked for help, which is then written.
+/// Parses the command line. If it asks for help, writes the help and returns `None`.
 fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
     let command = command();
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
@@ -278,7 +279,7 @@ fn parse(out: &mut dyn Write) -> Result<Option<Cli>, Error> {
     Cli::from_arg_matches(&matches).map(Some).map_err(|error| flags::usage(&error))
 }
 
-/// As in etcdctl, a missing subcommand prints help with exit code 0.
+/// Whether the error is a missing subcommand. As in etcdctl, this case prints help and exits with 0.
 fn is_missing_verb(error: &clap::Error) -> bool {
     error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
 }

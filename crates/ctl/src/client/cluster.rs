@@ -1,5 +1,5 @@
-//! The client that the commands use. It wraps `quorate-client`, configures it from the flags, and adds etcdctl's errors
-//! and warnings that say why a call failed.
+//! The client that the commands use. It wraps `quorate-client` and configures it from the flags. It also produces the
+//! same errors as etcdctl, and prints warnings that say why a call failed.
 
 use std::io;
 use std::ops::Deref;
@@ -28,8 +28,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// A client of one cluster. It dereferences to the library's client; pass the futures that the library returns to
-/// [`Client::explained`].
+/// A client of one cluster. It dereferences to the client of `quorate-client`. Pass the futures that the inner client
+/// returns to [`Client::explained`].
 pub(crate) struct Client {
     library: quorate_client::Client,
     credentials: Credentials,
@@ -90,7 +90,7 @@ impl Client {
         self.warnings.set_explains(explains);
     }
 
-    /// Connects to the endpoint `number`, modulo their count, and authenticates.
+    /// Connects to the endpoint at index `number`, modulo the number of endpoints, and authenticates.
     pub(crate) async fn session_at(&self, number: usize) -> Result<Session, Error> {
         Ok(self.library.session_at(number).await?)
     }
@@ -153,11 +153,11 @@ impl Client {
         }
     }
 
-    /// Warns of the causes of a timeout that the members report, such as a lost majority.
+    /// After a timeout, asks the members for likely causes, such as a lost majority, and prints them as warnings.
     async fn explain_timeout(&self) {
         let pages = self.metrics().await;
         let mut sessions = Vec::new();
-        // Skip connecting if a login is required: it needs a majority, so it would time out again.
+        // Skip connecting if a login is required: a login needs a majority, so it would time out again.
         if !self.has_password() {
             let names: Vec<&str> = self.endpoints().collect();
             let connect = |index| timeout(metrics::TIMEOUT, self.session_at(index));
@@ -177,7 +177,7 @@ impl Client {
         page.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// The `/metrics` of all endpoints that send them in time.
+    /// Reads `/metrics` from all endpoints, omitting endpoints that do not respond in time.
     async fn metrics(&self) -> Vec<MetricsPage> {
         metrics::read_all(self.dialers().cloned()).await
     }
@@ -189,7 +189,8 @@ impl Client {
         (!full.is_empty()).then(|| full.join("\n"))
     }
 
-    /// Reads the status of the first endpoint from `/metrics`, if `error` means that a login lacked a majority.
+    /// If `error` means that the login failed for lack of a majority, reads the status of the first endpoint from
+    /// `/metrics` instead.
     pub(crate) async fn status_without_login(&self, error: &Error) -> Option<StatusResponse> {
         if !(self.has_password() && error.is_late()) {
             return None;
@@ -202,7 +203,7 @@ impl Client {
         matches!(self.credentials, Credentials::Password { .. })
     }
 
-    /// Logs in if there is a password, so that the next call is timed without the login.
+    /// Logs in if there is a password, so that the measured latency of the next call does not include the login.
     pub(crate) async fn log_in(&self) -> Result<(), Error> {
         if self.has_password() {
             self.within_timeout(self.session(None)).await?;

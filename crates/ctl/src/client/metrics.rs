@@ -1,5 +1,5 @@
-//! Parses the `/metrics` page of a member. Reading it needs no login, so it is available even without a majority, when
-//! passwords cannot be checked.
+//! Parses the `/metrics` page of a member. The page needs no login, so it is available even when passwords cannot be
+//! checked because there is no majority.
 
 use std::io;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub(crate) struct MetricsPage(pub(crate) String);
 
 impl MetricsPage {
-    /// The sum of `name` over its labels; `None` if the page lacks it.
+    /// The sum of all samples of the metric `name`; `None` if the page lacks the metric.
     pub(crate) fn sum(&self, name: &str) -> Option<f64> {
         let values = self.0.lines().filter_map(|line| {
             let rest = line.strip_prefix(name)?;
@@ -74,8 +74,8 @@ impl MetricsPage {
         is_full.then(|| format!("the disk of {name} is full: free some space on it"))
     }
 
-    /// The member's status, reconstructed from the page. It lacks the cluster's id, the term and, on followers, the
-    /// leader.
+    /// The member's status, reconstructed from the page. The status lacks the cluster's id and the term. If the member
+    /// is a follower, it also lacks the leader's id.
     pub(crate) fn status(&self) -> StatusResponse {
         let number = |name| self.sum(name).unwrap_or_default();
         let no_leader = !self.is_set("etcd_server_has_leader");
@@ -145,13 +145,14 @@ pub(crate) async fn read_page(dialer: &Dialer, path: &str) -> io::Result<String>
     }
 }
 
-/// The pages of several members, omitting those that do not arrive in time.
+/// Reads the pages of several members, omitting pages that do not arrive in time.
 pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<MetricsPage> {
     let read = async |dialer: Dialer| timeout(TIMEOUT, read_page(&dialer, "/metrics")).await;
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
 }
 
-/// Whether a status was reconstructed from `/metrics`, which lacks the term. If so, calls that need a login would fail.
+/// Whether a status was reconstructed from `/metrics`. Such a status has no term. If this returns true, calls that need
+/// a login would fail.
 pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
     status.raft_term == 0
 }

@@ -1,4 +1,4 @@
-//! What the commands need beyond the crate `quorate-client`: its settings from the flags, and explanations of failures.
+//! Extends the crate `quorate-client` for the commands: configures it from the flags, and explains failures.
 //!
 //! - [`cluster`]: [`Client`], which warns of the likely reason when a call fails
 //! - [`credentials`]: user and password, or token, from the flags

@@ -1,4 +1,4 @@
-//! Reads many keys: a range in pages, or a list.
+//! Reads many keys: either a range, in pages, or a list of individual keys.
 
 use std::ffi::OsString;
 
@@ -17,7 +17,8 @@ use crate::error::Error;
 /// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
 const KEYS_PER_TXN: usize = 100;
 
-/// Reads the given keys with their values and leases; [`Pages::of_prefix`] returns neither. Missing keys are `None`.
+/// Reads the given keys with their values and leases, both of which [`Pages::of_prefix`] omits. Missing keys are
+/// `None`.
 pub(crate) async fn read_keys(
     client: &Client,
     keys: &[Bytes],
@@ -50,7 +51,7 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// Reads the range of `request`. If its revision is 0, all pages have the revision of the first one.
+    /// Reads the range of `request`. If its revision is 0, all pages are read at the revision of the first page.
     pub(crate) fn new(client: &'a Client, request: RangeRequest) -> Self {
         Self { client, pages: raw::Pages::new(client, request) }
     }

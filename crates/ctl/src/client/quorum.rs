@@ -1,6 +1,6 @@
 //! Finds the likely cause of a timeout: full disks, a partitioned member, or a lost majority.
 //!
-//! A login needs a majority itself, so the causes are read from `/metrics`, which needs no login.
+//! The causes are read from `/metrics`, which needs no login. A login would fail without a majority.
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;

@@ -15,8 +15,8 @@ pub(crate) fn is_wanted(flags: &GlobalFlags) -> bool {
         || is_for_domain(flags)
 }
 
-/// Whether certificates must be valid for the domain of `--discovery-srv`. DNS responses can be forged, so the names in
-/// them are not trusted.
+/// Whether certificates must be valid for the domain of `--discovery-srv`. DNS responses can be forged, so the host
+/// names in the SRV records are not trusted.
 fn is_for_domain(flags: &GlobalFlags) -> bool {
     !flags.insecure_discovery && !flags.discovery_srv.is_empty()
 }

@@ -2,7 +2,7 @@
 
 /// Percent-decodes the user or password of a URL; `None` if an escape or the resulting UTF-8 is invalid.
 pub(crate) fn percent_decoded(text: &str) -> Option<String> {
-    // Validate the escapes first: `percent_decode_str` passes malformed ones through.
+    // Validate the escapes first: `percent_decode_str` passes malformed escapes through unchanged.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     if !text.split('%').skip(1).all(is_escape) {
         return None;

@@ -11,7 +11,8 @@ use crate::client::tls;
 /// Explains a closed connection: etcd closes it without an error if the client certificate is revoked.
 const CLOSED: &str = "the server closed the connection; it may have refused the client certificate";
 
-/// The same for a client without a certificate. The connection may close before the client has read the reason.
+/// Explains a closed connection if the client has no certificate. The connection may close before the client has read
+/// the server's reason.
 const CLOSED_WITHOUT_CERTIFICATE: &str =
     "the server closed the connection; it may require a client certificate (--cert, --key)";
 
@@ -49,7 +50,7 @@ impl Warnings {
     }
 
     /// Warns about endpoints that refused the client certificate or disagree about using TLS. After a timeout, also
-    /// warns about unreachable ones.
+    /// warns about unreachable endpoints.
     pub(super) fn explain(&self, failures: &[Failure], is_late: bool) {
         for failure in failures.iter().filter(|failure| failure.is_transport) {
             let Failure { endpoint, reason, uses_tls, .. } = failure;

@@ -1,4 +1,4 @@
-//! `completion`: scripts with which a shell completes commands, flags and keys.
+//! `completion`: shell scripts that complete commands, flags and keys.
 //!
 //! The scripts for bash, zsh and fish call `quoratectl __complete` for each word, so they never become outdated and can
 //! complete keys, members, users and leases of the cluster. PowerShell gets a list of commands and flags from clap.
@@ -160,15 +160,15 @@ struct Line {
     path: String,
     /// The flag whose value is completed, without its dashes.
     flag: Option<String>,
-    /// Arguments of the command before the last word.
+    /// The number of arguments of the command before the last word.
     arguments: usize,
     /// The `--flag=` in front of the value. It is prepended to every candidate.
     prefix: String,
-    /// The part of the word that was typed, with which all candidates begin.
+    /// The part of the word that has been typed so far. All candidates begin with it.
     word: String,
 }
 
-/// Runs `__complete`. Failures print nothing: they would end up in the command line.
+/// Runs `__complete`. Errors are not printed, because they would end up in the user's command line.
 pub(crate) async fn complete(
     command: Command,
     words: &[String],
@@ -303,7 +303,7 @@ impl Line {
         }
     }
 
-    /// Candidates with their descriptions, which may be empty.
+    /// Returns the candidates, each with a description that may be empty.
     async fn candidates(
         &self,
         source: Source,
@@ -342,7 +342,7 @@ impl Line {
         })
     }
 
-    /// Subcommands; flags only if the word begins with a dash.
+    /// Returns the subcommands as candidates. Flags are offered only if the word begins with a dash.
     fn commands_and_flags(&self) -> Vec<(String, String)> {
         let first_line = |text: Option<&clap::builder::StyledStr>| {
             let text = text.map(ToString::to_string).unwrap_or_default();

@@ -29,7 +29,7 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::{Format, Printer};
 
-/// Creates the client and parses the output format, with errors in etcdctl's order.
+/// Creates the client and parses the output format. If both fail, the error is the one that etcdctl would report first.
 fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
     let format = Format::parse(&flags.write_out)?;
     Ok((Client::new(flags)?, format))

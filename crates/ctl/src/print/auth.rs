@@ -45,7 +45,7 @@ fn role(out: &mut dyn Write, name: &str, permissions: &[Permission]) -> io::Resu
     Ok(())
 }
 
-/// Formats a range as etcdctl does. An open one has no closing bracket.
+/// Formats a range as etcdctl does. An open-ended range has no closing bracket.
 fn interval(out: &mut dyn Write, permission: &Permission) -> io::Result<()> {
     let Permission { key, range_end, .. } = permission;
     if range_end.is_empty() {

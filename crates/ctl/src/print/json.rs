@@ -206,7 +206,8 @@ fn delete(object: &mut Object, response: &DeleteRangeResponse) {
     object.list("prev_kvs", &response.prev_kvs, pair);
 }
 
-/// etcdctl prints a type of its client library here, with other names and without omitting fields.
+/// Writes a watch response. etcdctl prints a struct of its client library instead of the protobuf message, so the field
+/// names differ, and default values are not omitted.
 fn watch(object: &mut Object, response: &WatchResponse) {
     object.object("Header", |o| header_fields(o, response.header.as_ref()));
     object.raw("Events", array(&response.events, event));

@@ -60,7 +60,7 @@ fn encode_header(header: Option<&ResponseHeader>) -> Option<Vec<u8>> {
 
 fn encode_auth(output: &AuthOutput<'_>) -> Vec<u8> {
     match output {
-        // All responses to changes contain only a header, so any of their types will do.
+        // All responses to changes contain only a header, so they encode identically, and one type can stand for all.
         AuthOutput::Changed(header, _) => AuthRoleAddResponse { header: *header }.encode_to_vec(),
         AuthOutput::Role(_, response) => response.encode_to_vec(),
         AuthOutput::Roles(response) => response.encode_to_vec(),

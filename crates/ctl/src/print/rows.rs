@@ -52,7 +52,7 @@ pub(super) fn status_row(item: &EndpointStatus) -> Vec<String> {
 }
 
 fn unused_percent(status: &StatusResponse) -> i64 {
-    // Report 0% for an empty file, where etcdctl divides by zero.
+    // Report 0% for an empty file. etcdctl divides by zero in that case.
     let used = i128::from(status.db_size_in_use) * 100;
     let percent = used.checked_div(i128::from(status.db_size)).unwrap_or(100);
     i64::try_from(100 - percent).unwrap_or(0)

@@ -67,8 +67,8 @@ pub(super) fn render(output: &Output<'_>) -> Option<String> {
     }
 }
 
-/// Lines of text with aligned columns, headings first. The columns in `left` are aligned to the left, others to the
-/// right.
+/// Formats rows as lines of aligned columns, with the headings in the first line. The columns listed in `left` are
+/// left-aligned, and all others are right-aligned.
 pub(crate) fn aligned(columns: &[&str], rows: &[Vec<String>], left: &[usize]) -> Vec<String> {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
@@ -89,7 +89,7 @@ pub(crate) fn aligned(columns: &[&str], rows: &[Vec<String>], left: &[usize]) ->
     std::iter::once(&headings).chain(rows).map(|row| line(row)).collect()
 }
 
-/// Removes columns without any value, because the table hardly fits on a terminal.
+/// Removes columns that are empty in every row, because the full table barely fits on a terminal.
 fn drop_empty(columns: &mut Vec<&str>, rows: &mut [Vec<String>]) {
     for column in (0..columns.len()).rev() {
         if rows.iter().all(|row| row[column].is_empty()) {

@@ -50,8 +50,8 @@ fn interrupted() -> io::Error {
     io::Error::other("interrupted")
 }
 
-/// Signals that are blocked while the terminal does not echo. They would kill the process and leave the terminal
-/// without echo.
+/// Blocks signals while terminal echo is off. Otherwise a signal could kill the process and leave the terminal without
+/// echo.
 ///
 /// Other threads would still receive the signals, so commands ask for passwords before they start threads.
 struct BlockedSignals {
@@ -84,8 +84,8 @@ impl Drop for BlockedSignals {
     }
 }
 
-/// Reads a line while `terminal` does not echo; `None` if the user pressed Ctrl-C. Ctrl-C raises no signal meanwhile,
-/// because a signal would kill the process before echo is restored.
+/// Reads a line with the echo of `terminal` turned off; `None` if the user pressed Ctrl-C. During the read, Ctrl-C
+/// raises no signal, because a signal would kill the process before echo is restored.
 fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Option<String>> {
     let Ok(shown) = tcgetattr(terminal) else {
         // There is no terminal, and therefore no echo.
@@ -123,7 +123,7 @@ fn read_through(ends: &[u8], input: &mut impl BufRead) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Keys that the user presses, without waiting for Enter. The terminal is restored on drop.
+/// Reads single key presses, without waiting for Enter. The terminal is restored on drop.
 pub(crate) struct Keys {
     before: Option<Termios>,
     /// The thread that waits for the next key.
@@ -146,7 +146,7 @@ impl Keys {
         Keys { before, reading: None, has_ended: false }
     }
 
-    /// Waits for a key; forever if standard input has ended. Cancel-safe.
+    /// Waits for a key press. Never completes if standard input has ended. Cancel-safe.
     pub(crate) async fn next(&mut self) -> u8 {
         if self.has_ended {
             return std::future::pending().await;

@@ -1,4 +1,5 @@
-//! Text for people: colours on terminals unless `NO_COLOR` is set, numbers with nouns, escaped bytes.
+//! Formatting of text for people: colours (only on a terminal, and unless `NO_COLOR` is set), plurals, and escaping of
+//! bytes.
 
 use std::io::IsTerminal;
 use std::{env, io};
@@ -56,8 +57,8 @@ pub(crate) fn readable(bytes: &[u8]) -> String {
     }
 }
 
-/// As [`readable`], for text that may have several lines: line ends and tabs stay, and so does every other character
-/// that is not a control character.
+/// Like [`readable`], but for text that may have several lines. Line ends, tabs and all characters that are not control
+/// characters are kept.
 pub(crate) fn harmless(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -75,7 +76,8 @@ pub(crate) fn harmless(bytes: &[u8]) -> String {
     text
 }
 
-/// JSON text that is safe on a terminal. The encoder escapes only the control characters below U+0020.
+/// Encodes JSON that is safe to print on a terminal. The encoder alone is not enough, because it escapes only the
+/// control characters below U+0020.
 pub(crate) fn harmless_json(value: &serde_json::Value) -> String {
     let mut text = String::new();
     for c in value.to_string().chars() {

@@ -1,4 +1,4 @@
-//! Runs programs, and reports their failures in Go's words.
+//! Runs programs, and reports their failures with the same messages as Go.
 
 use std::ffi::OsString;
 use std::io;
@@ -43,7 +43,7 @@ pub(crate) fn exited(status: ExitStatus) -> Result<(), Error> {
     if status.success() {
         return Ok(());
     }
-    // As in etcdctl, the exit code for a signal is 255.
+    // As in etcdctl, the exit code is 255 if a signal killed the program.
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255);
     Err(Error::Program { text: status_text(status), code })
 }
@@ -80,7 +80,8 @@ fn status_text(status: ExitStatus) -> String {
 }
 
 fn start_text(name: &OsString, error: &io::Error) -> String {
-    // The search ends with `PermissionDenied` if `$PATH` has a directory that the user cannot read, as often after `su`.
+    // The search for a missing program fails with `PermissionDenied` if `$PATH` has a directory that the user cannot
+    // read. This is common after `su`.
     let is_missing =
         matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied);
     if is_missing && !name.as_bytes().contains(&b'/') {

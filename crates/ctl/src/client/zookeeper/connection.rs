@@ -1,4 +1,5 @@
-//! A session with a ZooKeeper server, of this cluster or any other, and its four-letter words.
+//! A session with a ZooKeeper server, which may or may not be a member of Quorate. Also sends four-letter words,
+//! ZooKeeper's admin commands.
 
 use std::fmt::Display;
 use std::io;
@@ -21,7 +22,8 @@ use crate::flags::GlobalFlags;
 /// The session timeout.
 const SESSION: Duration = Duration::from_secs(30);
 
-/// Maximum size of a frame. Large listings take many megabytes; anything above this is another protocol.
+/// Maximum size of a frame. Large listings take many megabytes. A larger size means that the server speaks another
+/// protocol.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Maximum size of the reply to a four-letter word, in bytes; the rest is cut off.
@@ -111,7 +113,7 @@ impl Connection {
         self.zxid
     }
 
-    /// Adds a request to those that [`Connection::flush`] sends.
+    /// Queues a request for the next [`Connection::flush`].
     pub(crate) fn queue(&mut self, request: &Request<'_>) {
         self.xid = self.xid.wrapping_add(1) & i32::MAX;
         let xid = if *request == Request::Ping { PING_XID } else { self.xid };
@@ -169,7 +171,7 @@ impl Connection {
     }
 }
 
-/// Reads the next reply. `operation` is that of its request.
+/// Reads the next reply. `operation` is the operation of the corresponding request.
 async fn read_reply<R: AsyncRead + Unpin>(
     operation: i32,
     reader: &mut R,
@@ -222,7 +224,8 @@ async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<So
     connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))
 }
 
-/// Whether a server is a member of Quorate. Other servers close the connection on Quorate's additional requests.
+/// Whether a server is a member of Quorate. Other servers close the connection when they receive a request that only
+/// Quorate supports.
 pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &GlobalFlags) -> bool {
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }

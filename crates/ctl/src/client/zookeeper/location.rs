@@ -67,7 +67,7 @@ impl Location {
         format!("zookeeper://{}", hosts.collect::<Vec<_>>().join(","))
     }
 
-    /// The path in the tree for `path` below the root; "" is the root itself.
+    /// Converts `path`, which is relative to the root, to an absolute path. The empty path means the root itself.
     pub(crate) fn absolute(&self, path: &str) -> String {
         match (&self.root[..], path) {
             ("", "" | "/") => "/".to_owned(),

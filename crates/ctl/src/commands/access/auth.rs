@@ -94,7 +94,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Enables authentication. As in etcdctl, grants the role `root` to the user `root` if it is missing.
+/// Enables authentication. As in etcdctl, grants the role `root` to the user `root` if the user lacks that role.
 async fn enable(client: &Client) -> Result<(), Error> {
     let enable = || {
         client.call(Repeat::Never, &AuthEnableRequest {}, |session, request| async move {

@@ -114,8 +114,8 @@ impl InitArgs {
         default.into_iter().chain(named.filter(|name| !name.is_empty()))
     }
 
-    /// Whether the command names only clients. If so, no member certificate is created for this machine, because it
-    /// would also give access to the peer port.
+    /// Whether the command names only clients. If so, no member certificate is created for this machine, because such a
+    /// certificate would also give access to the peer port.
     fn names_only_clients(&self) -> bool {
         let names_clients = self.client.is_some() && self.clients().next().is_some();
         names_clients && self.members.is_empty() && self.kubernetes.is_none()
@@ -132,8 +132,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// The common name of the certificate. With authentication enabled, it is the user that a client acts as (`root` in
-    /// Kubernetes).
+    /// The common name of the certificate. With authentication enabled, a client acts as the user with this name. For
+    /// Kubernetes, the name is `root`.
     fn common_name(&self) -> &str {
         if self.name == KUBERNETES_CLIENT { "root" } else { &self.name }
     }
@@ -260,7 +260,8 @@ fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The host name or address in `text`, which may be a URL or have a port: certificates contain neither.
+/// Extracts the host name or address from `text`, which may be a URL or have a port. Certificates contain only the
+/// host.
 fn host(text: &str) -> Result<String, Error> {
     let invalid = || {
         let text =
@@ -298,8 +299,8 @@ fn host(text: &str) -> Result<String, Error> {
     Ok(name.to_owned())
 }
 
-/// The names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough: a member looks up the
-/// names in a peer's certificate to compare them with the address of the connection.
+/// The names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough, because a member resolves
+/// the names in a peer's certificate and compares the results with the address of the connection.
 fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
     let members = (0..KUBERNETES_MEMBERS).map(|member| format!("quorate-{member}.quorate"));
     members.chain(["quorate-client".to_owned()]).flat_map(move |host| {
@@ -344,8 +345,7 @@ fn ca_parameters() -> Result<CertificateParams, Error> {
     Ok(parameters)
 }
 
-/// Whether there is a certificate. A key without a certificate is an error, because creating both would replace the
-/// key.
+/// Whether the certificate exists. Fails if only the key exists, because creating a new pair would overwrite that key.
 fn exists(certificate: &Path, key: &Path) -> Result<bool, Error> {
     let is_there = |path: &Path| {
         path.try_exists().map_err(|error| Error::General(format!("{}: {error}", path.display())))
@@ -452,7 +452,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(at(dir))
 }
 
-/// Deletes and recreates the file, so that it gets `mode` instead of keeping the old one.
+/// Deletes and recreates the file, so that it gets the permissions `mode` instead of keeping its old permissions.
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -528,7 +528,7 @@ mod tests {
         init(dir.path(), &["m1=10.0.0.1", "--client=root", "--renew"]).unwrap();
     }
 
-    /// Regression: a certificate for this machine was created, too, which gave access to the peer port.
+    /// Regression: a member certificate for this machine was also created, and it gave access to the peer port.
     #[test]
     fn clients_need_no_certificate_of_a_member() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,7 @@
 //! `debug`: saves diagnostics of all members to one archive.
 //!
-//! It is needed most when a cluster is in trouble, so it saves whatever it can read, and lists the rest.
+//! The command is needed most when a cluster is in trouble, so it saves whatever it can read, and lists what it could
+//! not read.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -45,7 +46,7 @@ pub(crate) struct DebugArgs {
     file: Option<PathBuf>,
 }
 
-/// What was read, and what was not.
+/// The files that were read, and the reads that failed.
 #[derive(Default)]
 struct Report {
     /// Paths and contents.
@@ -95,7 +96,7 @@ pub(crate) async fn run(
 async fn collect(flags: &GlobalFlags) -> Result<Report, Error> {
     let cluster = Client::new(flags)?;
     cluster.set_explains(false);
-    // The list is not linearizable, so that it needs no majority.
+    // Request a serializable list, which needs no majority.
     let (members, alarms) = tokio::join!(member::list(&cluster, false), alarm::list(&cluster));
     let mut clients = Vec::new();
     let mut report = Report::default();
@@ -116,8 +117,8 @@ async fn collect(flags: &GlobalFlags) -> Result<Report, Error> {
     Ok(report)
 }
 
-/// The given endpoints, and those of all members that are not among them. The given ones may be the only ones that can
-/// be reached from here.
+/// The `given` endpoints, plus the endpoints of all other members. The given endpoints are kept, because the advertised
+/// URLs may be unreachable from this machine.
 fn endpoints(given: &[String], members: Option<&MemberListResponse>) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     let is_in = |all: &[String], url: &str| all.iter().any(|it| directory(it) == directory(url));
@@ -164,7 +165,8 @@ async fn read_member(endpoint: &str, client: &Client) -> Report {
     report
 }
 
-/// Raft's status in the page `/debug/vars`. The rest is left out, because the command line in it may contain secrets.
+/// Extracts Raft's status from the page `/debug/vars`. The rest of the page is left out, because it includes the
+/// command line, which may contain secrets.
 fn raft_status(page: &str) -> io::Result<String> {
     let variables: Value = serde_json::from_str(page)?;
     let status = variables.get("raft.status").ok_or(io::ErrorKind::NotFound)?;

@@ -108,7 +108,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Prints how many members may fail, on a terminal only. etcd does not provide this information.
+/// On a terminal, prints how many member failures the cluster can tolerate. etcd does not provide this information.
 async fn outlook(clients: &[(String, Client)]) {
     for (_, client) in clients {
         let call = |session: crate::client::Session, request| async move {
@@ -143,8 +143,8 @@ pub(crate) async fn cluster_endpoints(client: &Client) -> Result<Vec<String>, Er
     Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// The status of all endpoints that respond, and the last failure. Without a majority, no login is possible, and the
-/// status is read from `/metrics`.
+/// Returns the status of all endpoints that respond, and the last failure. If a login fails for lack of a majority, the
+/// status is read from `/metrics` instead.
 async fn statuses(clients: &[(String, Client)]) -> (Vec<EndpointStatus>, Option<Error>) {
     let answers = clients.iter().map(|(_, client)| async move {
         let answer = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
@@ -194,7 +194,7 @@ async fn healths(clients: &[(String, Client)]) -> Vec<EndpointHealth> {
 }
 
 async fn health(endpoint: String, client: &Client) -> EndpointHealth {
-    // As in etcdctl, a failed login has no duration.
+    // As in etcdctl, no duration is reported if the login fails.
     if let Err(error) = client.log_in().await {
         return EndpointHealth { endpoint, healthy: false, took: None, error: error.to_string() };
     }
@@ -214,7 +214,7 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     EndpointHealth { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Describes the active alarms, or the full disk; empty without any.
+/// Describes the active alarms or, if there are none, the full disks. Returns an empty string if there is no problem.
 async fn alarms(client: &Client) -> String {
     let request = AlarmRequest::default();
     let answer = client.call(Repeat::Safe, &request, |session, request| async move {

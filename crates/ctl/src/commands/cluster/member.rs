@@ -1,7 +1,7 @@
 //! `member`: lists and changes the members of the cluster.
 //!
-//! All subcommands but `replace` are those of etcdctl, with its texts. `replace` prints the settings of the new member,
-//! and waits until it is a voter.
+//! All subcommands except `replace` also exist in etcdctl, and print the same messages. `replace` prints the settings
+//! of the new member, and waits until that member is a voter.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -206,7 +206,7 @@ async fn add(
     Ok((format, MemberChange { what, id, header, added, members }))
 }
 
-/// Warns of members that the `new` one cannot reach, because they advertise an address of their own machine.
+/// Warns of members that the `new` member cannot reach, because they advertise only loopback addresses.
 fn warn_of_local_urls(members: &[Member], new: &Member) {
     for Member { id, name, peer_ur_ls, .. } in only_local(members, new) {
         eprintln!(
@@ -217,8 +217,8 @@ fn warn_of_local_urls(members: &[Member], new: &Member) {
     }
 }
 
-/// The members that advertise only addresses of their own machine. Empty if `new` does so, too, because then all
-/// members may be on one machine.
+/// The members that advertise only loopback addresses. The result is empty if `new` also advertises only loopback
+/// addresses, because all members may then be on one machine.
 fn only_local<'a>(members: &'a [Member], new: &Member) -> Vec<&'a Member> {
     let is_loopback = |host: &str| {
         host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
@@ -232,11 +232,11 @@ fn only_local<'a>(members: &'a [Member], new: &Member) -> Vec<&'a Member> {
 /// The replacement for a member.
 struct NewMember {
     peer_urls: Vec<String>,
-    /// `None` for the name of the old member.
+    /// `None` to reuse the name of the old member.
     name: Option<String>,
 }
 
-/// Replaces a member. The old one is removed in the same change that makes the new one a voter.
+/// Replaces a member. A single membership change removes the old member and makes the new member a voter.
 async fn replace(
     old: u64,
     new: NewMember,
@@ -256,7 +256,7 @@ async fn replace(
     let id = member.id;
     let header = response.header;
     let members = response.members;
-    // Omit the old member from the settings that are printed for the new one.
+    // Omit the old member from the settings that are printed for the new member.
     let members: Vec<Member> = members.into_iter().filter(|member| member.id != old).collect();
     warn_of_local_urls(&members, &member);
     let added = Some((name.unwrap_or_default(), member));

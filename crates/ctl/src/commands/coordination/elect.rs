@@ -34,7 +34,7 @@ children get SIGTERM, then SIGKILL, and are gone before the next leader's progra
 QUORATE_FENCING_TOKEN in the program's environment is the create revision of the key QUORATE_LOCK_KEY. It grows with \
 each leader. Let the resources that the program writes to refuse smaller ones.";
 
-/// Default of `--ttl` with a program. Without one, it is etcdctl's.
+/// Default of `--ttl` if a program is given. Without a program, etcdctl's default applies.
 const PROGRAM_TTL_SECONDS_DEFAULT: i64 = 10;
 
 /// Flags and arguments of `elect`.

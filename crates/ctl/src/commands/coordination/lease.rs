@@ -17,8 +17,8 @@ use crate::flags::{GlobalFlags, only};
 use crate::go;
 use crate::print::{Format, Output};
 
-/// Timeout of the first renewal of `keep-alive`, in addition to the time to connect, as in etcdctl. Later ones use the
-/// lease's TTL, which the first response contains.
+/// As in etcdctl, the first renewal of `keep-alive` times out after the dial timeout plus this time. The timeout of
+/// later renewals depends on the lease's TTL, which the first response contains.
 const FIRST_RENEWAL_EXTRA: Duration = Duration::from_secs(1);
 
 /// `lease` and its subcommand.
@@ -151,7 +151,8 @@ async fn keep_alive(
     let mut printer = printer(format, flags, out);
     // Log in first, or a slow or refused login would look like an expired lease.
     client.log_in().await.map_err(connection)?;
-    // Assume a TTL of three times the timeout, because an attempt times out after a third of the TTL.
+    // In `KeepAlive`, an attempt times out after a third of the TTL. So pass three times the desired timeout as the
+    // TTL.
     let ttl = 3 * (flags.dial_timeout + FIRST_RENEWAL_EXTRA);
     let mut renewals = KeepAlive::new(&client, id, ttl);
     if once {

@@ -1,7 +1,8 @@
 //! `locks`: lists locks and elections with their holders and the clients that wait.
 //!
-//! Locks and elections of etcd clients are queues of keys `<name>/<lease in hexadecimal>`, each attached to that lease;
-//! the oldest key is the holder's. The form of the keys identifies them, whichever client created them.
+//! etcd clients implement a lock or an election as a queue of keys `<name>/<lease in hexadecimal>`. Each key is
+//! attached to the lease in its name, and the oldest key belongs to the holder. This command finds the queues by that
+//! key format, so it does not matter which client created them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -53,7 +54,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The owner that the key's value names, and the time of its request if the value contains one.
+    /// Parses the key's value into the owner and, if the value contains it, the time at which the lock was requested.
     fn signature(&self) -> (String, Option<SystemTime>) {
         let text = readable(&self.key.value);
         match text.rsplit_once(' ').map(|(who, at)| (who.to_owned(), calendar::parse(at))) {

@@ -1,4 +1,4 @@
-//! `backup run`: saves snapshots on a schedule, reads each one back, and keeps the newest.
+//! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps only the newest snapshots.
 //!
 //! ```text
 //! DIR/snapshot-20261218T170000Z.db    a verified snapshot
@@ -123,7 +123,8 @@ async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Resul
     Ok(delete_old(&args.dir, &saved, args.keep)?)
 }
 
-/// Keeps `saved` and the newest other snapshots, `keep` in total. Also deletes incomplete files of killed processes.
+/// Deletes old snapshots until `keep` remain, always including `saved`. Also deletes incomplete files that killed
+/// processes left behind.
 fn delete_old(dir: &Path, saved: &Path, keep: usize) -> io::Result<()> {
     let mut old = snapshots(dir)?;
     // Never delete `saved`, even if it looks older than the others because the clock was set back.
@@ -211,7 +212,8 @@ mod tests {
         path
     }
 
-    /// Regression: files were deleted in the order of their names, and the new one with them. Incomplete files stayed.
+    /// Regression: files were deleted in the order of their names, which could delete the new snapshot. Incomplete
+    /// files were never deleted.
     #[test]
     fn the_new_snapshot_and_the_newest_others_are_kept() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! `make-mirror`: copies keys to another cluster, and then their changes.
 //!
-//! As in etcdctl, it ignores leases, and keeps keys that only the destination has; `migrate` handles both. All
-//! writes are idempotent, so it continues after a failure of either side.
+//! As in etcdctl, the command ignores leases, and does not delete keys that only the destination has. Use `migrate` if
+//! either matters. All writes are idempotent, so the command can retry after a failure of either side.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -91,8 +91,8 @@ pub(crate) async fn run(
                     choose one";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    // Choose the destination prefix regardless of --rev. etcdctl differs: with --rev it ignores the prefix, and so
-    // writes to other keys.
+    // Apply the destination prefix even with --rev. This differs from etcdctl, which ignores the prefix if --rev is
+    // given, and therefore writes to different keys.
     let prefix = match args.no_dest_prefix || !args.dest_prefix.is_empty() {
         true => &args.dest_prefix,
         false => &args.prefix,
@@ -203,7 +203,7 @@ impl Mirror<'_> {
         Ok(pages.revision())
     }
 
-    /// Applies events at the destination. Events of one revision are one transaction if they fit.
+    /// Applies events at the destination. The events of one revision are applied in one transaction if they fit.
     async fn follow(&self, response: WatchResponse) -> Result<(), Error> {
         let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
         let revisions = response.events.chunk_by(|one, next| revision(one) == revision(next));

@@ -25,7 +25,7 @@ pub(super) async fn call(
     let request = CallTablesRequest { operation, parameters };
     let response = client.call(Repeat::Safe, &request, send).await;
     let result = response.map_err(|error| match error {
-        // Replace the server's message, which is meant for clients with an access key.
+        // Replace the server's message, because it is worded for clients that use an access key.
         Error::Rpc(status) if status.code() == Code::PermissionDenied => {
             Error::General(NO_ROLE_FOR_TABLE.to_owned())
         }

@@ -33,8 +33,9 @@ pub(super) fn failed(path: &Path, line: Option<usize>, reason: impl std::fmt::Di
     Error::General(format!("{}{line}: {reason}", path.display()))
 }
 
-/// The data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files that it
-/// lists are verified and returned. `ignore` is called with the other files that may be mistaken for data.
+/// Returns the data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files
+/// that the manifest lists are verified and returned. `ignore` is called for each other file that a user might mistake
+/// for data.
 pub(super) fn data_files(
     paths: &[PathBuf],
     ignore: &mut dyn FnMut(&Path),
@@ -88,7 +89,7 @@ fn json_files(directory: &Path, found: &[PathBuf]) -> Result<Vec<PathBuf>, Error
     Ok(files)
 }
 
-/// Whether the name of `file` ends with the extension `format`, or with that and `.gz`.
+/// Whether the name of `file` ends with the extension `format`, optionally followed by `.gz`.
 fn has_format(file: &Path, format: &str) -> bool {
     let name = file.to_string_lossy();
     name.strip_suffix(".gz").unwrap_or(&name).ends_with(&format!(".{format}"))
@@ -122,8 +123,8 @@ fn search(
     Ok(())
 }
 
-/// The files that `manifest` lists. Fails unless all are there, with the checksum and the number of items that it
-/// states.
+/// Returns the files that `manifest` lists. Fails if a file is missing, or if its checksum or its number of items
+/// differs from the manifest.
 fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, Error> {
     let text = fs::read(manifest).and_then(|text| text::read(&text));
     let text = text.map_err(|error| failed(manifest, None, error))?;
@@ -157,8 +158,8 @@ fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(files)
 }
 
-/// The file with the S3 key `key`: in `data/` next to the manifest, where DynamoDB writes it, or else the only file of
-/// that name below the manifest's directory.
+/// Finds the file with the S3 key `key`. First looks in `data/` next to the manifest, where DynamoDB writes it.
+/// Otherwise searches below the manifest's directory, where the file name must be unique.
 fn locate(manifest: &Path, key: &str) -> Result<Option<PathBuf>, Error> {
     let wanted = key.rsplit('/').next().unwrap_or_default();
     let usual = manifest.with_file_name("data").join(wanted);

@@ -1,4 +1,4 @@
-//! `dynamodb import`: the items of an export from DynamoDB, written to a table.
+//! `dynamodb import`: writes the items of a DynamoDB export to a table.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs;
@@ -131,8 +131,8 @@ fn parse(line: &str) -> Result<Value, String> {
     if object.contains_key("NewImage") && object.contains_key("Keys") {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
-    // Unwrap `{"Item": …}` only if the inner values are all objects. A bare item may have a single attribute named
-    // `Item` too, but that attribute must then be its key, whose value has no nested objects.
+    // Unwrap `{"Item": …}` only if the inner values are all objects. This tells the wrapper from a bare item whose only
+    // attribute is named `Item`: that attribute must be the item's key, and the value of a key has no nested objects.
     let is_item =
         |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
     let is_alone = object.len() == 1;
@@ -236,7 +236,8 @@ async fn put_all(client: &Client, table: &str, batch: &[Sourced]) -> Result<(), 
     Ok(())
 }
 
-/// Whether the items themselves may be at fault: they are invalid, too large, or exceed the memory limit for tables.
+/// Whether the error may be caused by the items themselves: they are invalid, are too large, or exceed the memory limit
+/// for tables.
 fn is_refusal(code: Code) -> bool {
     matches!(code, Code::InvalidArgument | Code::ResourceExhausted | Code::OutOfRange)
 }
@@ -255,7 +256,7 @@ fn read_description(path: &Path) -> io::Result<Value> {
     Ok(serde_json::from_str(&text::read(&fs::read(path)?)?)?)
 }
 
-/// The parameters of CreateTable for a table like the `described` one. Throughput has no meaning here.
+/// The parameters of CreateTable for a table like `described`. The throughput settings have no meaning in Quorate.
 fn create_request(table: &str, described: &Value) -> Value {
     let from = described.get("Table").unwrap_or(described);
     let select = |from: &Value, names: &[&str]| -> Value {

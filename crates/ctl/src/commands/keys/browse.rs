@@ -218,8 +218,9 @@ pub(crate) async fn complete(
     Ok(names.filter_map(Result::ok).collect())
 }
 
-/// The entries of `directory`, which ends with a `/` or is a prefix of names. Reads pages until there are `count`
-/// entries. If a page ends within a subdirectory, the rest of that subdirectory is skipped.
+/// Lists the entries of `directory`, which is either a path that ends with `/` or a path followed by the beginning of a
+/// name. Reads pages until there are `count` entries. If a page ends within a subdirectory, the rest of that
+/// subdirectory is skipped.
 async fn entries(client: &Client, directory: &[u8], count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut pages = Pages::of_prefix(client, &OsString::from_vec(directory.to_vec()), 0);
@@ -254,7 +255,7 @@ struct Node {
 }
 
 impl Node {
-    /// Adds a key by the rest of its path. Keys are sorted, so only the last child can match.
+    /// Adds a key, given as its `path` relative to this node. Keys arrive sorted, so only the last child can match.
     fn add(&mut self, path: &[u8], level: usize) {
         self.keys += 1;
         if path.is_empty() {

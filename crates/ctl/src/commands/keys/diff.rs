@@ -47,9 +47,10 @@ pub(crate) struct DiffArgs {
 
 /// A key that differs between two revisions. At least one side has it.
 pub(crate) struct Difference {
-    /// The key before; `None` if it was created. If that state is compacted, only the key is set; the revision is 0.
+    /// The key before the change; `None` if the key was created. If the old state was compacted, only the field `key`
+    /// is set, and the revisions are 0.
     pub(crate) old: Option<KeyValue>,
-    /// The key after; `None` if it was deleted.
+    /// The key after the change; `None` if the key was deleted.
     pub(crate) new: Option<KeyValue>,
 }
 
@@ -238,7 +239,7 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
         }
         return Ok(());
     };
-    // Mention a missing final newline only if the other side has one: most values have none.
+    // Mention a missing final newline only if the other side ends with a newline, because most values lack one.
     let tells_end =
         !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
     let lines = TextDiff::from_lines(old, new);

@@ -123,14 +123,15 @@ async fn open_editor(file: &Path) -> Result<(), String> {
     }
 }
 
-/// Writes the value unless the key has changed; in that case returns `None`.
+/// Writes the value. If the key has changed meanwhile, writes nothing and returns `None`.
 async fn save(
     client: &Client,
     read: &RangeRequest,
     old: Option<KeyValue>,
     value: Vec<u8>,
 ) -> Result<Option<PutResponse>, Error> {
-    // Read first, to reconnect if the connection was closed during the edit: unlike the write, a read is retried.
+    // The connection may have been closed during the edit. Send a read first to reconnect, because a read is retried
+    // but the write is not.
     range(client, &RangeRequest { keys_only: true, ..read.clone() }, false).await?;
     let revision = old.as_ref().map_or(0, |kv| kv.mod_revision);
     let compare = Compare {

@@ -303,7 +303,8 @@ fn sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Error> {
         "VERSION" => SortTarget::Version,
         _ => return Err(Error::BadFeature(format!("bad sort target {target}"))),
     };
-    // As in etcd's client, omit this sort order: keys are ascending anyway, and the server can then stop at the limit.
+    // As in etcd's client, omit this sort order. Keys are ascending anyway, and without a sort order the server can
+    // stop reading at the limit.
     if (sort_order, sort_target) == (SortOrder::Ascend, SortTarget::Key) {
         return Ok((SortOrder::None, sort_target));
     }
@@ -353,7 +354,7 @@ pub(crate) fn put_request(args: &PutArgs, stdin: &mut dyn Read) -> Result<PutReq
 
 /// Converts the flags of `del` to a request.
 ///
-/// As in etcdctl, a range without `--range` is deleted after two seconds, so that the user can cancel.
+/// As in etcdctl, deleting a range without `--range` is delayed by two seconds, so that the user can cancel.
 pub(crate) fn delete_request(args: &DelArgs) -> Result<DeleteRangeRequest, Error> {
     let (key, range_end) = match args.arguments.as_slice() {
         [key] => (key, None),

@@ -1,7 +1,8 @@
 //! `txn`: transactions in a small language, from standard input.
 //!
-//! Three blocks of lines, each followed by an empty line: conditions, requests if all of them hold, and requests
-//! otherwise. A condition is `mod("key") > "0"`; a request is a line of `get`, `put` or `del` with their flags.
+//! The input has three blocks of lines, each followed by an empty line: the conditions, the requests to run if all
+//! conditions hold, and the requests to run otherwise. A condition looks like `mod("key") > "0"`. A request is a `get`,
+//! `put` or `del` command with its flags.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, Write};
@@ -147,16 +148,16 @@ fn parse_request(line: &str) -> Result<RequestOp, Error> {
     let matches = command.try_get_matches_from(words).map_err(invalid)?;
     let operation = match Line::from_arg_matches(&matches).map_err(invalid)?.request {
         LineRequest::Get(args) => Operation::RequestRange(kv::range_request(&args)?),
-        // Pass an empty input for the value: standard input holds the lines of the transaction.
+        // Do not let `put` read its value from standard input, which holds the lines of the transaction.
         LineRequest::Put(args) => Operation::RequestPut(kv::put_request(&args, &mut io::empty())?),
         LineRequest::Del(args) => Operation::RequestDeleteRange(kv::delete_request(&args)?),
     };
     Ok(RequestOp { request: Some(operation) })
 }
 
-/// Splits a line into words. A word that begins with a quote ends at the next one.
+/// Splits a line into words. A word that begins with a quote ends at the matching quote.
 ///
-/// Words in double quotes may contain Go's escapes, those in single quotes may not. As in etcdctl, an unclosed quote is
+/// Go's escapes are interpreted in double quotes, but not in single quotes. As in etcdctl, an unclosed quote is
 /// dropped.
 pub(crate) fn split_words(line: &str) -> Result<Vec<OsString>, Error> {
     use std::os::unix::ffi::OsStringExt;

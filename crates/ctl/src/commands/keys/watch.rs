@@ -1,6 +1,6 @@
 //! `watch`: prints events, or runs a program for each of them.
 //!
-//! In interactive mode it reads lines, each of them a `watch` with its own flags, or `progress`.
+//! In interactive mode, the command reads lines. Each line is either a `watch` with its own flags, or `progress`.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -165,7 +165,7 @@ fn create_request(
     })
 }
 
-/// Prints the events of a watcher until it ends. Each tick requests its progress.
+/// Prints the events of a watcher until it ends. Requests a progress notification whenever `ticks` is signaled.
 async fn follow(
     mut watcher: Watcher,
     command: &[OsString],
@@ -269,7 +269,7 @@ async fn interact(
     }
 }
 
-/// The next line of standard input; an unterminated one is ignored.
+/// Reads the next line of standard input. A last line without a newline is ignored.
 fn read_line(lines: &mut Lines<BufReader<Stdin>>) -> io::Result<Option<String>> {
     let line = lines.next_line()?;
     Ok(line.and_then(|line| line.strip_suffix('\n').map(str::to_owned)))

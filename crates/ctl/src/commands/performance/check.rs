@@ -1,6 +1,6 @@
 //! `check perf` and `check datascale`: the performance of a cluster, and the memory that its keys use.
 //!
-//! Loads, limits and texts are those of etcdctl.
+//! The workloads, thresholds and messages are the same as in etcdctl.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -299,7 +299,7 @@ async fn resident_bytes(client: &Client, when: &str, out: &mut dyn Write) -> Res
     Err(Error::Reported)
 }
 
-/// A progress bar on standard error, hidden unless that is a terminal.
+/// Creates a progress bar on standard error. The bar is hidden unless standard error is a terminal.
 fn progress(length: u64) -> ProgressBar {
     let target = ProgressDrawTarget::stderr_with_hz(5);
     let bar = ProgressBar::with_draw_target(Some(length), target);
@@ -372,7 +372,7 @@ impl Writer<'_> {
     async fn client(&self, session: &Session) {
         let mut kv = KvClient::new(session.channel.clone());
         while self.next_turn().await {
-            // As in etcdctl, a random number followed by zeros.
+            // As in etcdctl, the key is the prefix and a random number, padded with zeros.
             let mut key = self.load.prefix.as_bytes().to_vec();
             key.extend(fastrand::u64(..).to_be_bytes());
             key.resize(self.load.prefix.len() + self.load.key_bytes, 0);

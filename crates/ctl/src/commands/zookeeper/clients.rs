@@ -1,4 +1,5 @@
-//! `zookeeper sessions` and `zookeeper watches`, from the four-letter words of all servers.
+//! `zookeeper sessions` and `zookeeper watches`. They collect their data from all servers with four-letter words,
+//! ZooKeeper's admin commands.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -91,7 +92,7 @@ pub(super) async fn watches(
     print_rows(&["PATH", "SESSION", "SERVER"], &rows.collect::<Vec<_>>(), &[0, 1, 2], out)
 }
 
-/// The replies of all servers that can be reached; an error if there is none.
+/// Returns the replies of all reachable servers. Fails if no server is reachable.
 async fn ask_all(
     location: &Location,
     word: &str,
@@ -120,7 +121,7 @@ fn session_id(text: &str) -> Option<i64> {
     u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
 }
 
-/// Lines without indentation, each with the indented ones below it.
+/// Groups the lines of `text`: each unindented line, together with the indented lines below it.
 fn groups(text: &str) -> Vec<(&str, Vec<&str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
@@ -132,8 +133,8 @@ fn groups(text: &str) -> Vec<(&str, Vec<&str>)> {
     groups
 }
 
-/// Adds the sessions of `dump`. Leaders, followers and single servers list them in different forms; all have an id at
-/// the start of a line.
+/// Adds the sessions in a reply to `dump`. Leaders, followers and standalone servers list sessions in different
+/// formats, but in every format a session's line starts with its id.
 fn add_dump(text: &str, sessions: &mut Sessions) {
     let text = text.split("Connections dump:").next().unwrap_or_default();
     let (known, owners) = text.split_once("ephemeral nodes dump:").unwrap_or((text, ""));

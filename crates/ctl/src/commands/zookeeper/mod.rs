@@ -113,7 +113,7 @@ struct Reader {
     location: Location,
 }
 
-/// Znodes whose Stat is read at a time.
+/// The number of znodes whose Stat is read at a time.
 const STATS: usize = 1000;
 
 impl Reader {

@@ -105,7 +105,8 @@ struct Top<'a> {
     client: &'a Client,
     /// The global flags, with a short command timeout.
     flags: GlobalFlags,
-    /// Endpoints of the command line by the id of their member. Advertised URLs may not be reachable from here.
+    /// The endpoints given on the command line, by member id. They are preferred, because the advertised URLs may be
+    /// unreachable from this machine.
     endpoints: BTreeMap<u64, String>,
     members: BTreeMap<u64, Watched>,
 }
@@ -132,7 +133,7 @@ impl<'a> Top<'a> {
                 top.endpoints.insert(header.member_id, endpoint.clone());
             }
         }
-        // Fail if the members cannot be listed, unless a member responds and only the login timed out.
+        // A failure to list the members is fatal, except if the login timed out and at least one member has responded.
         if let Err(error) = top.refresh().await {
             if top.endpoints.is_empty() || !client.has_password() || !error.is_late() {
                 return Err(error);
@@ -142,8 +143,8 @@ impl<'a> Top<'a> {
         Ok(top)
     }
 
-    /// Uses the endpoints of the command line as the list of members. Reading the list needs a login, which needs a
-    /// majority.
+    /// Treats the endpoints given on the command line as the members. This is the fallback without a majority, when the
+    /// real list cannot be read because logins fail.
     fn assume_members(&mut self, clients: Vec<(String, Client)>) {
         for (number, (endpoint, client)) in (0..).zip(clients) {
             let known = self.endpoints.iter().find(|(_, known)| **known == endpoint);

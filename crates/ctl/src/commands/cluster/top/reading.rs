@@ -77,7 +77,8 @@ impl Reading {
         now.metrics.writes.writers_since(&before.metrics.writes, seconds)
     }
 
-    /// How much a number has grown per second. `None` if it is missing, or smaller because the member was restarted.
+    /// How much a number has grown per second. `None` if the number is missing, or has decreased because the member
+    /// restarted.
     pub(super) fn rate_since(
         &self,
         last: &Reading,
@@ -90,7 +91,7 @@ impl Reading {
     }
 }
 
-/// Reads the status alone. Without a majority, no login is possible, and the status is read from `/metrics`.
+/// Reads only the status. If the login fails for lack of a majority, the status is read from `/metrics` instead.
 pub(super) async fn status(client: &Client) -> Result<StatusResponse, Error> {
     let call = |session: crate::client::Session, request| async move {
         MaintenanceClient::new(session.channel).status(request).await

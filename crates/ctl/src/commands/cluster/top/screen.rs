@@ -12,7 +12,7 @@ use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint};
 
-/// Together, these columns fit on a terminal of 80 columns.
+/// Together, these columns fit on a terminal that is 80 characters wide.
 const LOAD_COLUMNS: [&str; 9] =
     ["NAME", "ROLE", "RELEASE", "CALLS/S", "LATENCY", "BEHIND", "SIZE", "WATCHERS", "MEMORY"];
 
@@ -193,7 +193,7 @@ impl ClusterState {
         })
     }
 
-    /// All lines with their colours, which are not applied yet.
+    /// All lines as plain text, each with the colour in which it is to be printed.
     fn lines(&self, is_screen: bool) -> Vec<(Option<Paint>, String)> {
         let answering = self.rows.iter().filter(|row| row.error.is_empty()).count();
         let rate = self.revisions_per_second.map(|rate| format!(" (+{rate:.0}/s)"));

@@ -91,7 +91,7 @@ impl Writer {
     }
 }
 
-/// The headings, and a line for each of the first writers.
+/// The headings, and one line for each of the busiest writers.
 pub(super) fn table(writers: &[Writer]) -> Vec<String> {
     let cells: Vec<_> = writers.iter().take(SHOWN_MAX).map(Writer::cells).collect();
     aligned(&COLUMNS, &cells, &[0, 1])

@@ -1,7 +1,7 @@
 //! Messages between `quoratectl`, its watchdog and the launcher, over a pair of unix sockets.
 //!
-//! A helper process has its socket as standard input, since safe Rust cannot take over any other inherited descriptor.
-//! The program's real standard input arrives with the first message.
+//! The socket is passed to a helper process as its standard input, because safe Rust cannot take ownership of any other
+//! inherited descriptor. The program's real standard input is sent with the first message.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -35,11 +35,11 @@ pub(super) fn uptime() -> Duration {
 /// When the program is stopped unless its lease is renewed, as values of [`uptime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Deadlines {
-    /// When it gets SIGTERM.
+    /// When the program gets SIGTERM.
     pub(super) terminate_at: Duration,
-    /// When it gets SIGKILL.
+    /// When the program gets SIGKILL.
     pub(super) kill_at: Duration,
-    /// When the watchdog counts as failed unless it has sent SIGKILL.
+    /// If the watchdog has not sent SIGKILL by this time, it is considered to have failed.
     pub(super) overdue_at: Duration,
 }
 
@@ -57,11 +57,11 @@ pub(super) enum Outcome {
 /// What one process tells another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// The program may run until then. The first of these messages starts it.
+    /// The program may run until these deadlines. The first `Run` message starts the program.
     Run(Deadlines),
     /// Send this signal to the program.
     Signal(i32),
-    /// The launcher will die with the watchdog.
+    /// The launcher has arranged to be killed if the watchdog dies.
     Ready,
     /// All processes of the program are gone.
     Ended(Outcome),
@@ -105,7 +105,7 @@ impl Message {
 pub(super) struct Channel(OwnedFd);
 
 impl Channel {
-    /// A new channel, and its other end as the standard input of a helper process.
+    /// Creates a channel. Returns one end as a `Channel`, and the other end as the standard input for a helper process.
     pub(super) fn pair() -> io::Result<(Self, Stdio)> {
         let (ours, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -148,7 +148,8 @@ impl Channel {
         let flags = flags | RecvFlags::CMSG_CLOEXEC;
         let mut receive = || retry_on_intr(|| recvmsg(&self.0, &mut buffers, &mut control, flags));
         let received = match receive() {
-            // The peer exited with unread messages. Read again: this error comes once, before the messages it sent.
+            // The peer exited without reading all of its messages. The kernel reports this error once, ahead of any
+            // messages that the peer has sent, so read again.
             Err(Errno::CONNRESET) => receive(),
             received => received,
         };

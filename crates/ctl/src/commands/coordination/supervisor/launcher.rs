@@ -1,6 +1,6 @@
 //! The launcher: the process that becomes the program once all safeguards are in place.
 //!
-//! It does what C programs do between `fork` and `exec`, where safe Rust cannot run code.
+//! The launcher does the setup that a C program would do between `fork` and `exec`, where safe Rust cannot run code.
 
 use std::ffi::OsString;
 use std::io;

@@ -7,9 +7,9 @@
 //!    └─ tripwire      a shell in the program's process group, which kills it if the watchdog dies
 //! ```
 //!
-//! If the watchdog is killed, the kernel also kills the program's main process, and `quoratectl` inherits and kills
-//! whatever is left. If the watchdog is stopped, a timer of the kernel kills it just before the deadline, with the same
-//! effect. The lock is released only after all processes are gone.
+//! If the watchdog is killed, the kernel also kills the program's main process. `quoratectl` then inherits the
+//! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills it just before the deadline,
+//! with the same effect. The lock is released only after all processes are gone.
 //!
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
@@ -61,9 +61,9 @@ pub(super) struct Job<'a> {
     pub(super) ttl_seconds: i64,
     /// The program and its arguments; not empty.
     pub(super) words: &'a [OsString],
-    /// What is held, for messages.
+    /// The noun with which messages refer to the lock or the leadership.
     pub(super) held: &'static str,
-    /// What happens to the daemons that it starts.
+    /// What happens to daemons that the program starts.
     pub(super) daemons: Daemons,
 }
 
@@ -123,7 +123,8 @@ pub(super) async fn run(client: &Client, job: Job<'_>) -> Result<(), Error> {
     Err(Error::Program { text, code: EXIT_LOST })
 }
 
-/// Runs the job until all its processes are gone. Returns `None` if they had to be killed without the watchdog.
+/// Runs the job until all its processes are gone. Returns `None` if the watchdog failed, so that `quoratectl` had to
+/// kill the processes itself.
 async fn supervise(
     job: &Job<'_>,
     guard: &mut Guard,
@@ -144,12 +145,13 @@ async fn supervise(
             () = sleep(overdue) => break None,
             signal = signals.next() => Message::Signal(signal? as i32),
             _ = children.recv() => {
-                // Resume the watchdog: while stopped, it would notice neither the deadline nor the program's exit.
+                // Resume the watchdog in case it was suspended, or it would notice neither the deadline nor the
+                // program's exit.
                 kill_process(watchdog.pid, Signal::CONT).ok();
                 continue;
             }
         };
-        // If this fails, the watchdog has exited or keeps an earlier deadline.
+        // A failure is harmless: either the watchdog has exited, or it keeps its previous, earlier deadline.
         watchdog.channel.source.send(message, None).ok();
     };
     if outcome.is_some() {
@@ -186,10 +188,10 @@ impl Watchdog {
     }
 }
 
-/// SIGTERM is due when the guard counts as lost. SIGKILL leaves a tenth of the TTL for the processes to exit, and for
-/// clocks that run at different rates.
+/// Computes the deadlines of the program. SIGTERM is sent when the guard counts as lost. SIGKILL is sent a tenth of the
+/// TTL before the lease can expire, which allows time for the processes to exit, and for clock drift.
 fn deadlines(guard: &Guard) -> Deadlines {
-    // The clock is read first, so that a pause in between makes the deadlines earlier.
+    // Read the clock first. If the process is paused between the two reads, the deadlines then err on the early side.
     let expires_at = uptime() + guard.time_left();
     let terminate_at = match guard.loss() {
         Some(_) => Duration::ZERO,
@@ -206,7 +208,8 @@ fn variables(guard: &Guard) -> Vec<(&'static str, OsString)> {
         ("ETCD_LOCK_KEY", key.clone()),
         ("ETCD_LOCK_REV", guard.revision().to_string().into()),
     ];
-    // As in etcdctl, `ETCD_*` keep the values of an outer lock. `QUORATE_*` always describe the innermost one.
+    // As in etcdctl, `ETCD_*` keep the values that an outer lock has set. `QUORATE_*` always describe the innermost
+    // lock.
     variables.retain(|(name, _)| std::env::var_os(name).is_none());
     variables.push(("QUORATE_LOCK_KEY", key));
     variables.push(("QUORATE_FENCING_TOKEN", guard.fencing_token().to_string().into()));

@@ -1,7 +1,8 @@
 //! Finds the descendants of this process in `/proc`.
 //!
 //! A process group is not enough to find everything that a program has started: shells with job control, `timeout` and
-//! daemons leave it. But no descendant can leave a *subreaper*, which inherits orphans in place of init.
+//! daemons all leave the group. This process therefore becomes a *subreaper*. A subreaper inherits orphans in place of
+//! init, so they remain its descendants.
 
 use std::fs;
 use std::io;
@@ -50,7 +51,8 @@ fn parse_pid(word: &str) -> Option<Pid> {
     Pid::from_raw(word.parse().ok()?)
 }
 
-/// Answers [`has_child`] without a scan, which takes long on a large machine; `None` if the kernel lists no children.
+/// The fast path of [`has_child`]: reads the kernel's list of children instead of scanning `/proc`, which is slow on a
+/// large machine. Returns `None` if the kernel does not provide that list.
 fn has_listed_child(includes: impl Fn(&Process) -> bool) -> Option<bool> {
     let children = fs::read_to_string("/proc/thread-self/children").ok()?;
     let children = children.split_ascii_whitespace().filter_map(parse_pid);
@@ -85,7 +87,7 @@ pub(super) fn descendants(includes: impl Fn(&Process) -> bool) -> io::Result<Vec
     Ok(found)
 }
 
-/// Collects the children that have exited. Returns whether others remain.
+/// Reaps the children that have exited. Returns whether any children remain.
 pub(super) fn reap(mut exited: impl FnMut(Pid, WaitStatus)) -> io::Result<bool> {
     loop {
         match wait(WaitOptions::NOHANG) {

@@ -1,4 +1,4 @@
-//! Waits in tokio for a descriptor of any kind. `AsyncFd` could do so only with `unsafe`.
+//! Waits in tokio until a descriptor of any kind is readable. Using `AsyncFd` for this would require `unsafe`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,7 +9,8 @@ use tokio::net::unix::pipe::Receiver;
 pub(super) struct Readable<T> {
     /// The source itself.
     pub(super) source: T,
-    /// A copy of its descriptor. Only its readiness is used, so it need not be a pipe.
+    /// A duplicate of the source's descriptor, registered with tokio as a pipe. Only its readiness is used, so the
+    /// source need not really be a pipe.
     registration: Receiver,
 }
 
@@ -20,7 +21,7 @@ impl<T: AsFd> Readable<T> {
         Ok(Self { source, registration })
     }
 
-    /// Calls `read` whenever the source is readable, until that does not fail with `WouldBlock`. Cancel-safe.
+    /// Calls `read` whenever the source is readable, and returns the first result other than `WouldBlock`. Cancel-safe.
     pub(super) async fn read<R>(&self, read: impl Fn(&T) -> io::Result<R>) -> io::Result<R> {
         loop {
             self.registration.readable().await?;

@@ -11,14 +11,15 @@ use crate::terminal::signals::Signals;
 
 const FORWARDED: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
-/// Signals that are blocked and read from a descriptor. Unlike a handler, this reveals their sender, and the program
-/// still ignores those that `nohup` has disabled.
+/// The forwarded signals, which are blocked and read from a `signalfd`. This has two advantages over a signal handler:
+/// it reveals the sender, and signals that `nohup` has disabled stay ignored in the program.
 pub(super) struct Forwarded(Readable<SignalFd>);
 
 impl Forwarded {
-    /// Blocks the signals. Must be called before any thread is started, which would receive them instead.
+    /// Blocks the signals. Call this before any thread is started, or that thread would receive the signals.
     pub(super) fn block() -> io::Result<Self> {
-        // Shells start background jobs with SIGINT ignored. Install a handler, so that `exec` restores the default.
+        // Shells start background jobs with SIGINT ignored, and the program would inherit that. Install a handler,
+        // because `exec` resets handled signals to their default action.
         Signals::install()?;
         let signals: SigSet = FORWARDED.into_iter().collect();
         signals.thread_block()?;

@@ -1,4 +1,4 @@
-//! The watchdog: the program's parent, which stops it on time whatever happens to `quoratectl`.
+//! The watchdog: the parent process of the program. It stops the program on time, whatever happens to `quoratectl`.
 //!
 //! It uses no network and writes no output, so nothing can block it. It has a session of its own and blocks all
 //! signals, so it is not affected by what a terminal or a shell sends to the job.
@@ -38,11 +38,11 @@ const DETACH_TIME: Duration = Duration::from_millis(20);
 /// How often to check whether the processes that were told to exit are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What happens to processes in sessions of their own when the program exits by itself. If it is stopped, is asked
-/// to stop, or dies of a signal, they are always stopped with it.
+/// What happens to daemons (processes in sessions of their own) when the program exits by itself. If the program is
+/// stopped, is asked to stop, or dies of a signal, its daemons are always stopped, too.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Daemons {
-    /// They keep running, since a command may hold a lock to restart a service.
+    /// The daemons keep running, because the purpose of the program may be to restart a service under the lock.
     Spare,
     /// They are stopped.
     Stop,
@@ -62,7 +62,8 @@ impl Daemons {
 pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     SigSet::all().thread_block()?;
     nix::sys::prctl::set_name(&CString::new(NAME)?)?;
-    // If this process is stopped, `quoratectl` sends it SIGCONT. Have the kernel do so if `quoratectl` dies.
+    // If this process is suspended, `quoratectl` resumes it with SIGCONT. Have the kernel send SIGCONT if `quoratectl`
+    // dies.
     set_parent_process_death_signal(Some(Signal::CONT))?;
     let parent = Channel::to_parent()?;
     let (Message::Run(deadlines), Some(input)) = parent.receive()? else {
@@ -177,7 +178,7 @@ struct Program {
     status: Option<i32>,
     launcher: Channel,
     tripwire: Option<Child>,
-    /// The process group that was created for the program; `None` if it shares that of `quoratectl`.
+    /// The process group that was created for the program; `None` if the program shares the group of `quoratectl`.
     group: Option<Pid>,
     /// The session in which the program was started.
     session: i32,
@@ -197,7 +198,8 @@ impl Program {
         let has_terminal = File::open("/dev/tty").is_ok();
         let tripwire = match has_terminal {
             false => start_tripwire(None),
-            // Start no tripwire unless `quoratectl` leads the group: otherwise the group is the calling script's.
+            // The tripwire kills the whole group, so start it only if `quoratectl` leads the group. Otherwise the group
+            // belongs to the calling script.
             true => getppid()
                 .filter(|parent| parent.as_raw_pid() == own.group)
                 .and_then(|parent| start_tripwire(Some(parent))),
@@ -216,7 +218,7 @@ impl Program {
             // This fails only if the tripwire was killed.
             writeln!(pipe, "{main}").ok();
         }
-        // This fails if the launcher was killed, which `Watchdog::watch` finds out.
+        // This fails if the launcher was killed. `Watchdog::watch` detects that case.
         launcher.receive().ok();
         Ok(Self {
             main,
@@ -231,7 +233,7 @@ impl Program {
         })
     }
 
-    /// Collects the children that have exited. Returns whether others remain.
+    /// Reaps the children that have exited. Returns whether any children remain.
     fn reap(&mut self) -> io::Result<bool> {
         processes::reap(|pid, status| {
             if pid == self.main {
@@ -251,7 +253,7 @@ impl Program {
         processes::has_child(|child| self.includes(child))
     }
 
-    /// Whether all processes have exited. Ends the tripwire when only that is left.
+    /// Whether all processes have exited. Kills the tripwire once it is the only process left.
     fn is_gone(&mut self) -> io::Result<bool> {
         let has_children = self.reap()?;
         if self.has_processes()? {
@@ -261,11 +263,12 @@ impl Program {
             tripwire.kill()?;
             return Ok(false);
         }
-        // A scan can miss a process that forks and exits meanwhile; `wait` cannot.
+        // Also check the result of `wait`, because a scan of `/proc` can miss a process that forks and exits meanwhile.
         Ok(!has_children || self.spares_daemons)
     }
 
-    /// Sends SIGTERM and SIGINT to all processes, and any other signal, such as SIGHUP to reload, to the main one.
+    /// Forwards a signal. SIGTERM and SIGINT go to all processes. Any other signal, such as SIGHUP to reload, goes only
+    /// to the main process.
     fn forward(&mut self, number: i32) -> io::Result<()> {
         let Some(signal) = Signal::from_named_raw(number) else { return Ok(()) };
         self.was_terminated |= signal == Signal::TERM;
@@ -279,10 +282,11 @@ impl Program {
         Ok(())
     }
 
-    /// Sends the signals to each process once. Ignores those that have exited meanwhile or belong to another user.
+    /// Sends the signals to each process once. Ignores processes that have exited meanwhile or belong to another user.
     fn signal_all(&self, signals: &[Signal]) -> io::Result<()> {
         let mut others = processes::descendants(|child| self.includes(child))?;
-        // Signalling a group also reaches children forked since the scan. The main process may have created its own.
+        // Signal whole groups where possible, which also reaches children forked since the scan. The main process may
+        // have created a group of its own.
         for group in self.group.into_iter().chain([self.main]) {
             let members = others.extract_if(.., |process| process.group == group.as_raw_pid());
             // Skip an empty group, because its id may have been reused.
@@ -302,11 +306,15 @@ impl Program {
     }
 }
 
-/// Starts a process that kills its group when the watchdog dies, which closes its standard input. It joins the group of
-/// `quoratectl` if that is given, and otherwise leads a new one. Its first line of input is the id of the main process,
-/// whose group it kills as well, since programs such as `timeout` and `setsid` create their own.
+/// Starts the tripwire: a process that kills its own process group when the watchdog dies. It detects the death by the
+/// end of its standard input. If `quoratectl` is given, the tripwire joins that process's group; otherwise it leads a
+/// new group.
 ///
-/// It is a shell, so that it survives when all processes of this executable are killed; `None` on a system without one.
+/// The first line of its input is the id of the main process. The tripwire also kills the group with that id, because
+/// programs such as `timeout` and `setsid` create a group of their own.
+///
+/// The tripwire is a shell, so that it survives if all processes of this executable are killed. Returns `None` on a
+/// system without a shell.
 fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
     // Give `quoratectl` a chance to clean up and report the error.
     let pause = if quoratectl.is_some() { "sleep 0.1;" } else { "" };
@@ -319,7 +327,7 @@ fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
-/// A timer by which the kernel kills the watchdog, even while it is stopped. That sets off the tripwire.
+/// A kernel timer that kills the watchdog, even while the watchdog is suspended. Its death sets off the tripwire.
 struct Fuse(Timer);
 
 impl Fuse {
@@ -328,15 +336,15 @@ impl Fuse {
         Ok(Self(Timer::new(ClockId::CLOCK_BOOTTIME, kill)?))
     }
 
-    /// Sets the [`uptime`] at which it fires. Zero disarms it.
+    /// Sets the [`uptime`] at which the timer fires. Zero disarms the timer.
     fn set(&mut self, time: Duration) -> io::Result<()> {
         Ok(self.0.set(Expiration::OneShot(time.into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?)
     }
 }
 
-/// What wakes the watchdog besides messages.
+/// The events other than messages that wake the watchdog: a timer, and the exit of a child.
 struct Alarm {
-    /// Unlike the timeout of `poll`, it counts the time in which the machine is suspended.
+    /// Unlike the timeout of `poll`, this timer keeps running while the machine is suspended.
     timer: OwnedFd,
     children: SignalFd,
 }

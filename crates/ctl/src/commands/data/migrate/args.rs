@@ -40,8 +40,8 @@ pub(crate) struct MigrateArgs {
     pub(super) force: bool,
 }
 
-/// Refuses an empty source if the target has data: a wrong address is more likely than the intention to delete
-/// everything.
+/// Refuses an empty source if the target has data. It is more likely that the address is wrong than that the user wants
+/// to delete everything.
 pub(super) fn check_source<N: Default + Display + PartialEq>(
     source: N,
     target: N,

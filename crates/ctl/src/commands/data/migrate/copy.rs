@@ -1,4 +1,4 @@
-//! Makes the keys of the target equal to those of the source, and compares both.
+//! Makes the keys of the target equal to those of the source, and compares the two sides.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -52,7 +52,8 @@ enum Step {
     Missing(KeyValue),
     /// Only the target has the key.
     Extra(KeyValue),
-    /// Both have the key. Contains the source's pair, and whether the target has the same value and lease.
+    /// Both sides have the key. Contains the source's key and value, and whether the target has the same value and
+    /// lease.
     Both(KeyValue, bool),
 }
 

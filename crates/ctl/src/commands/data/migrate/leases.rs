@@ -32,29 +32,31 @@ impl<'a> Leases<'a> {
         Leases { from, to, granted: BTreeMap::new(), listed_at: now, renewed_at: now }
     }
 
-    /// The lease for a copied key: the same ID, or 0 if the lease no longer exists. In that case, the source has
-    /// deleted the key, too, and the deletion is copied later.
+    /// Copies the lease `id` if necessary, and returns the lease to attach a copied key to. This is `id` itself, or 0
+    /// if the source no longer has the lease. In that case the source has also deleted the key, and that deletion is
+    /// copied later.
     pub(super) async fn of_copy(&mut self, id: i64) -> Result<i64, Error> {
         if id == 0 || self.granted.contains_key(&id) {
             return Ok(id);
         }
-        // Renew first: copying many leases can take longer than the TTL of the first ones.
+        // Renew first: copying many leases can take so long that the earliest copies would expire.
         self.renew_due().await?;
         let lease = self.from.time_to_live(id).await?;
-        // Only a negative TTL means that the lease is gone: a live one reports 0 in its last second.
+        // Only a negative TTL means that the lease is gone: a live lease reports 0 in its last second.
         if lease.ttl < 0 {
             return Ok(0);
         }
         let is_new = self.to.grant(id, lease.granted_ttl).await?;
         let ttl = Duration::from_secs(lease.granted_ttl.unsigned_abs());
-        // Renew an existing lease immediately: an interrupted migration left it, and it may expire soon.
+        // If the target already has the lease, renew it immediately. It was left by an interrupted migration, and may
+        // expire soon.
         let renew_at = if is_new { now() + ttl / 3 } else { now() };
         self.granted.insert(id, (ttl, renew_at));
         Ok(id)
     }
 
-    /// Copies all leases, including those without keys, and revokes those that the source no longer has. Pending
-    /// changes that use leases must be written first.
+    /// Copies all leases, including leases without keys, and revokes the target's leases that the source no longer has.
+    /// The caller must first write any pending changes that use leases.
     pub(super) async fn copy_all(&mut self) -> Result<(), Error> {
         self.listed_at = now();
         let source: BTreeSet<i64> = self.from.leases().await?.into_iter().collect();
@@ -71,8 +73,8 @@ impl<'a> Leases<'a> {
         Ok(())
     }
 
-    /// Copies new leases from time to time, and renews all that are due. As for [`Leases::copy_all`], pending changes
-    /// that use leases must be written first.
+    /// Renews all leases that are due, and periodically copies new leases. As with [`Leases::copy_all`], the caller
+    /// must first write any pending changes that use leases.
     pub(super) async fn renew(&mut self) -> Result<(), Error> {
         if now() - self.listed_at >= LIST {
             self.copy_all().await?;
@@ -92,8 +94,8 @@ impl<'a> Leases<'a> {
             let expired = self.to.renew(ids).await?;
             for id in ids {
                 let Some((ttl, renew_at)) = self.granted.get_mut(id) else { continue };
-                // Grant an expired lease again, because pending changes may need it. The final comparison finds the
-                // keys that were lost with it.
+                // Grant an expired lease again, because pending changes may need it. The keys that were deleted when it
+                // expired are detected by the final comparison.
                 if expired.contains(id) {
                     self.to.grant(*id, ttl.as_secs().cast_signed()).await?;
                 }

@@ -1,11 +1,11 @@
-//! `migrate`: copies a running cluster to another one, follows its writes, and compares both at the end.
+//! `migrate`: copies a running cluster to another cluster, replays its ongoing writes, and finally compares the two.
 //!
 //! Each side may be etcd or Quorate; only their API is used. The keys of both sides are read in order and compared, and
 //! only differences are written, so an interrupted migration continues where it stopped. Leases keep their ids and
 //! keys. Revisions are not preserved; use a snapshot for that.
 //!
-//! During a migration, a lease without keys marks the target ([`side::MARK`]). A target that has keys but not this
-//! lease is refused.
+//! During a migration, the target is marked with a special lease that has no keys ([`side::MARK`]). A target that has
+//! keys but lacks this lease is refused.
 //!
 //! - [`args`]: the flags
 //! - [`side`]: the requests to the source or the target
@@ -148,7 +148,7 @@ async fn migrate_keys(
     Ok(())
 }
 
-/// The flags for connections to the source, without the credentials and the domain of the target.
+/// The flags for connections to the source. The target's credentials and discovery domain are left out.
 fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
     GlobalFlags {
         endpoints: args.from.clone(),
@@ -185,7 +185,8 @@ fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// Whether a side no longer has the revision at which it is read. Kubernetes compacts every five minutes.
+/// Whether the revision that is being read was compacted. This is common, because Kubernetes compacts every five
+/// minutes.
 fn is_compacted(error: &Error) -> bool {
     let text = "etcdserver: mvcc: required revision has been compacted";
     matches!(error, Error::Rpc(status) if status.message() == text)
@@ -227,8 +228,8 @@ impl Migration<'_> {
         }
     }
 
-    /// Copies changes after revision `copied` until the operator stops it and all changes are copied. Returns the last
-    /// revision, or `None` if the history was compacted.
+    /// Copies the changes after revision `copied`, until the operator has asked to stop and all changes are copied.
+    /// Returns the last revision, or `None` if the history was compacted.
     async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Error> {
         let request = WatchCreateRequest {
             key: vec![0].into(),

@@ -1,7 +1,8 @@
 //! `migrate --from=redis://…`: copies the keys of a Redis server to the Redis API of a cluster.
 //!
-//! Keys are read by type, in pieces, with commands that every Redis since 6.2 has, because `DUMP` and `RESTORE` would
-//! tie both sides to one file format. Each step reads many keys with one round trip and writes them with another.
+//! Keys are read in pieces, with the commands for their type that every Redis since 6.2 has. `DUMP` and `RESTORE` are
+//! not used, because they would require both sides to have the same file format. Each step reads many keys in one round
+//! trip and writes them in another.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -15,17 +16,18 @@ use crate::flags::GlobalFlags;
 use crate::terminal::paint::{counted, harmless, readable};
 use crate::terminal::progress::StatusLine;
 
-/// Keys that are copied at a time, and elements of a collection that are read at a time.
+/// The number of keys that are copied at a time, and the number of elements of a collection that are read at a time.
 const KEYS: &[u8] = b"200";
 const ELEMENTS: &[u8] = b"1000";
 
-/// Maximum number of words in a command. Longer commands, and those above [`BYTES_MAX`], are split.
+/// Maximum number of words in a command. A command is split if it has more words, or is larger than [`BYTES_MAX`].
 const WORDS_MAX: usize = 2000;
 
-/// Maximum number of keys that are named if they cannot be copied.
+/// Maximum number of failed keys that are listed by name.
 const FAILURES_SHOWN: usize = 20;
 
-/// Why a hash is not copied: without their times to live, its fields would be permanent.
+/// The error for a hash whose fields have a time to live. It is not copied, because those fields would become
+/// permanent.
 const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
 
 /// The connections to both sides, and the progress of the copy.
@@ -130,9 +132,9 @@ async fn used_databases(server: &mut Connection) -> Result<BTreeSet<u32>, Error>
 }
 
 impl Copy {
-    /// Whether both connections lead to the same data: a server may have several addresses, and a cluster has several
-    /// members. The test is whether a key that was just written to the target appears in the source. False if a server
-    /// refuses the commands.
+    /// Whether the source and the target hold the same data. Comparing addresses is not enough: a server may have
+    /// several addresses, and a cluster has several members. Instead, this writes a key to the target and checks
+    /// whether it appears in the source. Returns false if a server refuses the commands.
     async fn is_same_server(&mut self) -> Result<bool, Error> {
         let key = format!("quoratectl-{:016x}", fastrand::u64(..)).into_bytes();
         // Set a TTL, in case the connection breaks before the key is deleted.
@@ -254,7 +256,7 @@ impl Copy {
         }
     }
 
-    /// Those of `keys` that the source does not have.
+    /// Returns the `keys` that the source does not have.
     async fn missing_in_source<'k>(&mut self, keys: &'k [Vec<u8>]) -> Result<Vec<&'k [u8]>, Error> {
         let exist: Vec<Command> = keys.iter().map(|key| command(&[b"EXISTS", key])).collect();
         let mut missing = Vec::new();
@@ -262,7 +264,8 @@ impl Copy {
             for (key, reply) in keys.iter().zip(shard.pipeline(&exist).await?) {
                 match reply {
                     Reply::Integer(0) => missing.push(&key[..]),
-                    // Ignore MOVED: only the master of a key's slot replies with a number.
+                    // Ignore MOVED: every shard is asked, but only the master of the key's hash slot replies with a
+                    // number.
                     Reply::Error(text) if !text.starts_with("MOVED ") => {
                         return Err(Error::General(format!("the source refuses EXISTS: {text}")));
                     }
@@ -308,11 +311,11 @@ impl Copy {
         Ok(())
     }
 
-    /// Copies `keys`, given with their types. Reads the first pieces of all of them with one round trip. Returns the
-    /// keys whose writes were queued; the target may still refuse them.
+    /// Copies `keys`, which are given with their types. Reads the first piece of every key in one round trip. Returns
+    /// the keys whose writes were queued; the target may still refuse those writes.
     async fn copy_together(&mut self, keys: Vec<(Vec<u8>, String)>) -> Result<Vec<Vec<u8>>, Error> {
-        // The time to live is read first: a key that expires between the two reads is then skipped instead of becoming
-        // permanent.
+        // Read the time to live before the value. A key that expires between the two reads is then skipped, instead of
+        // being copied without a time to live.
         let read =
             keys.iter().flat_map(|(key, kind)| [command(&[b"PTTL", key]), first_piece(key, kind)]);
         let replies = self.source().pipeline(&read.collect::<Vec<_>>()).await?;
@@ -346,7 +349,8 @@ impl Copy {
         Ok(written)
     }
 
-    /// The keys of the hashes that have fields with a time to live. `hashes` are keys with their replies to `HSCAN`.
+    /// Returns the keys of the hashes that have fields with a time to live. Each item of `hashes` is a key and its
+    /// `HSCAN` reply.
     async fn with_expiring_fields(
         &mut self,
         hashes: &[(&[u8], &Reply)],
@@ -379,7 +383,8 @@ impl Copy {
         Ok(expiring.map(|(key, _)| key).collect())
     }
 
-    /// Writes the first piece of a key, and all that follow. Returns false if fields expire.
+    /// Writes the `first` piece of a key, and then reads and writes the remaining pieces. Returns false if the key is a
+    /// hash with fields that expire.
     async fn pieces(&mut self, key: &[u8], kind: &str, first: Reply) -> Result<bool, Error> {
         self.to.write(key, command(&[b"DEL", key])).await?;
         let (verb, scan): (&[u8], &[u8]) = match kind {
@@ -436,7 +441,7 @@ impl Copy {
     }
 }
 
-/// Reads the first elements of a key, or all of a string.
+/// The command that reads the first elements of a collection, or a whole string.
 fn first_piece(key: &[u8], kind: &str) -> Command {
     match kind {
         "string" => command(&[b"GET", key]),
@@ -450,7 +455,7 @@ fn first_piece(key: &[u8], kind: &str) -> Command {
     }
 }
 
-/// The next keys of the selected database, and where to continue.
+/// Returns the next keys of the selected database, and the cursor from which to continue.
 async fn scan(
     connection: &mut Connection,
     cursor: &[u8],
@@ -477,8 +482,8 @@ fn field_names(piece: &Reply) -> Vec<Vec<u8>> {
     elements.iter().step_by(2).map(|field| field.clone().bytes()).collect()
 }
 
-/// The commands that add `elements` to a key, as few as the limits allow. Every `group` consecutive elements, such as a
-/// field and its value, stay in one command.
+/// Builds as few commands as the limits allow to add `elements` to a key. The elements come in groups of `group`, such
+/// as a field and its value, and a group is never split between commands.
 fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut next = command(start);

@@ -21,7 +21,7 @@ const LINE_BYTES_MAX: u64 = 64 * 1024;
 /// The timeout for replies, unless `--command-timeout` is longer. The server may be busy with another command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Maximum nesting of arrays; no reply has more.
+/// Maximum nesting depth of arrays. No expected reply is nested more deeply.
 const DEPTH_MAX: usize = 8;
 
 /// Default port of Redis.
@@ -178,7 +178,7 @@ impl Connection {
         &self.address
     }
 
-    /// Sends one command. An error reply is an error.
+    /// Sends one command. An error reply is returned as `Err`.
     pub(super) async fn call(&mut self, command: Command) -> Result<Reply, Error> {
         let name = command.first().map(|name| name.escape_ascii().to_string()).unwrap_or_default();
         match self.pipeline(&[command]).await?.pop() {
@@ -210,7 +210,8 @@ impl Connection {
             writer.flush().await
         };
         let receive = async {
-            // Dropping this buffer loses nothing: the server sends no unsolicited data after the last reply.
+            // It is safe to drop this buffer afterwards: the server sends nothing after the last reply, so the buffer
+            // is empty.
             let mut reader = BufReader::new(reader);
             let mut replies = Vec::with_capacity(commands.len());
             while replies.len() < commands.len() {

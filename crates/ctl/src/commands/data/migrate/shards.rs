@@ -1,7 +1,7 @@
 //! Finds the servers that have the keys of a Redis source: the server itself, or every master of its Redis Cluster.
 //!
-//! A node of a cluster lists only its own keys, and a replica that has lost its master has old ones. A copy of either
-//! would look complete.
+//! A node of a cluster lists only its own keys, and a replica that has lost its master has stale keys. In both cases, a
+//! copy of that one server would look complete although it is not.
 
 use std::collections::BTreeMap;
 
@@ -103,8 +103,8 @@ impl Layout {
 }
 
 impl SlotRange {
-    /// Parses an element of the reply to `CLUSTER SLOTS`: `[first, last, [host, port, id], replicas…]`. A master
-    /// without a host is on `own_host`, like the node that replied.
+    /// Parses an element of the reply to `CLUSTER SLOTS`: `[first, last, [host, port, id], replicas…]`. If a master has
+    /// no host, it is assumed to be on `own_host`, the host of the node that replied.
     fn parse(range: Reply, own_host: &str) -> Option<SlotRange> {
         let [first, last, Reply::Array(master), ..] = &range.array()[..] else { return None };
         let [host, port, id, ..] = &master[..] else { return None };

@@ -1,4 +1,4 @@
-//! One of the two clusters, with the requests of a migration.
+//! The source or the target cluster of a migration, and the requests that are sent to it.
 
 use std::collections::BTreeSet;
 
@@ -107,7 +107,7 @@ impl Side {
         }
     }
 
-    /// Renews all `ids` that exist, and returns the others.
+    /// Renews the leases `ids`. Returns the IDs of the leases that do not exist.
     pub(super) async fn renew(&self, ids: &[i64]) -> Result<BTreeSet<i64>, Error> {
         let Some(first) = ids.first() else { return Ok(BTreeSet::new()) };
         let call = |session: crate::client::Session, _| {

@@ -1,4 +1,4 @@
-//! Streams of a Redis server, as the commands that create them on another one.
+//! Copies Redis streams, by converting them to the commands that recreate them on the target.
 
 use super::resp::{Command, Connection, Reply, command};
 use super::target::Target;
@@ -10,8 +10,8 @@ const ENTRIES: &[u8] = b"1000";
 /// The consumer group with which an empty stream is created. It is destroyed immediately.
 const TEMPORARY_GROUP: &[u8] = b"quoratectl";
 
-/// Writes the `first` entries of a stream, and all that follow. Entries keep their ids; groups keep their position and
-/// their pending entries.
+/// Writes the `first` entries of a stream, and then copies the remaining entries. Entries keep their ids. Consumer
+/// groups keep their position and their pending entries.
 pub(super) async fn copy(
     from: &mut Connection,
     to: &mut Target,
@@ -100,7 +100,8 @@ fn value(fields: &[(String, Reply)], name: &str) -> Vec<u8> {
     found.map(|(_, value)| value.clone().bytes()).unwrap_or_default()
 }
 
-/// An option with a counter, which Redis has supported since 7.0.
+/// Returns `option` followed by the value of the counter `name`. Returns nothing if the source does not report the
+/// counter, as before Redis 7.0.
 fn counter(fields: &[(String, Reply)], name: &str, option: &[u8]) -> Command {
     match fields.iter().find(|(field, _)| field == name) {
         Some((_, Reply::Integer(count))) => command(&[option, count.to_string().as_bytes()]),

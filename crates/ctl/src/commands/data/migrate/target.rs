@@ -15,7 +15,7 @@ pub(super) struct Target {
     bytes: usize,
     /// The key of each command.
     keys: Vec<Vec<u8>>,
-    /// Keys with commands that failed, with the first reason.
+    /// The keys for which a command failed, each with its first error.
     failed: BTreeMap<Vec<u8>, String>,
 }
 

@@ -33,12 +33,13 @@ fn array(words: &[&str]) -> String {
     format!("*{}\r\n{}", words.len(), words.collect::<String>())
 }
 
-/// Copies a server that replies with `source`. Returns the result, and the commands that the target received.
+/// Migrates from a mock server whose replies come from `source`. Returns the result, and the commands that the target
+/// received.
 async fn migrate(source: impl Fn(&str) -> String) -> (Result<String, String>, Vec<String>) {
     migrate_to(source, ":0\r\n").await
 }
 
-/// As [`migrate`], to a server that replies to `HSET` with `set`.
+/// Like [`migrate`], but the target replies to `HSET` with `set`.
 async fn migrate_to(
     source: impl Fn(&str) -> String,
     set: &str,
@@ -97,7 +98,7 @@ async fn hashes_with_expiring_fields_are_reported() {
     }
 }
 
-/// Regression: such a key was subtracted from the number of copied keys, although it had not been counted.
+/// Regression: a key that failed twice was subtracted from the number of copied keys, although it had not been counted.
 #[tokio::test]
 async fn key_that_fails_twice_is_counted_once() {
     let source = |command: &str| match command.split(' ').next().unwrap() {
@@ -221,10 +222,12 @@ async fn a_server_without_replies_is_not_waited_for() {
     assert!(result.unwrap_err().contains("no reply within 200ms"));
 }
 
-/// The nodes of a Redis Cluster: the masters 0 and 1, each with the key of its number, and the replica 2.
+/// A mock Redis Cluster. Nodes 0 and 1 are masters, each with one key that is named after its number. Node 2 is a
+/// replica.
 struct RedisCluster {
     nodes: [TcpListener; 3],
-    /// The last slot of master 0 at the first `CLUSTER SLOTS`, and at later ones. Master 1 has those from 8192 on.
+    /// The last slot of master 0, as reported by the first `CLUSTER SLOTS` and by later ones. Master 1 has the slots
+    /// from 8192 on.
     last_slots: [u32; 2],
     was_asked: Cell<bool>,
 }

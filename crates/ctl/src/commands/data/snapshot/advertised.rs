@@ -1,5 +1,5 @@
-//! Checks `--initial-cluster` as etcd does: every member has a valid URL, and those of this one match
-//! `--initial-advertise-peer-urls`. Host names are resolved, except `localhost`.
+//! Checks `--initial-cluster` as etcd does: every member must have a valid URL, and the URLs of the restored member
+//! must match `--initial-advertise-peer-urls`. Host names other than `localhost` are resolved for the comparison.
 
 use std::net::ToSocketAddrs;
 
@@ -71,7 +71,7 @@ fn same(listed: &[&str], advertised: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// The URL with each address of its host; at least one.
+/// Resolves the host of `url`, and returns one URL for each address. The result is never empty.
 fn addresses(url: &str) -> Result<Vec<String>, String> {
     let Some((scheme, host)) = url.split_once("://") else {
         return Err(format!("URL must have a scheme: {url}"));

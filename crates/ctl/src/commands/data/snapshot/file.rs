@@ -33,8 +33,8 @@ pub(crate) struct Status {
     pub(super) store_revision: i64,
     /// Number of keys.
     pub(crate) keys: usize,
-    /// The other APIs, such as Redis, whose data the file contains. etcd ignores this data. Its records are not
-    /// counted, because a key may have several.
+    /// The other APIs, such as Redis, whose data the file contains. etcd ignores this data. The keys of these APIs are
+    /// not counted, because one key may consist of several records.
     others: BTreeSet<&'static str>,
     bytes: u64,
     version: String,
@@ -68,7 +68,8 @@ pub(super) fn damaged(path: &Path, error: &BoltError) -> Error {
     Error::General(format!("{}: {error}", path.display()))
 }
 
-/// Opens a snapshot and verifies its checksum. Copies of etcd's database have none, and are accepted.
+/// Opens a snapshot and verifies its checksum. A plain copy of etcd's database has no checksum, and is accepted without
+/// verification.
 fn open_verified(path: &Path) -> Result<Reader<File>, Error> {
     let mut file = File::open(path).map_err(at(path))?;
     let bytes = file.metadata()?.len();
@@ -108,7 +109,7 @@ pub(super) fn read_status(path: &Path) -> Result<Status, Error> {
 pub(super) fn status(path: &Path, format: Format, out: &mut dyn Write) -> Result<(), Error> {
     let status = read_status(path)?;
     if let Some(data) = status.other_data() {
-        // Not on stdout, which must match etcdutl's output.
+        // Print this to stderr, because stdout must match etcdutl's output.
         eprintln!("The file also contains {data}.");
     }
     let Status { hash, revision, keys, bytes, version, .. } = status;
@@ -199,8 +200,8 @@ fn status_of<S: Source>(file: &Reader<S>) -> Result<Status, BoltError> {
     Ok(status)
 }
 
-/// The API that the record with this key belongs to; see docs/disk-format.md. Keys of other records, such as `level`,
-/// have a different length.
+/// The API that the record with this key belongs to; see docs/disk-format.md. Records that belong to no API, such as
+/// `level`, have keys of a different length.
 fn owner(key: &[u8]) -> Option<&'static str> {
     let [prefix, _slot_and_sub @ ..]: &[u8; 13] = key.try_into().ok()?;
     match prefix {
@@ -226,8 +227,8 @@ fn hash_of<S: Source>(file: &Reader<S>, revision: i64) -> Result<Hash, BoltError
         Ok::<_, BoltError>(())
     })?;
     let revision = if revision == 0 { last.max(requested) } else { revision };
-    // As in etcd, records older than the compaction are included if they are live at the last revision. If no record is
-    // live there, those that were live at the compaction are included instead.
+    // As in etcd, the hash includes a record from before the compaction only if it is still live at the last revision.
+    // If no record at all is live at that revision, the records that were live at the compaction are included instead.
     let mut live = live_at(file, revision)?;
     if live.is_empty() {
         live = live_at(file, requested)?;

@@ -143,8 +143,8 @@ pub(crate) fn hashkv(
     file::hashkv(&path, args.rev, Format::parse(&flags.write_out)?, out)
 }
 
-/// Saves a snapshot to `path` that contains every earlier write, and reads it back. Tries one endpoint after the other.
-/// If all fail, there is no file.
+/// Saves a snapshot to `path`, and verifies it by reading it back. The snapshot contains every earlier write. Tries the
+/// endpoints in turn. If all of them fail, no file is left.
 pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Status, Error> {
     let all = Client::new(flags)?;
     let mut endpoints = all.endpoints().peekable();
@@ -168,8 +168,8 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
 async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let part = Part(path.with_added_extension("part"));
     let file = Arc::new(create_private(&part.0)?);
-    // Get the revision that the snapshot must include with a linearizable read. Members serve `Snapshot` from their own
-    // state, even if they are partitioned or learners.
+    // Use a linearizable read to get the revision that the snapshot must include. This detects a stale snapshot:
+    // members serve `Snapshot` from their local state, even if they are partitioned or are learners.
     let read = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = client.call(Repeat::Safe, &read, |session, request| async move {
         KvClient::new(session.channel).range(request).await
@@ -197,8 +197,8 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
 
 /// Saves a snapshot of the selected member to `file`, and returns the version of the server.
 async fn save(client: &Client, file: &Arc<File>) -> Result<String, Error> {
-    // Check first that the member responds within the command timeout. The snapshot itself may take much longer, even
-    // to begin.
+    // First check that the member responds within the command timeout. The snapshot itself may take much longer, even
+    // before its first byte arrives.
     let status = |session: Session, request| async move {
         MaintenanceClient::new(session.channel).status(request).await
     };
@@ -225,7 +225,7 @@ async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
         progress.inc(part.blob.len() as u64);
         unwritten.extend_from_slice(&part.blob);
         if unwritten.len() >= PIECE_BYTES + SUM_BYTES {
-            // Keep the last `SUM_BYTES` back: the stream ends with the checksum of everything before.
+            // Hold back the last `SUM_BYTES`, because the stream ends with a checksum of all preceding bytes.
             let last = unwritten.split_off(unwritten.len() - SUM_BYTES);
             sum.update(&unwritten);
             write(file, std::mem::replace(&mut unwritten, last)).await?;
@@ -241,7 +241,8 @@ async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
     Ok(version)
 }
 
-/// Writes on another thread. A pipe may block for long, and the connection would time out meanwhile.
+/// Writes to the file on another thread. A write to a pipe may block for a long time, and blocking the runtime would
+/// make the connection time out.
 async fn write(file: &Arc<File>, bytes: Vec<u8>) -> io::Result<()> {
     let file = Arc::clone(file);
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]

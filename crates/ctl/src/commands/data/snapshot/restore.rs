@@ -1,7 +1,7 @@
 //! `snapshot restore`: creates the data directory of a member of a new cluster from a snapshot.
 //!
-//! The file is copied and verified here, and the member imports it when it starts. This command therefore needs no code
-//! of the server, and no member starts with an incomplete copy.
+//! This command only copies and verifies the file. The member imports the copy when it starts. The command therefore
+//! needs no server code, and no member starts with an incomplete copy.
 
 use std::ffi::OsString;
 use std::fs::{self, DirEntry, File};
@@ -24,7 +24,8 @@ use crate::terminal::progress::byte_bar;
 /// The directory of an incomplete copy. The server checks for the same name.
 const PART: &str = "restore.part";
 
-/// Revisions are positive 64-bit integers. This leaves room for the snapshot's revisions and for all later writes.
+/// Maximum of `--bump-revision`. Revisions are positive 64-bit integers, and this limit leaves room for the snapshot's
+/// revisions and for all later writes.
 const BUMP_REVISION_MAX: u64 = 1 << 62;
 
 /// Arguments of `snapshot restore`: those of etcdutl.
@@ -103,7 +104,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     let created = first_missing(&data_dir).to_owned();
     create_private_dir(&part)?;
     if let Some(owner) = owner {
-        // Change the owner before copying, so that the next attempt finds the right owner if this one is killed.
+        // Change the owner before copying. If this process is killed, the next attempt takes the owner from these
+        // directories.
         chown_recursive(&created, owner)?;
     }
     let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {
@@ -135,8 +137,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// When running as root: the user and group of the nearest existing directory, which are assumed to be those of the
-/// service.
+/// The owner for new files, if running as root: the user and group of the nearest existing directory. The service is
+/// assumed to run as that user and group.
 fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
     let parents =
         data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });

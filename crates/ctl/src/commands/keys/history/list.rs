@@ -1,7 +1,7 @@
 //! `history`: who changed keys, when, and how.
 //!
-//! The server sends pages of changes, newest first. A revision can span pages, so it is printed once the first change
-//! of an older one has arrived.
+//! The server sends pages of changes, newest first. A revision can span pages, so it is printed only after the first
+//! change of an older revision has arrived.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -34,7 +34,8 @@ changes before the last compaction, only the last one of each key is left.
   quoratectl history /app/color
   quoratectl history /app/ --prefix --keys-only --limit=10";
 
-/// Page size after the first page, which uses the server's smaller default. Each page costs a scan of the range.
+/// The size of all pages but the first, which uses the server's smaller default. Pages are large because each costs a
+/// scan of the range.
 const PAGE_CHANGES: u32 = 1000;
 
 /// Flags and arguments of `history`.
@@ -179,7 +180,8 @@ impl Revision {
         }
     }
 
-    /// User names are prefixed with `user`, so that no name can be mistaken for `anonymous` or `lease expired`.
+    /// Formats the heading of the revision. User names are prefixed with `user`, so that no name can be mistaken for
+    /// `anonymous` or `lease expired`.
     fn heading(&self) -> String {
         let number = self.number;
         match self.time {

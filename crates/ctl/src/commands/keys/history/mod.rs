@@ -42,7 +42,8 @@ pub(crate) async fn revision_at(client: &Client, time: Time) -> Result<i64, Erro
     }
 }
 
-/// Replaces the error of a server that lacks the service. `feature` is the subject of the message.
+/// Replaces the error that a server without the `History` service returns. The new message names `feature` as
+/// unsupported.
 fn explain_unsupported(error: Error, feature: &str) -> Error {
     match error {
         Error::Rpc(status) if status.code() == Code::Unimplemented => Error::Hinted {

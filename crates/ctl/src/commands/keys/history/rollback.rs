@@ -1,7 +1,7 @@
 //! `rollback`: restores the keys with a prefix to an earlier revision.
 //!
-//! A dry run gets the difference. The rollback itself names the revision of the dry run, so the server applies exactly
-//! what was shown, or nothing.
+//! The command first requests a dry run, and shows the changes. It then requests the rollback with the revision of that
+//! dry run, so that the server applies either exactly the changes that were shown, or nothing.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -130,7 +130,8 @@ struct Rollback<'a> {
 }
 
 impl Rollback<'_> {
-    /// Applies the changes that a dry run has listed at `seen_revision`. If that is `None`, makes the dry run.
+    /// Applies the changes that a dry run has listed at `seen_revision`. If `seen_revision` is `None`, performs the dry
+    /// run instead.
     async fn send(
         &self,
         client: &Client,
@@ -150,7 +151,7 @@ impl Rollback<'_> {
             history.rollback(request).await
         };
         let repeat = if request.dry_run { Repeat::Safe } else { Repeat::Never };
-        // Call the library directly: only its error tells whether the outcome is unknown.
+        // Call `quorate_client` directly, because only its error type tells whether the outcome is unknown.
         let result = quorate_client::Client::call(client, repeat, &request, call);
         let mut is_outcome_unknown = false;
         let result = async {
@@ -160,7 +161,8 @@ impl Rollback<'_> {
         result.map_err(|error| self.explain(error, is_outcome_unknown))
     }
 
-    /// Adds a hint to an error. Suggested commands name the revision: a duration would select a different one later.
+    /// Adds a hint to an error. Suggested commands name the revision instead of a duration, because the same duration
+    /// would select a different revision later.
     fn explain(&self, error: Error, is_outcome_unknown: bool) -> Error {
         let (code, message) = match &error {
             Error::Rpc(status) => (status.code(), status.message()),
@@ -225,7 +227,7 @@ impl Rollback<'_> {
         Ok(())
     }
 
-    /// `written` is the new revision, if there is one.
+    /// Describes the rollback as JSON. `written` is the new revision, if there is one.
     fn describe(&self, plan: &RollbackResponse, written: Option<i64>) -> Value {
         let differences = plan.changes.iter().map(|it| diff::describe(&Difference::of_event(it)));
         let leased = plan.leased_keys.iter();

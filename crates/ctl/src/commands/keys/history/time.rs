@@ -1,7 +1,7 @@
 //! The times that `--at` and `--to` accept.
 //!
-//! A time without a zone is UTC, in which `history` prints times. So a printed time means the same with or without its
-//! zone, on every machine.
+//! A time without a zone is read as UTC, the zone in which `history` prints times. A printed time therefore means the
+//! same on every machine, with or without its zone.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -127,7 +127,7 @@ fn age_ms(text: &str) -> Option<u64> {
             "w" | "week" | "weeks" => 604_800_000,
             _ => return None,
         };
-        // Go has no unit for days, so scale a duration in seconds.
+        // Go has no unit for days, so parse the number as seconds, and then scale it to the unit.
         let part = go::parse_duration(&format!("{count}s")).ok()?.checked_mul(unit_ms)? / 1000;
         age = age.checked_add(part)?;
         if tail.is_empty() {

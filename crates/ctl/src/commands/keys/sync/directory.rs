@@ -1,8 +1,9 @@
-//! The directory that `sync` maintains: it prepares a generation out of sight, and then switches the link to it.
+//! The directory that `sync` maintains. The files of each revision are written to a hidden tree, called a generation.
+//! Then the symbolic link that readers use is switched to that generation.
 //!
-//! A replaced generation stays untouched for [`GRACE`], for its readers. Then it becomes a spare, from which a later
-//! revision is built by replacing only the files that have changed. Without a spare, a revision costs a hard link for
-//! each file.
+//! A replaced generation stays untouched for [`GRACE`], because readers may still be using it. Then it becomes a spare:
+//! it is reused for a later revision, by replacing only the files that have changed. Without a spare, a new generation
+//! has to be built, which costs a hard link for each file.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -21,7 +22,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Maximum number of spares. Further generations are deleted after their grace period.
 const SPARES_MAX: usize = 4;
 
-/// Limits on generations in their grace period and on their total files. At either limit, the next revision waits.
+/// Limits on the number of generations in their grace period, and on their total number of files. When either limit is
+/// reached, the next revision waits.
 const RETIRED_MAX: usize = 1000;
 const RETIRED_FILES_MAX: usize = 1_000_000;
 
@@ -29,7 +31,7 @@ const RETIRED_FILES_MAX: usize = 1_000_000;
 struct Retired {
     until: Instant,
     path: PathBuf,
-    /// `None` if an earlier process wrote it, so that its content is unknown.
+    /// `None` if an earlier process wrote the generation, in which case its content is unknown.
     generation: Option<Generation>,
 }
 
@@ -45,7 +47,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Takes over `path`. Deletes what earlier processes left, except for the generation that is in use.
+    /// Takes over `path`. Deletes the generations that earlier processes left, except for the one that is in use.
     pub(super) fn open(path: &Path, mode: u32) -> io::Result<Self> {
         let link = Link::open(path)?;
         let in_use = link.target()?;
@@ -132,7 +134,7 @@ impl Directory {
         self.retired.front().map(|retired| retired.until)
     }
 
-    /// Ends the oldest grace period. `files` are those that were published last.
+    /// Ends the oldest grace period. `files` must be the files that were published last.
     pub(super) fn expire(&mut self, files: &Files) -> io::Result<()> {
         let (Some(retired), Some(current)) = (self.retired.pop_front(), &self.current) else {
             return Ok(());
@@ -144,7 +146,8 @@ impl Directory {
             }
             _ => generation::delete(&retired.path)?,
         }
-        // Once changes pause, bring the spares up to date, so that no old secret stays on disk.
+        // No revision was published for a whole grace period. Bring the spares up to date, so that no old secret stays
+        // on disk.
         if self.retired.is_empty() {
             let unchanged = BTreeSet::new();
             for spare in std::mem::take(&mut self.spares) {
@@ -159,7 +162,8 @@ impl Directory {
     }
 }
 
-/// Updates a spare. If that fails, deletes it; a persistent error recurs when a new generation is built.
+/// Updates a spare, or deletes it if the update fails. The error is ignored: if it is persistent, it occurs again when
+/// a new generation is built.
 fn updated(
     mut spare: Generation,
     files: &Files,

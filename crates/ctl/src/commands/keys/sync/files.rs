@@ -1,7 +1,7 @@
-//! Which files the keys stand for.
+//! Maps keys to files.
 //!
 //! This module accepts only paths that stay inside the directory. The files depend only on the keys that exist, not on
-//! the order in which they were written, so all machines have the same ones.
+//! the order in which they were written, so all machines have the same files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,8 @@ pub(super) struct Effect {
 /// The files of a prefix, by their relative paths.
 pub(super) struct Files {
     prefix: Vec<u8>,
-    /// Includes paths that are also directories, which become files when those directories disappear.
+    /// The value for each path. This includes paths that are also directories of other keys. Such a path gets a file
+    /// only after the directory has disappeared.
     values: BTreeMap<String, Bytes>,
 }
 
@@ -74,7 +75,7 @@ impl Files {
             affected.map(|path| (path, self.get(path).cloned())).collect();
         for (path, value) in &values {
             match value {
-                // A copy, so that one value does not keep a whole response in memory.
+                // Copy the value, or it would keep the whole response in memory.
                 Some(value) => self.values.insert(path.clone(), Bytes::copy_from_slice(value)),
                 None => self.values.remove(path),
             };
@@ -119,7 +120,7 @@ pub(super) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.match_indices('/').map(|(end, _)| &path[..end])
 }
 
-/// The rest of a key as a relative path, or the reason why it is not one.
+/// Converts the part of a key after the prefix to a relative path. The error says why it is not a valid path.
 fn path_of(rest: &[u8]) -> Result<&str, &'static str> {
     let path = str::from_utf8(rest).map_err(|_| "it is not UTF-8")?;
     if path.len() > PATH_BYTES_MAX || parents(path).count() >= DEPTH_MAX {

@@ -13,7 +13,7 @@ use super::files::{Files, parents};
 use super::link::{fsync, set_directory_mode};
 use crate::error::at;
 
-/// Above this many files and directories to flush, one flush of the whole file system is faster.
+/// If more files and directories than this need an fsync, flushing the whole file system once is faster.
 const FSYNCS_MAX: usize = 100;
 
 /// The names of generations begin with this.
@@ -24,7 +24,8 @@ const NAME_START: &str = "rev-";
 pub(super) enum Origin<'a> {
     /// The generation of the previous revision, and the paths that have changed since.
     Current(&'a Path, &'a BTreeSet<String>),
-    /// The generation of an earlier process, if there was one. Its files have to be compared.
+    /// The generation that an earlier process left, if any. Its content is unknown, so each file is compared before it
+    /// is linked.
     Unknown(Option<&'a Path>),
 }
 
@@ -35,7 +36,7 @@ pub(super) struct Generation {
     pub(super) stale: BTreeSet<String>,
     /// The permissions of its files.
     mode: u32,
-    /// Whether it was never updated, so that there is nothing to remove.
+    /// Whether the generation was never updated, in which case it has no files to remove.
     is_empty: bool,
     /// Files and directories whose changes may not be on disk yet.
     unflushed: HashSet<PathBuf>,
@@ -44,7 +45,7 @@ pub(super) struct Generation {
 }
 
 impl Generation {
-    /// Creates an empty generation in `store`, in which all files are stale.
+    /// Creates an empty generation in `store`. All paths of `files` start out as stale.
     pub(super) fn create(store: &Path, files: &Files, mode: u32) -> io::Result<Self> {
         let path = store.join(unique_name("spare"));
         let mut generation = Self {
@@ -73,8 +74,8 @@ impl Generation {
         })
     }
 
-    /// Gives it a name that no generation had before. A reader that resolved the link earlier then gets errors rather
-    /// than files of another revision.
+    /// Gives the generation a name that was never used before. A reader that resolved the link earlier then gets errors
+    /// rather than files of another revision.
     pub(super) fn rename(&mut self, label: &str) -> io::Result<()> {
         let path = self.path.with_file_name(unique_name(label));
         fs::rename(&self.path, &path).map_err(at(&self.path))?;
@@ -104,13 +105,14 @@ impl Generation {
         self.flush()
     }
 
-    /// False for a symbolic link, which could lead out of the tree.
+    /// Whether `path` is a directory in this tree. A symbolic link does not count, because it could lead out of the
+    /// tree.
     fn has_directory(&self, path: &str) -> bool {
         fs::symlink_metadata(self.path.join(path)).is_ok_and(|metadata| metadata.is_dir())
     }
 
     fn create_directory(&mut self, path: PathBuf) -> io::Result<()> {
-        // Those who may read the files may list and enter the directories.
+        // Users who may read the files may also list and enter the directories.
         let readers = self.mode & 0o044;
         let mode = 0o700 | readers | (readers >> 2);
         fs::DirBuilder::new().mode(mode).create(&path).map_err(at(&path))?;
@@ -210,7 +212,8 @@ pub(super) fn delete(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The random part is needed because revisions repeat after a restart or a restore.
+/// Creates a name for a generation. The name has a random part, because revisions can repeat after a restart or a
+/// restore.
 fn unique_name(label: &str) -> String {
     format!("{NAME_START}{label}-{:08x}", fastrand::u32(..))
 }

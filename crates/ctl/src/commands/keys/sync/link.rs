@@ -1,4 +1,5 @@
-//! The path that the user names: a symbolic link into a hidden directory beside it, which has the generations.
+//! The path that the user passes to `sync`. It is a symbolic link into a hidden sibling directory, which holds the
+//! generations (one tree of files per revision).
 //!
 //! ```text
 //! app -> .app.sync/rev-12-5f3a09c1
@@ -28,13 +29,13 @@ enum Occupant {
     Link(PathBuf),
 }
 
-/// The link, for one process at a time.
+/// The link. A file lock ensures that only one process manages it at a time.
 pub(super) struct Link {
     /// Absolute, without a trailing slash.
     pub(super) path: PathBuf,
     /// The hidden directory.
     pub(super) store: PathBuf,
-    /// The kernel releases the lock when the process exits, however it does.
+    /// The kernel releases the lock when the process exits, even after a crash.
     _lock: File,
 }
 
@@ -86,7 +87,7 @@ impl Link {
         let next = self.store.join("next");
         // Remove the link or the directory that a crash may have left.
         fs::remove_file(&next).or_else(|_| fs::remove_dir(&next)).ok();
-        // Relative, so that it also works where a container mounts the parent.
+        // Make the link relative, so that it also works in a container that mounts the parent directory.
         let target = generation.strip_prefix(parent).expect("generations are in the store");
         symlink(target, &next).map_err(at(&next))?;
         fsync(&self.store)?;
@@ -95,7 +96,8 @@ impl Link {
                 fs::remove_dir(&next).map_err(at(&next))?;
                 return fsync(parent);
             }
-            // Remove the directory instead: some file systems lack `RENAME_EXCHANGE`. A bind mount fails only here.
+            // Some file systems lack `RENAME_EXCHANGE`, so fall back to removing the directory. If the directory is a
+            // bind mount, the removal fails, too, and that error is reported.
             let failed = |error| refusal(&self.path, &format!("cannot be replaced ({error})"));
             fs::remove_dir(&self.path).map_err(failed)?;
         }
@@ -152,10 +154,11 @@ fn lock(path: &Path, store: &Path) -> io::Result<File> {
     }
 }
 
-/// Sets the permissions regardless of the umask. Keeps the set-group-ID bit, by which files inherit a group.
+/// Sets the permissions regardless of the umask. Keeps the set-group-ID bit, which makes new files inherit the
+/// directory's group.
 pub(super) fn set_directory_mode(path: &Path, mode: u32) -> io::Result<()> {
     let old = fs::metadata(path).map_err(at(path))?.mode();
-    // Avoid a needless `chmod`: Linux clears that bit if the caller is not in the directory's group.
+    // Avoid a needless `chmod`: Linux clears the set-group-ID bit if the caller is not in the directory's group.
     if old & 0o777 == mode {
         return Ok(());
     }

@@ -1,7 +1,7 @@
-//! `sync`: keeps a directory equal to a prefix, and runs a command for each revision.
+//! `sync`: mirrors the keys with a prefix to files in a directory, and runs a command for each revision.
 //!
 //! - [`source`]: the revisions of the prefix
-//! - [`files`]: which files the keys stand for
+//! - [`files`]: maps keys to files
 //! - [`directory`]: switches from one revision to the next
 //! - [`generation`]: the files of one revision
 //! - [`link`]: the path that readers use
@@ -50,7 +50,7 @@ environment. The next revision waits until it exits. If it fails, sync continues
 
   quoratectl sync /app/ /etc/app/config -- systemctl reload app";
 
-/// A command that runs longer causes a warning, because it holds up the next revision.
+/// A warning is printed if the command runs longer than this, because it delays the next revision.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Flags and arguments of `sync`.
@@ -121,7 +121,7 @@ struct Syncer<'a> {
 }
 
 impl Syncer<'_> {
-    /// Publishes one revision after the other. Returns only errors.
+    /// Publishes one revision after another. Returns only on an error.
     async fn follow(&mut self, mut source: Source<'_>) -> Result<(), Error> {
         let mut is_first = true;
         loop {
@@ -133,12 +133,14 @@ impl Syncer<'_> {
             if std::mem::take(&mut is_first) {
                 self.directory.add_spare(&self.files)?;
             }
-            // Yield, or during a backlog this loop might never suspend, and would starve signals and the connection.
+            // Yield to the runtime. During a backlog this loop might otherwise never suspend, and would starve signal
+            // handling and the connection.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Waits for an update and for room to publish it. Meanwhile ends the grace periods that are over.
+    /// Waits until there is an update and the directory can accept it. Meanwhile, expires the generations whose grace
+    /// period is over.
     async fn next(&mut self, source: &mut Source<'_>) -> Result<Update, Error> {
         let mut update = pin!(source.next(&self.files));
         while let Some(expiry) = self.directory.next_expiry() {
@@ -151,7 +153,8 @@ impl Syncer<'_> {
         update.await
     }
 
-    /// Switches the directory. Returns false if the update only confirms the files, as after a reconnection.
+    /// Switches the directory to the update's revision. Returns false without switching if the update is a reload of
+    /// all keys, as after a reconnection, that changes no file.
     fn publish(&mut self, update: Update, is_first: bool) -> Result<bool, Error> {
         let revision = update.revision;
         let (effect, is_news) = match update.keys {

@@ -1,8 +1,8 @@
-//! The revisions of a prefix, one by one, through failovers, compactions and restores.
+//! Yields the revisions of a prefix one by one, and continues after failovers, compactions and restores.
 //!
-//! A cluster that was restored from a backup accepts a watch from any revision, although its history differs. So after
-//! each break, the keys at the last known revision are read again. Only if they are the same does the watch continue
-//! from there; otherwise all keys are replaced with the current ones.
+//! A cluster that was restored from a backup accepts a watch from any revision, although its history differs. So
+//! whenever the watch breaks, the keys at the last known revision are read again. If they are unchanged, the watch
+//! continues from that revision. Otherwise all keys are replaced with the cluster's current keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,9 +33,9 @@ pub(super) struct Update {
 
 /// The keys of an update.
 pub(super) enum Keys {
-    /// All that exist.
+    /// All keys that exist.
     All(BTreeMap<Bytes, Bytes>),
-    /// Those that the revision wrote or deleted.
+    /// The keys that the revision wrote or deleted.
     Changed(Vec<Change>),
 }
 
@@ -62,7 +62,7 @@ impl<'a> Source<'a> {
         Ok(Update { revision, keys: Keys::All(keys) })
     }
 
-    /// Waits for the next update. `files` must reflect all earlier ones. Fails only if retrying cannot help.
+    /// Waits for the next update. `files` must reflect all earlier updates. Fails only if retrying cannot help.
     pub(super) async fn next(&mut self, files: &Files) -> Result<Update, Error> {
         loop {
             if let Some(update) = self.pending.pop_front() {
@@ -120,7 +120,8 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Each watch starts before its read, so that a restore between the two breaks the watch.
+    /// Resumes the watch, or starts over with all keys. The watch is always started before the keys are read. If the
+    /// cluster is restored between the two steps, the watch then breaks, so the restore cannot go unnoticed.
     async fn connect(&mut self, files: &Files) -> Result<(), Error> {
         if self.revision > 0 {
             let watcher = self.watch(self.revision + 1).await?;
@@ -146,20 +147,22 @@ impl<'a> Source<'a> {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision,
-            // Keeps the watch's revision current while the prefix is idle, or that revision would be compacted.
+            // Progress notifications advance the watch's revision while the prefix is idle. Otherwise the revision from
+            // which to resume would eventually be compacted.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
         let mut watcher = Watcher::new(self.client, request, Leader::Optional);
         let started = self.client.within_timeout(watcher.start()).await;
         if let Err(Error::General(_)) = started {
-            // The member gave its reason only as text. Send a read, which fails likewise but with a status code.
+            // The member gave its reason only as text. Send a read, which fails for the same reason but has a status
+            // code.
             self.read(0).await?;
         }
         started.map(|()| watcher)
     }
 
-    /// The keys at `revision`, and that revision. 0 is the current one.
+    /// Reads the keys at `revision`, or at the current revision if it is 0. Also returns the revision that was read.
     async fn read(&self, revision: i64) -> Result<(i64, BTreeMap<Bytes, Bytes>), Error> {
         let (key, range_end) = (self.key.clone(), self.range_end.clone());
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };

@@ -1,4 +1,4 @@
-//! The directory on a real file system, without a cluster.
+//! Tests of the directory of `sync` on a real file system, without a cluster.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::directory::Directory;
 use super::files::Files;
 
-/// What `sync` does between the cluster and the command.
+/// The part of `sync` under test: it turns changes into files, without a cluster or a command to run.
 struct Subject {
     files: Files,
     directory: Directory,

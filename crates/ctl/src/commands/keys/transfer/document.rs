@@ -21,7 +21,7 @@ use crate::terminal::paint::readable;
 /// The key of the mapping that wraps a binary value.
 pub(super) const BASE64: &str = "base64";
 
-/// YAML requires a `?` before longer keys. The limit is 1024 characters.
+/// YAML requires a `?` before a key of more than 1024 characters. Keys above this size get one.
 const PLAIN_KEY_BYTES_MAX: usize = 1000;
 
 /// Plain words that YAML parsers read as something other than a string.

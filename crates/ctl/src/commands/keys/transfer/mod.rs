@@ -114,7 +114,8 @@ pub(crate) async fn export(
     };
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
     let mut pages = Pages::new(&client, request);
-    // Buffer the whole export: `import --prune` would delete the keys that a truncated file lacks.
+    // Buffer the whole export, so that a failure cannot leave a truncated file. `import --prune` would delete the keys
+    // that are missing from such a file.
     let mut text = Vec::new();
     let mut writer = document::Writer::new(style, &mut text);
     let mut leased = 0_u64;
@@ -160,7 +161,8 @@ pub(crate) async fn import(
     Ok(())
 }
 
-/// Refuses to delete all keys with a prefix, because an empty file is more likely the result of a failed export.
+/// Refuses a `--prune` that would delete all keys with the prefix. A file without any such key is probably the result
+/// of a failed export.
 fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Error> {
     if wanted.keys().any(|key| key.starts_with(prefix)) {
         return Ok(());
@@ -172,7 +174,7 @@ fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Err
     )))
 }
 
-/// The keys of all files. A key that is in two of them is an error.
+/// Reads the keys of all files. It is an error if two files contain the same key.
 fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     let mut files = Vec::new();
     for path in &args.files {
@@ -200,14 +202,14 @@ fn read_all(args: &ImportArgs) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     Ok(all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect())
 }
 
-/// The file itself, or the files to import from a directory and its subdirectories.
+/// Returns `path` itself if it is a file. For a directory, returns the files to import from it and its subdirectories.
 fn files_of(path: &Path, format: Option<FileFormat>) -> Result<Vec<PathBuf>, Error> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
     search(path, &mut BTreeSet::new(), &mut files)?;
-    // A .env file among the others usually holds local secrets, so it is imported only on request.
+    // A .env file in a directory usually holds local secrets, so it is imported only if that format is requested.
     let wants_env = format == Some(FileFormat::Env);
     files.retain(|file| {
         FileFormat::of_path(file).is_some_and(|named| (named == FileFormat::Env) == wants_env)

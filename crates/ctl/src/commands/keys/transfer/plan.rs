@@ -76,8 +76,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Applies all changes; returns their number. Every transaction requires that its keys have not changed since the
-    /// comparison.
+    /// Applies all changes, and returns their number. Each transaction succeeds only if its keys have not changed since
+    /// the comparison.
     pub(super) async fn apply(&self, client: &Client) -> Result<usize, Error> {
         let mut applied = 0;
         let mut rest = &self.changes[..];

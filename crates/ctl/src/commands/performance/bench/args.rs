@@ -1,4 +1,4 @@
-//! The subcommands of `bench`, and the flags of those that send unary requests.
+//! The subcommands of `bench`, and the flags of the subcommands that send unary requests.
 
 use std::time::Duration;
 

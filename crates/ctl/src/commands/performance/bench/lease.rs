@@ -271,7 +271,7 @@ struct Renewals {
 }
 
 impl Renewals {
-    /// Opens a stream and sends the first request, without which some servers do not respond.
+    /// Opens a stream and sends the first request. Some servers do not respond until they have received a request.
     async fn open(session: &Session, id: i64) -> Result<Self, Status> {
         let (requests, queue) = mpsc::channel(1);
         let first = LeaseKeepAliveRequest { id };

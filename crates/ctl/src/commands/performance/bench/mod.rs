@@ -157,7 +157,7 @@ async fn prefill(
     Ok(())
 }
 
-/// A progress bar on standard error, hidden unless that is a terminal.
+/// Creates a progress bar on standard error. The bar is hidden unless standard error is a terminal.
 fn progress(load: &LoadArgs) -> ProgressBar {
     const REDRAWS_PER_SECOND: u8 = 5;
 
@@ -189,7 +189,7 @@ struct Run<'a> {
 }
 
 struct Shared {
-    /// Number of requests sent, which is the index of the next one.
+    /// The number of requests sent so far, which is also the index of the next request.
     started: usize,
     report: Report,
 }

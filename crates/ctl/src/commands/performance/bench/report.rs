@@ -12,7 +12,7 @@ use crate::terminal::paint::counted;
 /// Maximum recorded latency in microseconds; higher ones are recorded as this value.
 const LATENCY_MICROS_MAX: u64 = 600_000_000;
 
-/// Maximum number of different error texts; others are counted together.
+/// Maximum number of distinct error texts. Errors with further texts share one counter.
 const ERROR_TEXTS_MAX: usize = 100;
 
 /// Quantiles in the report.
@@ -57,12 +57,12 @@ impl Latencies {
         self.0.len()
     }
 
-    /// A JSON object with microseconds; `null` without requests.
+    /// The latencies as a JSON object, in microseconds; `null` if there were no requests.
     pub(super) fn to_json(&self) -> Value {
         latencies(&self.0)
     }
 
-    /// Writes one line, or nothing without requests.
+    /// Writes the latencies as one line. Writes nothing if there were no requests.
     pub(super) fn write_line(&self, out: &mut dyn Write, name: &str) -> io::Result<()> {
         let histogram = &self.0;
         if histogram.is_empty() {

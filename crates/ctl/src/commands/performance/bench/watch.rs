@@ -1,7 +1,7 @@
 //! `bench watch`: the time from sending a write to receiving its events, and whether all events arrive.
 //!
-//! Watchers are spread evenly over the watched keys and the streams. Every value begins with the index of its put,
-//! which maps an event to the time at which its put was sent. Puts to unwatched keys cause no events.
+//! Watchers are spread evenly over the watched keys and the streams. Every value begins with the index of its put, so
+//! the receiver of an event can look up when that put was sent. Puts to unwatched keys cause no events.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -231,7 +231,7 @@ impl Run<'_> {
             if number >= self.args.total {
                 return;
             }
-            // Reserves the index before the wait, so that no other client uses it.
+            // Reserve the index before waiting, so that no other client uses it.
             self.shared.borrow_mut().begun.push(self.start);
             if self.args.rate > 0 {
                 let turn = Duration::from_secs_f64(number as f64 / self.args.rate as f64);

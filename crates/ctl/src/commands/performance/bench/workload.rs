@@ -161,7 +161,7 @@ impl Script {
         }
     }
 
-    /// The condition holds for every key, so each transaction writes.
+    /// Creates a transaction whose condition always holds, so that every transaction writes.
     fn txn(&self, index: usize, rng: &mut fastrand::Rng) -> TxnRequest {
         let compare = Compare {
             result: CompareResult::Greater.into(),

@@ -1,4 +1,4 @@
-//! The changes that make a znode of the target equal to that of the source.
+//! Computes the changes that make a znode of the target equal to the same znode of the source.
 
 use super::side::Node;
 
@@ -15,7 +15,8 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// The changes for a node. A root cannot be deleted, so its version may stay higher than in the source.
+    /// Computes the changes for a node. Lowering a version requires recreating the node. The root cannot be deleted, so
+    /// its version may stay higher than in the source.
     pub(super) fn between(source: &Node, target: Option<&Node>, is_root: bool) -> Changes {
         let Some(target) = target else { return Changes::creation(source) };
         let missing = i64::from(source.version) - i64::from(target.version);
@@ -32,7 +33,7 @@ impl Changes {
     }
 
     fn creation(source: &Node) -> Changes {
-        // If the version has wrapped around to a negative number, it cannot be reached, so the copy starts at 0.
+        // A version that has wrapped around to a negative number cannot be reproduced. The copy then has version 0.
         Changes { creates: true, ..Changes::setting(source.version.into()) }
     }
 

@@ -18,13 +18,13 @@ use crate::terminal::progress::StatusLine;
 /// Maximum number of directories, and of their children, that are compared at a time.
 const DIRECTORIES: usize = 500;
 const CHILDREN: usize = 100_000;
-/// Znodes, and bytes of their data, that are read at a time.
+/// Limits on the number of znodes and on the bytes of data that are read at a time.
 const NODES: usize = 1000;
 const DATA_BYTES: usize = 4 * 1024 * 1024;
-/// Requests, and bytes of them, that are written at a time.
+/// Limits on the number and the total size of the write requests that are sent at a time.
 const WRITES: usize = 1000;
 const WRITE_BYTES: usize = 4 * 1024 * 1024;
-/// Bytes of one `multi` that only raises counters. It is kept small, because servers execute it atomically.
+/// Maximum size of a `multi` that only raises counters. It is kept small, because servers execute a `multi` atomically.
 const RAISE_BYTES: usize = 128 * 1024;
 
 /// The child that is created and deleted within one `multi` to raise a sequence number.
@@ -74,7 +74,7 @@ impl Copy {
     pub(super) async fn pass(&mut self) -> Result<Report, Error> {
         self.tree("").await?;
         if self.from.location.root.is_empty() && self.to.location.root.is_empty() {
-            // Quotas come last, so that they do not apply to the copy before it is complete.
+            // Copy quotas last, so that they are not enforced while the copy is incomplete.
             self.tree(QUOTAS).await?;
         }
         self.status.clear();
@@ -103,7 +103,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Compares the children of `directories`. Those that have children themselves become `pending`.
+    /// Compares the children of `directories`. Children that have children of their own are added to `pending`.
     async fn directories(
         &mut self,
         directories: &[String],
@@ -139,7 +139,7 @@ impl Copy {
         self.raise_sequences(&listed).await
     }
 
-    /// Compares and copies nodes, whose parents exist.
+    /// Compares and copies nodes. Their parents must already exist at the target.
     async fn nodes(&mut self, paths: &[String], pending: &mut Vec<Pending>) -> Result<(), Error> {
         let stats = self.from.stats(paths).await?;
         let mut group = Vec::new();
@@ -232,7 +232,7 @@ impl Copy {
             self.queue(path, Write::Create(create)).await?;
         }
         if changes.raises > 0 && self.to.has_raise {
-            // Stop one short, because setting the data raises the version once more.
+            // Raise the version to one below the source's, because setting the data raises it once more.
             let version = node.version - 1;
             self.queue(path, Write::RaiseCounters { path: &target, version, creates: 0 }).await?;
         } else {
@@ -249,15 +249,16 @@ impl Copy {
         Ok(())
     }
 
-    /// Raises the sequence numbers of directories to those of the source. Only Quorate can set them; on other servers,
-    /// each step creates a child and deletes it.
+    /// Raises the sequence numbers of directories to match the source. Only Quorate can set a sequence number directly.
+    /// On other servers, a child is created and deleted once for each increment.
     async fn raise_sequences(&mut self, listed: &[(&String, Listing)]) -> Result<(), Error> {
         let paths: Vec<String> = listed.iter().map(|(path, _)| (*path).clone()).collect();
         let stats = self.to.stats(&paths).await?;
         for ((path, (source, names)), target) in listed.iter().zip(stats) {
             let Ok(target) = target else { continue };
             let key = (self.from.location.absolute(path), source.czxid);
-            // Skip the sequence of an empty container: servers delete containers that have become empty.
+            // Skip an empty container. With a raised sequence number, it would look like a container whose last child
+            // was deleted, and servers delete such containers.
             let is_container = self.kinds.get(&key) == Some(&IdleKind::Container);
             let missing = sequence(source) - sequence(&target);
             if missing <= 0 || (is_container && target.num_children == 0) {
@@ -308,7 +309,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Deletes nodes that the source does not have, except ephemeral nodes: clients may already use the target.
+    /// Deletes nodes that the source does not have. Ephemeral nodes are kept, because clients may already be using the
+    /// target.
     async fn delete_extra(&mut self, paths: &[String]) -> Result<(), Error> {
         let stats = self.to.stats(paths).await?;
         for (path, stat) in paths.iter().zip(stats) {

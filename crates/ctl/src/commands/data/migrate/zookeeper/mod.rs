@@ -7,8 +7,8 @@
 //! | `changes` | the changes that make a znode of the target equal to that of the source |
 //! | `copy` | compares both trees and writes the changes |
 //!
-//! Reads and writes use ZooKeeper protocol, in which clients cannot set versions and sequence numbers. Quorate has a
-//! request for that; on other servers, the numbers are raised step by step.
+//! Reads and writes use the ZooKeeper protocol, in which clients cannot set versions and sequence numbers. Quorate has
+//! an additional request that sets them. On other servers, the numbers are incremented by repeated writes.
 //!
 //! While a migration is unfinished, a znode ([`MARK`]) marks the target. A target that has znodes but no mark is
 //! refused.
@@ -38,7 +38,7 @@ const MARK: &str = "/zookeeper/quorate-migration";
 /// Maximum number of passes over a source that keeps changing.
 const PASSES_MAX: usize = 5;
 
-/// Maximum number of skipped znodes that are named.
+/// Maximum number of skipped znodes that are listed by name.
 const NAMES_SHOWN: usize = 20;
 
 /// Copies the tree until a comparison finds no difference.
@@ -47,7 +47,7 @@ pub(super) async fn run(
     flags: &GlobalFlags,
     out: &mut dyn std::io::Write,
 ) -> Result<(), Error> {
-    // Rejoin `--from`, which clap split at the commas between the servers of the URL.
+    // Rejoin `--from`: clap splits it at commas, but in a ZooKeeper URL the commas separate the servers.
     let from = args.from.join(",");
     let to = args.to.clone().unwrap_or_else(|| Location::of_endpoints(flags));
     let source = Location::parse(&from)?;
@@ -168,7 +168,7 @@ async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
         return Err(Error::General(text));
     }
     let connection = &mut copy.to.connection;
-    // Replace the mark of a killed migration to another root, if there is one.
+    // If a killed migration to another root has left its mark, replace that mark.
     if !is_marked {
         connection.queue(&delete);
         connection.queue(&create(MARK, Some(root.as_bytes())));

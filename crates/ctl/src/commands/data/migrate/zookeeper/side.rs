@@ -1,4 +1,4 @@
-//! One of the two ensembles, with the requests that read many znodes at a time.
+//! The source or the target ensemble of a migration, and the requests that read many of its znodes at a time.
 //!
 //! Paths are relative to the root that the URL names; "" is the root itself.
 
@@ -140,10 +140,11 @@ fn node(data: Response<'_>, acl: Response<'_>) -> Result<Node, Code> {
     Ok(Node { data, acl, version: stat.version, has_children: stat.num_children > 0 })
 }
 
-/// How many children the node ever had: the number that the next sequential one gets.
+/// Returns how many children were ever created under the node. This is the number that the next sequential child gets.
 ///
-/// Every creation and every deletion of a child raises `cversion` by one, so `cversion` plus the children that exist is
-/// twice that count. The sum has 32 bits, which is enough for ZooKeeper's sequence numbers: they are below 2³¹.
+/// Every creation and every deletion of a child raises `cversion` by one. So `cversion` plus the number of existing
+/// children is twice the number of creations. The sum has 32 bits, which is enough because ZooKeeper's sequence numbers
+/// are below 2³¹.
 pub(super) fn sequence(stat: &Stat) -> i64 {
     let twice = stat.cversion.cast_unsigned().wrapping_add(stat.num_children.cast_unsigned());
     i64::from(twice / 2)

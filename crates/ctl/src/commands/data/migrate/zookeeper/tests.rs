@@ -235,7 +235,7 @@ async fn a_second_comparison_finds_no_difference_until_there_is_one() {
         assert_eq!(target.as_ref().err(), code.as_ref(), "{path}");
         assert!(target == source || code.is_some(), "{path}: {source:?} {target:?}");
     }
-    // Nodes that were created again, deleted, changed, and added at the target.
+    // Recreate, delete and change nodes in the source, and add nodes at the target.
     let caller = from.caller();
     from.write(&caller, Write::Delete { path: "/text", version: -1 }).result.unwrap();
     from.write(&caller, create("/text", Some(b"new"), 0)).result.unwrap();

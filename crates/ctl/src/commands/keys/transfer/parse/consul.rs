@@ -8,7 +8,7 @@ use super::entries::{Entries, Problem};
 use super::tree::{Node, Value, decode_base64};
 use crate::terminal::paint::readable;
 
-/// Whether the documents are an export. Fails if they could also be an ordinary list.
+/// Whether the documents are a Consul export. Fails if they are ambiguous, and could also be an ordinary list.
 pub(super) fn is_export(documents: &[Node]) -> Result<bool, Problem> {
     let Some(Node { value: Value::List(items), .. }) = documents.first() else { return Ok(false) };
     let Some(first) = items.first() else { return Ok(true) };

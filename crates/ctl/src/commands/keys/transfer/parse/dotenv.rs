@@ -1,7 +1,7 @@
 //! `.env` files: lines of `NAME=value`.
 //!
-//! There is no standard. This follows what Docker Compose and the dotenv libraries have in common. They disagree on
-//! `${NAME}`, so it stays text and causes a warning.
+//! The format has no standard. This parser follows the rules that Docker Compose and the dotenv libraries have in
+//! common. They disagree on `${NAME}`, so it is not expanded, and causes a warning.
 
 use super::entries::{Entries, Problem};
 
@@ -59,7 +59,7 @@ fn split_assignment(text: &str) -> Option<(&str, &str)> {
     Some((name, skip_spaces(rest).strip_prefix('=')?)).filter(|_| !name.is_empty())
 }
 
-/// The value that `text` begins with, and the lines after it.
+/// Parses the value at the start of `text`. Returns the value and the remaining lines.
 fn read_value(text: &str) -> Result<(String, &str), &'static str> {
     let mut rest = skip_spaces(text);
     if !rest.starts_with(['"', '\'']) {
@@ -99,7 +99,8 @@ fn read_quoted<'t>(text: &'t str, quote: char, value: &mut String) -> Option<&'t
                 c @ ('"' | '\\' | '$' | '`') => value.push(c),
                 c => value.extend(['\\', c]),
             },
-            // python-dotenv writes `'it\'s'`, but in `'C:\dir\'` the quote ends the value.
+            // Treat `\'` as an escaped quote only if more text follows: python-dotenv writes `'it\'s'`, but in
+            // `'C:\dir\'` the quote ends the value.
             '\\' if chars.as_str().strip_prefix('\'').is_some_and(|rest| !is_blank(rest)) => {
                 value.extend(chars.next());
             }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::commands::keys::path::directory_prefix;
 use crate::terminal::paint::readable;
 
-/// How much larger than the file its keys and values may be. Aliases repeat values, and nesting repeats names. A file
-/// that grows more is refused.
+/// The maximum number of bytes by which the keys and values may exceed the size of their file. They can be larger,
+/// because aliases repeat values and nesting repeats names. A file that exceeds the limit is refused.
 const GROWTH_BYTES_MAX: usize = 256 << 20;
 
 /// An error or a warning about a line.
@@ -44,7 +44,7 @@ pub(crate) struct Entry {
 pub(crate) struct Entries {
     /// The keys, including the prefix.
     pub(crate) keys: BTreeMap<Bytes, Entry>,
-    /// What is left out, or may not be what the author meant.
+    /// Warnings about content that is skipped, or that may not be what the author meant.
     pub(crate) warnings: Vec<Problem>,
     prefix: Vec<u8>,
     bytes_left: usize,

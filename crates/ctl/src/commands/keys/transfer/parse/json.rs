@@ -1,7 +1,8 @@
 //! Parses JSON into trees.
 //!
-//! serde_json only decodes the strings, because its values have no lines, round large numbers and drop duplicate keys.
-//! Comments, trailing commas and Python's `NaN` and `Infinity` are accepted, since they can mean only one thing.
+//! serde_json is used only to decode strings, because its `Value` has no line numbers, rounds large numbers and drops
+//! duplicate keys. Comments, trailing commas and Python's `NaN` and `Infinity` are accepted, since they are
+//! unambiguous.
 
 use bytes::Bytes;
 

@@ -49,7 +49,7 @@ impl FileFormat {
     }
 }
 
-/// Parses the file at `path`, and puts `prefix` before its keys. Without a `format`, it is detected.
+/// Parses the file at `path`, and prepends `prefix` to its keys. If `format` is `None`, the format is detected.
 pub(super) fn parse(
     text: &str,
     path: &Path,
@@ -75,7 +75,8 @@ pub(super) fn parse(
     Ok(entries)
 }
 
-/// Detects the format from the content, because `export > keys.json` writes YAML. The file's name only breaks ties.
+/// Detects the format from the content, and uses the file's name only to break ties. The name can be misleading:
+/// `export > keys.json` writes YAML.
 fn parse_detected(
     text: &str,
     named: Option<FileFormat>,
@@ -84,7 +85,8 @@ fn parse_detected(
     if json::begins(text) {
         return match json::parse(text) {
             Ok(documents) => convert(&documents, entries),
-            // Fall back to YAML only if it seems intended: it would accept many JSON mistakes and store them as text.
+            // Fall back to YAML only if it seems intended. The YAML parser would accept many JSON mistakes and store
+            // them as text.
             Err(_) if named == Some(FileFormat::Yaml) || is_flow_yaml(text) => {
                 convert(&yaml::parse(text)?, entries)
             }

@@ -6,7 +6,8 @@ use super::*;
 use crate::fuzz::fuzz;
 use crate::terminal::paint::readable;
 
-/// The keys as `key=value`, then the warnings, separated by ` | `; or the error.
+/// Parses `text`, and returns the keys as `key=value` followed by the warnings, all separated by ` | `. If parsing
+/// fails, returns the error.
 fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) -> String {
     match parse(text, Path::new(path), format, prefix.as_bytes()) {
         Ok(entries) => {

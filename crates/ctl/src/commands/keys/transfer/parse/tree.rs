@@ -1,4 +1,4 @@
-//! A YAML or JSON document as a tree, and its keys: the path to each scalar, joined with `/`.
+//! A YAML or JSON document as a tree, and its conversion to keys. Each scalar becomes a key: its path, joined with `/`.
 //!
 //! Scalars keep their spelling, so `1.10`, `007` and numbers of any size arrive unchanged.
 
@@ -154,7 +154,7 @@ fn add(
     entries.charge(line, path.len())
 }
 
-/// Joins two parts of a key with one slash, even if `path` ends or `name` begins with one.
+/// Joins two parts of a key with exactly one slash, even if `path` ends with a slash or `name` begins with a slash.
 fn join(path: &str, name: &str) -> String {
     if path.is_empty() {
         return name.to_owned();

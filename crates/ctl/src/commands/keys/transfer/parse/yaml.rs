@@ -9,7 +9,8 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
 use super::entries::Problem;
 use super::tree::{Field, Node, Value, check_depth, check_unique, decode_base64};
 
-/// Nodes that aliases may add to a file. Aliases of aliases grow exponentially, so a file with more is refused.
+/// The maximum number of nodes that aliases may add to a file. The limit is needed because nested aliases expand
+/// exponentially.
 const ALIASED_NODES_MAX: usize = 1_000_000;
 
 /// Parses all documents, except for empty ones.
@@ -64,9 +65,9 @@ struct Reader<'t> {
     line: usize,
     last_line: Option<LastLine>,
     anchors: HashMap<usize, Anchor>,
-    /// Nodes so far, with all aliases expanded.
+    /// The number of nodes so far, with all aliases expanded.
     nodes: usize,
-    /// Those of them that aliases added.
+    /// How many of `nodes` were added by aliases.
     aliased_nodes: usize,
 }
 
@@ -75,7 +76,8 @@ impl<'t> Reader<'t> {
         match self.parser.next_event() {
             Some(Ok((mut event, span))) => {
                 self.line = span.start.line();
-                // Remove the final line break that the parser adds if the file lacks one: it would change a password.
+                // If the file ends without a line break, the parser adds one to a final block scalar. Remove it,
+                // because it would corrupt a value such as a password.
                 if let Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..) =
                     &mut event
                     && self.last_line.is_some_and(|line| line.is_in_block(span.end))
@@ -198,7 +200,7 @@ impl<'t> Reader<'t> {
             }
         }
         check_unique(&fields)?;
-        // The mapping's own keys take precedence, and then the earlier of the merged ones.
+        // The mapping's own keys take precedence over merged keys. Among the merged mappings, an earlier one wins.
         let mut names: HashSet<Rc<str>> = fields.iter().map(|field| field.name.clone()).collect();
         fields.extend(merged.into_iter().filter(|field| names.insert(field.name.clone())));
         Ok(Value::Mapping(fields.into()))
