@@ -126,12 +126,12 @@ pub struct Error {
     pub kind: ErrorKind,
     /// The message, in AWS's words.
     pub message: String,
-    /// With a failed condition: the attributes of the item, if the request asked for them.
+    /// If a condition failed and the request asked for the item, the attributes of that item.
     pub item: Option<Vec<u8>>,
-    /// With a cancelled transaction: one reason for each action.
+    /// If a transaction was cancelled, one reason for each action.
     pub reasons: Vec<Reason>,
-    /// Whether a number or a set in the request is invalid. In an `ExclusiveStartKey`, AWS reports this error as it is,
-    /// without naming the parameter.
+    /// Whether the error is about an invalid number or set in the request. If such a value is in an
+    /// `ExclusiveStartKey`, AWS reports this error unchanged, without naming the parameter.
     pub(crate) is_invalid_value: bool,
 }
 
@@ -146,7 +146,7 @@ impl Error {
         Error::new(ErrorKind::Validation, message)
     }
 
-    /// A validation error with AWS's most frequent prefix.
+    /// A validation error whose message starts with the prefix that AWS uses most often.
     pub(crate) fn invalid(message: impl fmt::Display) -> Error {
         Error::validation(format!("One or more parameter values were invalid: {message}"))
     }
@@ -161,7 +161,8 @@ impl Error {
         Error::new(ErrorKind::ItemCollectionSizeLimitExceeded, message)
     }
 
-    /// The changes that a client would read next were trimmed, because of their age or the size limit of streams.
+    /// The stream records that a client would read next were trimmed, because they were too old or the stream reached
+    /// its size limit.
     pub(crate) fn trimmed() -> Error {
         let message = "The operation attempted to read past the oldest stream record in a shard";
         Error::new(ErrorKind::TrimmedDataAccess, message)

@@ -1,7 +1,7 @@
 //! Applies updates to items.
 //!
 //! Right-hand sides read the item as it was before the update. List indexes also refer to the old list, so elements are
-//! set in ascending and removed in descending order.
+//! set in ascending order, and removed in descending order.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use crate::value::item::{ITEM_BYTES_MAX, Item};
 use crate::value::{DEPTH_MAX, Kind, Value, ValueRef};
 
 /// The maximum encoded size of the values that an update sets. An encoding is at most three times as long as the size
-/// that DynamoDB counts, so larger values cannot fit into an item.
+/// that DynamoDB counts, so values above this limit could never fit into an item.
 pub(crate) const ENCODED_BYTES_MAX: usize = 4 * ITEM_BYTES_MAX;
 
 /// The value of a term. Constants of the update are borrowed.
@@ -34,8 +34,8 @@ fn no_such_attribute() -> Error {
     )
 }
 
-/// Refuses values that are too large for any item. Otherwise a short expression could copy a large attribute hundreds
-/// of times.
+/// Refuses values that are too large for any item. Without this check, a short expression could copy a large attribute
+/// hundreds of times.
 fn check_encoded(bytes: usize) -> Result<(), Error> {
     if bytes > ENCODED_BYTES_MAX { Err(Error::large_update()) } else { Ok(()) }
 }
@@ -112,8 +112,8 @@ fn evaluate<'a>(term: &'a Term, values: &Values<'_>) -> Result<New<'a>, Error> {
     }
 }
 
-/// Converts the result of a sum to a value. Like DynamoDB, reports every failure as an overflow, even an underflow or
-/// too many digits.
+/// Converts the result of a sum to a value. As in DynamoDB, every failure is reported as an overflow, even if it is an
+/// underflow or the result has too many digits.
 fn number_of(sum: Result<Number, NumberError>) -> Result<Value, Error> {
     sum.map(Value::from).map_err(|_| Error::number(NumberError::Overflow, ""))
 }

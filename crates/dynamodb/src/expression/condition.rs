@@ -6,7 +6,8 @@
 //!         | operand IN "(" operand {"," operand} ")" | function "(" operand {"," operand} ")"
 //! operand = path | :value | size "(" path ")" | "(" operand ")"
 //! ```
-//! An opening parenthesis may begin an operand or a condition. The parser knows which at the closing one.
+//! An opening parenthesis may begin an operand or a condition. The parser cannot tell which of the two it is until it
+//! reaches the closing parenthesis.
 
 use super::encoding::DEPTH_MAX;
 use super::evaluate;
@@ -33,7 +34,7 @@ const GRAMMAR: Grammar = Grammar {
     undefined_value: (4, 0),
 };
 
-/// Parses a condition. `expression` is the name of the parameter and its text.
+/// Parses a condition. `expression` holds the name of the request parameter and the text to parse.
 ///
 /// # Errors
 /// When the expression is invalid.
@@ -53,10 +54,10 @@ enum Part {
     Operand(Arg),
 }
 
-/// An operand; `None` if it is invalid, in which case the fault has already been recorded.
+/// An operand; `None` if it is invalid, in which case the error has already been recorded.
 type Arg = Option<Operand>;
 
-/// A [`Part`], and whether it is in parentheses itself.
+/// A [`Part`], and whether the whole part is enclosed in parentheses.
 struct Parsed {
     part: Part,
     is_enclosed: bool,
@@ -68,13 +69,13 @@ impl From<Condition> for Parsed {
     }
 }
 
-/// A placeholder for a condition whose fault has already been recorded.
+/// A placeholder for an invalid condition whose error has already been recorded.
 fn faulty() -> Condition {
     Condition::Or(Vec::new())
 }
 
 impl Parser<'_, '_> {
-    /// The condition in `parsed`. An operand alone is a fault.
+    /// Extracts the condition from `parsed`. Records an error if `parsed` is only an operand.
     fn condition(&mut self, parsed: Parsed) -> Syntax<Condition> {
         match parsed.part {
             Part::Condition(condition) => Ok(condition),

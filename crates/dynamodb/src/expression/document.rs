@@ -10,13 +10,14 @@ use crate::value::{Kind, ValueRef, put_attribute};
 #[derive(Debug)]
 pub(crate) enum Node<'a> {
     Value(ValueRef<'a>),
-    /// The elements, and their number before the update. Elements that the update appended cannot be addressed by an
-    /// index.
+    /// The elements, and the length of the list before the update. Elements that the update appended cannot be
+    /// addressed by an index.
     List(Vec<Node<'a>>, usize),
     Map(BTreeMap<&'a str, Node<'a>>),
 }
 
-/// A path cannot be followed: a value on the way is absent, or is not a list (for an index) or a map (for a name).
+/// A path cannot be followed, because a value along it is absent or has the wrong type. An index needs a list, and a
+/// name needs a map.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct NoSuchPath;
 

@@ -6,10 +6,11 @@ use super::tree::{Comparator, Condition, Operand, Path, Step, Term, Update};
 use crate::codec::{Reader, put_bytes, put_list, put_number};
 use crate::value::{Kind, Value, ValueRef};
 
-/// The maximum nesting of parentheses and functions. An expression has at most 300 operators, so at two operators per
-/// level it needs no more.
+/// The maximum nesting depth of parentheses and functions. An expression has at most 300 operators. A level of nesting
+/// such as `a = :a AND (…)` uses two of them, so at most 150 such levels are possible.
 pub(crate) const DEPTH_MAX: usize = 150;
-/// The maximum depth of a condition. Each level takes one of the 300 operators.
+/// The maximum depth of a decoded condition. Each level of a condition uses at least one of the 300 operators, so no
+/// valid condition reaches this limit.
 const CONDITION_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 // The first byte of each part. Logs contain these numbers, so they must not change.
@@ -44,7 +45,7 @@ pub(crate) fn read_value(reader: &mut Reader<'_>) -> Option<Value> {
     Some(value.to_value())
 }
 
-/// A step is written as 1 + an index, or as 0 and a name.
+/// Appends a path. A list index is written as the index plus 1. A name is written as 0, followed by the name.
 fn put_path(out: &mut Vec<u8>, path: &Path) {
     put_list(out, &path.steps, |out, step| match step {
         Step::Index(index) => put_number(out, u64::from(*index) + 1),

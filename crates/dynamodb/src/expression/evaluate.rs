@@ -1,6 +1,7 @@
 //! Evaluates conditions and projections on items.
 //!
-//! A comparison with an absent attribute or between different types is false, except `<>`, which is true.
+//! A comparison is false if an attribute is absent or the types differ. The exception is `<>`, which is true in those
+//! cases.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ pub(crate) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    /// `paths` returns all paths that [`Values::get`] will be called with. An absent item has no values.
+    /// Prepares to look up values in an item. `paths` must return all paths that [`Values::get`] will be called with.
+    /// An absent item has no values.
     pub(crate) fn new<'b>(
         item: Option<&Item<'a>>,
         paths: impl FnOnce() -> Vec<&'b Path>,
@@ -63,8 +65,8 @@ fn child<'a>(value: ValueRef<'a>, step: &Step) -> Option<ValueRef<'a>> {
     }
 }
 
-/// Returns a function that finds elements of a list or members of a map in one pass. It has to be called with steps in
-/// ascending order.
+/// Returns a function that looks up elements of a list or members of a map, in a single pass over `value`. The function
+/// must be called with steps in ascending order.
 fn children<'a>(value: ValueRef<'a>) -> impl FnMut(&Step) -> Option<ValueRef<'a>> {
     let mut elements = value.elements();
     let mut passed = 0;
@@ -110,7 +112,8 @@ fn find_all<'a>(
     }
 }
 
-/// The result of `size`: the number of UTF-16 code units in a string, of bytes in a binary value, or of members.
+/// The result of `size`: the number of UTF-16 code units of a string, the number of bytes of a binary value, or the
+/// number of members of a collection.
 pub(crate) fn size(value: ValueRef<'_>) -> Option<u64> {
     let size = match value.kind {
         Kind::S => std::str::from_utf8(value.payload).ok()?.encode_utf16().count(),
@@ -230,7 +233,7 @@ pub(crate) fn project(item: &Item<'_>, projection: &Projection) -> Vec<u8> {
     out
 }
 
-/// Calls `put` with what `projection` keeps of `value`, unless nothing is left.
+/// Calls `put` with the parts of `value` that `projection` selects. Does not call `put` if nothing is selected.
 fn put_projected(value: ValueRef<'_>, projection: &Projection, put: impl FnOnce(ValueRef<'_>)) {
     if projection.steps.is_empty() {
         return put(value);
@@ -243,7 +246,8 @@ fn put_projected(value: ValueRef<'_>, projection: &Projection, put: impl FnOnce(
             Step::Index(_) => found.put(&mut payload),
             Step::Name(name) => put_attribute(&mut payload, name, found),
         };
-        // Without `dyn`, each level of the recursion would need a new closure type, so instantiation would never end.
+        // Without `dyn`, each level of the recursion would have a new closure type, and the compiler would instantiate
+        // this function endlessly.
         let put_child: &mut dyn FnMut(ValueRef<'_>) = &mut put_child;
         put_projected(found, rest, put_child);
     }
