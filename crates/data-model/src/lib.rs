@@ -1,12 +1,13 @@
-//! The interface between the replicated state and the data models other than etcd's: the Redis keyspace, the ZooKeeper
-//! tree and DynamoDB tables.
+//! The interface between the replicated state and the data models other than etcd's. These models are the Redis
+//! keyspace, the ZooKeeper tree and DynamoDB tables.
 //!
 //! A data model keeps its data in memory and describes every change as records for the storage. The state calls
-//! [`DataModel::begin`] at the first command of a log entry and [`DataModel::finish`] after the last one. It stores
-//! the records in one batch with the entry's position, and rebuilds the model from them with a [`Loader`].
+//! [`DataModel::begin`] at the first command of a log entry and [`DataModel::finish`] after the last one. The state
+//! then stores the records and the entry's log position in one batch. Later it can rebuild the model from the stored
+//! records with a [`Loader`].
 //!
-//! A data model is deterministic: the same entries give the same data, replies and records on every member. It reads no
-//! clock, draws no random numbers from outside and iterates over no `HashMap`.
+//! A data model is deterministic: the same entries give the same data, replies and records on every member. It must not
+//! read a clock, use an external source of randomness, or iterate over a `HashMap`.
 //!
 //! [`RecentRequests`] lets etcd's keys and DynamoDB's tables recognize repeated writes.
 
@@ -14,12 +15,13 @@ mod recent;
 
 pub use recent::{RecentRequests, RequestId};
 
-/// Where a record is stored. Records are loaded in the order of their slots.
+/// The position of a record in the storage. Records are loaded in the order of their slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot {
     /// Increases with each change, by the same amount on every member.
     pub main: u64,
-    /// Usually 0. It is higher for tombstones, which are written only by members that keep outdated records.
+    /// Usually 0. It is higher for tombstones, which a member writes only while it keeps outdated records for a
+    /// snapshot.
     pub sub: u32,
 }
 
@@ -31,7 +33,7 @@ pub type Stored = (Slot, u32);
 pub struct Journal {
     /// New records.
     pub added: Vec<(Slot, Vec<u8>)>,
-    /// Outdated records. While a snapshot is being read, they are kept, and removed later in this order.
+    /// Outdated records. While a snapshot is being read, their removal is deferred. They must be removed in this order.
     pub removed: Vec<Stored>,
     /// Outdated records that may be removed in any order, because the object that they belong to is gone.
     pub orphaned: Vec<Stored>,
@@ -39,19 +41,20 @@ pub struct Journal {
 
 /// Data with its own commands, derived deterministically from the log.
 pub trait DataModel: Default {
-    /// What happened to the data, for clients that wait or watch.
+    /// An event that describes what happened to the data, for clients that are blocked on the data or watch it.
     type Notice: std::fmt::Debug;
     /// Rebuilds the model from its records.
     type Loader: Loader<Model = Self>;
 
-    /// Starts a log entry at `time_ms` on the cluster's clock. `seed` is the same on all members. With
-    /// `keeps_removed`, outdated records stay readable for a while; see [`Writer`].
+    /// Starts a log entry at `time_ms` on the cluster's clock. `seed` is the same on all members. If `keeps_removed` is
+    /// set, outdated records stay readable for a while; see [`Writer`].
     fn begin(&mut self, time_ms: u64, seed: u64, keeps_removed: bool);
 
     /// Ends a log entry. Returns the changed records, and the notices in their order.
     fn finish(&mut self) -> (Journal, Vec<Self::Notice>);
 
-    /// Everything that has no record of its own, such as counters. Stored with every entry that changes the model.
+    /// Encodes all state that has no record of its own, such as counters. The result is stored with every entry that
+    /// changes the model.
     fn encode_metadata(&self) -> Vec<u8>;
 
     /// Whether the model was never used. Then it has no metadata and no records.
@@ -60,8 +63,8 @@ pub trait DataModel: Default {
     /// The slot of the next record.
     fn next_slot(&self) -> u64;
 
-    /// A checksum of all records that were ever written, which is part of the metadata. Members with the same data have
-    /// the same one.
+    /// A checksum of all records that were ever written. It is part of the metadata. Members with the same data have
+    /// the same checksum.
     fn checksum(&self) -> u32;
 }
 
@@ -70,22 +73,23 @@ pub trait Loader: Sized {
     /// The data model.
     type Model;
 
-    /// Starts with what [`DataModel::encode_metadata`] returned; `None` if it is damaged.
+    /// Creates a loader from the output of [`DataModel::encode_metadata`]; `None` if the metadata is damaged.
     fn new(metadata: &[u8]) -> Option<Self>;
 
     /// Takes the next record, in the order of slots; `None` if it is damaged.
     fn take(&mut self, slot: Slot, record: &[u8]) -> Option<()>;
 
-    /// The data model and its outdated records in the order in which they have to be removed; `None` if records are
-    /// missing.
+    /// Returns the data model, and its outdated records in the order in which they have to be removed. Returns `None`
+    /// if records are missing.
     fn finish(self) -> Option<(Self::Model, Vec<Stored>)>;
 }
 
 /// Writes the journals of log entries for a model in which each object has one record.
 ///
-/// An object keeps the [`Stored`] of its record. A change adds a record that supersedes the previous one, so the newest
-/// record of an object wins. While a snapshot is being read, outdated records are kept. Deleting an object during that
-/// time adds a final record, its tombstone, which is immediately outdated and is removed after all others.
+/// Each object remembers the [`Stored`] of its record. A change adds a record that supersedes the previous one, so the
+/// newest record of an object wins. While a snapshot is being read, outdated records are kept. Deleting an object
+/// during that time adds a final record, its tombstone. The tombstone is itself outdated at once, but is removed only
+/// after the object's other records, so that the object cannot reappear.
 #[derive(Debug, Default)]
 pub struct Writer {
     journal: Journal,
@@ -134,7 +138,7 @@ impl Writer {
     pub fn delete(&mut self, before: Stored, tombstone: impl FnOnce() -> Vec<u8>) {
         self.journal.removed.push(before);
         self.sum = crc32c::crc32c_append(self.sum, &before.0.main.to_le_bytes());
-        // Every member skips this slot, whether it needs the tombstone or not.
+        // Every member consumes this slot, even if it writes no tombstone, so that slots stay the same on all members.
         let slot = Slot { main: self.next_slot, sub: 1 };
         self.next_slot += 1;
         if self.keeps_removed {

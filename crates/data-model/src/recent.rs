@@ -1,14 +1,14 @@
-//! Requests that were executed recently, so that a repetition is recognized.
+//! A table of recently executed requests, for detecting retries.
 //!
-//! The owner stores the requests, and decides when to forget old ones. Times are on the cluster's clock, so every
-//! member recognizes the same repetitions.
+//! The owner of the table persists the requests, and decides when to remove expired ones. Times are on the cluster's
+//! clock, so all members agree on which requests are retries.
 
 use std::collections::BTreeMap;
 
-/// A hash of what identifies a request.
+/// A hash of the fields that identify a request.
 pub type RequestId = [u8; 16];
 
-/// Requests by their ids, each with a `T`, in the order of their execution.
+/// Maps request ids to values of type `T`, and keeps the order in which the requests were executed.
 #[derive(Debug)]
 pub struct RecentRequests<T> {
     lifetime_ms: u64,
@@ -25,7 +25,7 @@ struct Executed<T> {
 }
 
 impl<T> RecentRequests<T> {
-    /// An empty table, which recognizes a request for `lifetime_ms`.
+    /// Creates an empty table that remembers each request for `lifetime_ms`.
     pub fn new(lifetime_ms: u64) -> Self {
         RecentRequests { lifetime_ms, requests: BTreeMap::new(), order: BTreeMap::new() }
     }
@@ -46,7 +46,7 @@ impl<T> RecentRequests<T> {
         (!self.is_old(request, now_ms)).then_some(&request.value)
     }
 
-    /// Whether the first request has exceeded its lifetime.
+    /// Whether the oldest request has exceeded its lifetime.
     pub fn has_old(&self, now_ms: u64) -> bool {
         let first = self.first().and_then(|(_, id)| self.requests.get(&id));
         first.is_some_and(|request| self.is_old(request, now_ms))
