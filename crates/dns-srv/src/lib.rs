@@ -1,7 +1,8 @@
 //! A client for DNS SRV records, which name the hosts of a service.
 //!
-//! The system's resolver does not support SRV records. So this sends queries to the name servers in `/etc/resolv.conf`,
-//! over UDP, and over TCP if the response was truncated. Responses are not trusted: malformed ones are ignored.
+//! The system's resolver does not support SRV records, so this crate queries the name servers in `/etc/resolv.conf`
+//! itself. It uses UDP, and retries over TCP if the response was truncated. Responses are not trusted, and malformed
+//! responses are ignored.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -73,7 +74,7 @@ impl Resolver {
     /// The instances of the TCP service `service` in `domain`, ordered by priority.
     ///
     /// # Errors
-    /// If there are none, or no name server responds. The message is the same as Go's.
+    /// If the service has no instances, or no name server responds. The message is the same as Go's.
     pub fn services(&self, service: &str, domain: &str) -> Result<Vec<Service>, String> {
         let name = format!("_{service}._tcp.{}", domain.trim_end_matches('.'));
         self.find(&name).map_err(|why| format!("lookup {name} on {}: {why}", self.servers[0]))
@@ -209,8 +210,8 @@ fn name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
             192.. => {
                 end = end.or(Some(at + 2));
                 let before = usize::from(number(bytes, at)? & 0x3fff);
-                // Pointers must point backwards, so every chain of them terminates. The length limit below breaks
-                // cycles that contain labels.
+                // Pointers must point backwards, so a chain of pointers always terminates. A cycle that also contains
+                // labels is stopped by the length limit below.
                 at = Some(before).filter(|before| *before < at)?;
             }
             _ => return None,
@@ -228,7 +229,8 @@ mod tests {
 
     use super::*;
 
-    /// Answers a query for each of the response `codes`: with two services if it is 0, otherwise with none.
+    /// Answers one query per response code in `codes`. The answer has two services if the code is 0, and none
+    /// otherwise.
     fn serve(socket: &UdpSocket, codes: &[u8]) {
         for code in codes {
             let mut question = [0; 512];
@@ -239,7 +241,8 @@ mod tests {
             if *code == 0 {
                 response[7] = 2;
                 for (priority, host) in [(9, 2), (1, 1)] {
-                    // The name of the question, then the record. Its host has the domain of the question.
+                    // A pointer to the question's name, then the rest of the record. The host name ends with a pointer
+                    // to the question's domain.
                     response.extend([192, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 11]);
                     response.extend([0, priority, 0, 0, 9, 75, 2, b'm', b'0' + host, 192]);
                     response.push(12 + 1 + 2 + 1 + 4);
@@ -264,7 +267,8 @@ mod tests {
         assert_eq!(missing, Err(format!("lookup _y._tcp.example.org on {at}: no such host")));
     }
 
-    /// Regression: with a short domain, as in Kubernetes, discovery failed if the name server could not reach others.
+    /// Regression: with a short domain, as in Kubernetes, discovery failed if the name server could not reach its
+    /// upstream servers.
     #[test]
     fn search_domains_are_tried_after_an_error() {
         const SERVFAIL: u8 = 2;
