@@ -133,7 +133,8 @@ fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
     report("end", written, &meter, dir);
 }
 
-/// One record in a hundred is never removed, so its leaf page stays, nearly empty.
+/// Measures a workload in which one record in a hundred is never removed. Each such record keeps a nearly empty leaf
+/// page allocated.
 fn sparse(dir: &Path, seconds: u64) {
     let store = open(dir);
     let mut random = fastrand::Rng::with_seed(1);
@@ -268,7 +269,7 @@ fn env_number(name: &str) -> Option<usize> {
     env::var(name).ok()?.parse().ok()
 }
 
-/// Wall clock and CPU time since its creation.
+/// Measures the wall-clock time and the CPU time that have passed since the meter was created.
 struct Meter {
     begun: Instant,
     cpu_ticks: u64,
@@ -300,7 +301,7 @@ fn cpu_ticks() -> u64 {
     words[11].parse::<u64>().unwrap() + words[12].parse::<u64>().unwrap()
 }
 
-/// A memory statistic of this process from the kernel; reading the peak resets it.
+/// Reads a memory statistic of this process from the kernel. Reading the peak also resets the peak.
 fn resident_bytes(name: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     if name == "VmHWM:" {
