@@ -1,9 +1,9 @@
 //! Deterministic simulation of whole clusters in one process, with simulated time, network and disks. A seed determines
 //! a run.
 //!
-//! What is checked: under crashes, power loss, partitions, pauses, and slow, full and failing disks, no invariant is
-//! violated (`invariants`) and no client history is rejected by the checkers (`support/checkers`). Once the faults end,
-//! the cluster works again within bounded time.
+//! A run injects crashes, power loss, partitions, pauses, and slow, full and failing disks. It checks that no invariant
+//! is violated (`invariants`), and that the checkers accept the client history (`support/checkers`). It also checks
+//! that the cluster works again within a bounded time after the faults have ended.
 //!
 //! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs a range on all
 //! cores, and with `QUORATE_SIM_SEEDS=5003` one seed. A seed that fails writes its log to `target/sim-<seed>.log`.
@@ -90,7 +90,8 @@ pub(crate) fn run_seed(seed: u64) -> Report {
     let run = thread.spawn(move || drop(sender.send(run::run(seed)))).unwrap();
     match receiver.recv_timeout(REAL_TIME_MAX) {
         Err(RecvTimeoutError::Timeout) => {
-            // Gives up on the whole process: a thread cannot be killed, and its simulated time may have stopped.
+            // Exit the whole process, because the stuck thread cannot be killed, and its simulated time may have
+            // stopped.
             eprintln!("seed {seed} has not ended after {REAL_TIME_MAX:?} of real time");
             eprintln!(
                 "  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds"
@@ -105,7 +106,7 @@ pub(crate) fn run_seed(seed: u64) -> Report {
     }
 }
 
-/// Runs `seeds`, and starts none after `time` has passed.
+/// Runs `seeds`. No further seed is started after `time` has passed.
 fn run_all(seeds: &[u64], threads: usize, time: Duration) -> Summary {
     let summary = Mutex::new(Summary::default());
     let next = AtomicU64::new(0);
@@ -169,7 +170,7 @@ fn seeds_asked_for() -> Option<Vec<u64>> {
     })
 }
 
-/// How long the test starts new seeds if the environment sets none.
+/// For how long the test keeps starting fresh seeds, unless the environment specifies the seeds.
 const QUICK: Duration = Duration::from_secs(20);
 
 /// A fresh seed of a short run.

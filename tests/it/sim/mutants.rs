@@ -1,9 +1,10 @@
 //! Mutation tests of the simulation: each mutant breaks one guarantee in one place, and the simulation must detect it.
 //!
-//! The product contains no mutants: `tests/mutants.patch` adds them to a copy, and `tests/mutants.sh` runs this test
-//! there. It runs the simulation with one mutant after another until each is caught; none may need more than
-//! [`SEEDS_MAX`] seeds. `QUORATE_BLESS=1` writes the results into `docs/testing.md`; `QUORATE_MUTANT=name` runs
-//! only that mutant. Mutants are enabled for the whole process, so no other test may run at the same time.
+//! The product contains no mutants: `tests/mutants.patch` adds them to a copy of the source, and `tests/mutants.sh`
+//! runs this test in that copy. The test enables one mutant at a time, and runs the simulation until the mutant is
+//! caught. Every mutant must be caught within [`SEEDS_MAX`] seeds. `QUORATE_BLESS=1` writes the results into
+//! `docs/testing.md`; `QUORATE_MUTANT=name` runs only that mutant. Mutants are enabled for the whole process, so no
+//! other test may run at the same time.
 
 use std::fmt::Write as _;
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! A schedule of faults, drawn from the seed.
 //!
-//! Several faults may be active at once. Each ends by itself after a while, and [`Nemesis::heal`] ends all. The network
-//! may be partitioned in any way, but members with deliberately damaged logs never form a majority, because
-//! acknowledged writes would then be lost by design.
+//! Several faults may be active at once. Each fault ends by itself after a while, and [`Nemesis::heal`] ends all of
+//! them. The network may be partitioned in any way. However, the nemesis never damages the logs of a majority, because
+//! Raft cannot preserve acknowledged writes in that case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -36,7 +36,8 @@ pub(crate) struct Nemesis<'w> {
     remedies: Vec<(Instant, Remedy)>,
     /// Members whose disks lack, or may lack, data that they acknowledged.
     damaged: BTreeSet<usize>,
-    /// Damaged members that recover the data from the others, each with the log index at which it has recovered.
+    /// Damaged members that are recovering their data from the other members. Each is paired with the log index that it
+    /// must apply to count as recovered.
     recovering: Vec<(usize, u64)>,
     /// The newest copy of a disk, and its member.
     copy: Option<(usize, DiskCopy)>,
@@ -166,8 +167,8 @@ impl<'w> Nemesis<'w> {
             host.disk().limit_bytes(None);
             host.disk().fail_flush_at(u64::MAX);
         }
-        // Completes the upgrade. A member with an older release may have received the new feature level and still be
-        // running.
+        // Upgrade all remaining members. This includes running members, because a member with an older release may
+        // still be running even though it has received the new feature level.
         for host in self.hosts.iter().filter(|host| host.installed() < level::LATEST) {
             host.allow_error(TOO_OLD);
             host.stop().await;
@@ -236,8 +237,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Starts a member. A joining member waits for a majority, which may have to be started after it, so its start is
-    /// not awaited.
+    /// Starts a member. Does not wait for the start of a joining member: that member waits for a majority, and the
+    /// members of that majority may have to be started after it.
     async fn start(&self, host: usize) {
         let is_space = |remedy: &Remedy| matches!(remedy, Remedy::Space(of) if *of == host);
         let space_at = self.remedies.iter().filter(|(_, it)| is_space(it)).map(|(at, _)| *at).min();
@@ -246,7 +247,8 @@ impl<'w> Nemesis<'w> {
             return drop(tasks::spawn("start", async move { host.start().await }));
         }
         let mut started = pin!(host.start());
-        // Free a full disk on time, because the start may wait for space.
+        // The start may block until the disk has free space. So if a full-disk fault is due to end in the meantime, end
+        // it here at the scheduled time.
         if let Some(at) = space_at {
             if tokio::time::timeout_at(at, &mut started).await.is_ok() {
                 return;
@@ -327,10 +329,11 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// A member loses the entries that it acknowledged last, detects that through the others, which are healthy, and
-    /// recovers them while other faults happen.
+    /// Makes a member lose the entries that it acknowledged last, and restarts it. The member detects the loss by
+    /// asking the other members, and then recovers the entries while further faults happen.
     ///
-    /// It cannot detect the loss while all others are unreachable: a limit of `src/raft/recovery/rejoin.rs`.
+    /// All faults are ended first, because the member cannot detect the loss while all other members are unreachable.
+    /// This is a limitation of `src/raft/recovery/rejoin.rs`.
     async fn damage_and_rejoin(&mut self, victim: usize, change: impl FnOnce(&Host)) {
         if !self.may_damage(victim) {
             return;
@@ -350,7 +353,8 @@ impl<'w> Nemesis<'w> {
         self.hosts[victim].start().await;
     }
 
-    /// Members that have recovered their lost entries may be damaged again.
+    /// Stops counting members as damaged once they have recovered their lost entries, so that they may be damaged
+    /// again.
     fn release_recovered(&mut self) {
         let hosts = self.hosts;
         let is_whole = |(victim, last): &(usize, u64)| {
@@ -362,7 +366,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Damaged members must stay a minority, including those whose damage has not been detected yet.
+    /// Whether `victim` may be damaged. The damaged members must remain a minority, even if some of the damage has not
+    /// been detected yet.
     fn may_damage(&self, victim: usize) -> bool {
         let is_quiet = !self.damaged.contains(&victim) && !self.hosts[victim].is_starting();
         is_quiet && (self.damaged.len() + 1) * 2 < self.hosts.len()
@@ -380,7 +385,8 @@ impl<'w> Nemesis<'w> {
     }
 
     async fn lose_segment(&mut self, victim: usize) {
-        // Require `.newest`: log format 1 cannot detect a missing segment, and format 2 only after its next record.
+        // Inject this fault only if the log has a `.newest` file. Log format 1 cannot detect a missing segment at all,
+        // and format 2 can do so only after it has written its next record.
         let disk = self.hosts[victim].disk();
         let has_note = disk.files().keys().any(|name| name.ends_with(".newest"));
         if !has_note || !self.may_damage(victim) {
@@ -397,7 +403,8 @@ impl<'w> Nemesis<'w> {
     /// Replaces a member that never returns with one on a new machine, in a single change.
     async fn replace(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
-        // Allow this error now: the old member is removed at once if it has joined but is not a voter yet.
+        // Allow this error before the change: if the old member has joined but is not a voter yet, it is removed
+        // immediately.
         self.hosts[victim].allow_error(&[REMOVED]);
         let add = AddMember { peer_urls: peer_urls(victim), is_learner: false, replaces: old };
         if self.change(victim, &Change::Add(add)).await {
@@ -438,8 +445,8 @@ impl<'w> Nemesis<'w> {
                 self.start(other).await;
             }
         }
-        // The new member must be a voter in a committed configuration that is not joint. Until then the old members are
-        // needed, too.
+        // Wait until the new member is a voter in a committed configuration that is not joint. Until then, a quorum
+        // also depends on the old members.
         let votes = |hosts: &[Arc<Host>]| {
             let id = hosts[victim].id();
             let votes = |member: &Arc<Member>| {
@@ -543,7 +550,7 @@ impl<'w> Nemesis<'w> {
         let disk = self.hosts[victim].disk();
         let files = disk.files();
         let segments: Vec<_> = files.iter().filter(|(name, _)| name.ends_with(".wal")).collect();
-        // Not in the last segment: damage in the last batch cannot be distinguished from a torn write.
+        // Leave the last segment alone, because damage in the last batch cannot be distinguished from a torn write.
         if let Some((name, bytes)) = segments.first().filter(|_| segments.len() > 1) {
             let bit = self.rng.usize(..bytes.len() * 8);
             self.world.log.record("nemesis", format_args!("flips bit {bit} of {name}"));

@@ -1,9 +1,9 @@
 //! Concurrent membership changes by two operators that do not coordinate.
 //!
-//! They add, promote, remove, replace and move members while other faults happen. Some added members never start, some
-//! leaders are killed between the two entries of a change, and removed members return, with or without their data.
-//! Afterwards [`Operators::settle`] completes what the operators left unfinished; then the membership must match the
-//! running machines.
+//! The operators add, promote, remove, replace and move members while other faults happen. Some added members never
+//! start. Some leaders are killed between the two log entries of a change. Removed members return, with or without
+//! their data. Afterwards [`Operators::settle`] completes any unfinished changes, and then the membership must match
+//! the running machines.
 //!
 //! **Invariant:** no disk is wiped before its member is known to be removed. So no acknowledged write may be lost here,
 //! whatever the operators do.
@@ -31,10 +31,10 @@ use crate::sim::machines::net::peer_urls;
 /// The number of operators.
 const OPERATORS: u64 = 2;
 
-/// Interval of the check for a half-finished change.
+/// How often to check whether a membership change is half finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Limit for the membership to match the machines after all faults have ended.
+/// After all faults have ended, the membership must match the machines within this time.
 const SETTLED_MAX: Duration = Duration::from_secs(100);
 
 /// Runs the operators' concurrent membership changes.
@@ -118,7 +118,8 @@ impl<'w> Operators<'w> {
             5..7 => ("operator: promote", Change::Promote(learner)),
             7..9 => ("operator: remove", Change::Remove(member.id)),
             9..11 => ("operator: replace", add(false, member.id)?),
-            // A member that has yet to start is identified by its old URLs, so they must not change.
+            // Do not move a member that has not started yet. It is identified by the URLs with which it was added, so
+            // they must not change.
             _ if member.name.is_empty() => return None,
             _ => {
                 let mut peer_urls = peer_urls(self.machine_at(&member.peer_ur_ls).number);
@@ -228,7 +229,8 @@ impl<'w> Operators<'w> {
         self.world.log.record("operator", "all members run and vote");
     }
 
-    /// Describes the next remaining mismatch between membership and machines, after taking a step to fix it.
+    /// Finds the next mismatch between the membership and the machines, takes one step to fix it, and returns its
+    /// description.
     async fn fix_next_mismatch(&self) -> Option<String> {
         let leader = self.hosts.iter().find(|host| host.leads());
         let listed = leader.and_then(|leader| leader.with(|member, _| member.members()));
@@ -241,7 +243,8 @@ impl<'w> Operators<'w> {
                 return Some(format!("{} starts", host.name()));
             }
             if self.is_removed(host) {
-                // Retire a member that lists only removed members: it cannot learn that it was removed itself.
+                // If all members that this member knows have been removed, none of them can tell it about its own
+                // removal. Stop and retire it here.
                 let known = host.with(|member, _| member.members()).unwrap_or_default();
                 if !known.iter().any(|it| ids.contains(&it.id)) {
                     host.crash(Crash::Kill).await;
@@ -253,7 +256,8 @@ impl<'w> Operators<'w> {
                 host.start().await;
                 return Some(format!("{} is down", host.name()));
             }
-            // The list may be stale: its leader may have been paused and deposed, or its state disk may have hung.
+            // A running member may be missing because the list is stale. The leader that supplied the list may have
+            // been paused and deposed, or its state disk may have hung.
             if host.id().is_some_and(|id| !ids.contains(&id)) {
                 return Some(format!("{} runs, and is not listed", host.name()));
             }

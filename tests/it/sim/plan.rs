@@ -8,7 +8,7 @@ use quorate::level::{self, Level};
 use crate::sim::machines::net::Link;
 use crate::support::workload::Mix;
 
-/// Seeds from here on select short runs with fewer calls, for quick tests.
+/// Seeds at or above this value select short runs with fewer calls, for quick tests.
 pub(crate) const FIRST_SHORT_SEED: u64 = 1 << 32;
 
 /// The parameters of one seed.
@@ -67,10 +67,11 @@ pub(crate) struct Faults {
     pub(crate) releases: bool,
     /// Machines are removed permanently and replaced by new ones.
     pub(crate) members: bool,
-    /// Two operators change the membership concurrently, see `operators`. Excludes damaged, lost and old disks.
+    /// Two operators change the membership concurrently, see `operators`. No disk is damaged, lost or restored in such
+    /// a run.
     pub(crate) operators: bool,
-    /// The cluster grows from one member, whose disk is restored from a copy at the end, see `restoration`. Excludes
-    /// other damaged, lost or old disks.
+    /// The cluster grows from one member, and at the end that member's disk is restored from a copy, see `restoration`.
+    /// No other disk is damaged, lost or restored in such a run.
     pub(crate) restoration: bool,
 }
 
@@ -103,7 +104,7 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Plan {
         let mut rng = Rng::with_seed(seed ^ 0x51ed_270b);
         let rng = &mut rng;
-        // Generators of their own for choices added later, so that existing seeds keep their other choices.
+        // These choices use separate random generators, so that they do not change the other choices of existing seeds.
         let mut later = Rng::with_seed(seed ^ 0x0ddc_0a57);
         let operators = Rng::with_seed(seed ^ 0x5708_a11d).u8(..10) < 3;
         let restoration = !operators && Rng::with_seed(seed ^ 0x0143_d15c).u8(..10) < 1;
@@ -142,7 +143,7 @@ impl Plan {
             faults.members = false;
         }
         let small_snapshots = rng.u8(..10) < 7;
-        // A generator of its own for a choice added later, so that existing seeds keep their other choices.
+        // This choice uses a separate random generator, so that it does not change the other choices of existing seeds.
         let retained = Rng::with_seed(seed ^ 0x7e7a_19ed).usize(..3);
         let is_short = seed >= FIRST_SHORT_SEED;
         let members = if rng.u8(..10) < 7 { 3 } else { 5 };
@@ -174,7 +175,8 @@ impl Plan {
             zookeeper: if faults.releases { 0 } else { zookeeper },
             call_timeout: Duration::from_millis(rng.u64(1_000..8_000)),
         };
-        // Use a healthy link for a restoration: the others must reach the restored first member as soon as it listens.
+        // Use healthy links for a restoration, because the other members must reach the restored first member as soon
+        // as it listens.
         if restoration { Plan { link: healthy_link(seed), ..plan } } else { plan }
     }
 }

@@ -1,9 +1,9 @@
 //! A cluster starts with one member and grows to three while other faults happen. Then the first disk is restored from
 //! a copy that lists only that member.
 //!
-//! The member must exit before it answers any client, since the others have made progress. It could not detect that
-//! with all of them unreachable, so the restoration waits until the other faults have ended. Clients read and write all
-//! the time, and the checkers detect lost writes.
+//! The restored member must exit before it answers any client, because the other members have made progress since the
+//! copy. It could not detect this if they were all unreachable, so the disk is restored only after the other faults
+//! have ended. Clients read and write all the time, and the checkers detect lost writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::sim::machines::host::{
 };
 use crate::sim::machines::net::peer_urls;
 
-/// Limit for growing to three members after all faults have ended.
+/// After all faults have ended, the cluster must have grown to three members within this time.
 const GROWN_MAX: Duration = Duration::from_secs(60);
 
 const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
@@ -43,8 +43,8 @@ impl<'w> Restoration<'w> {
         }
         self.hosts.iter().for_each(|host| host.allow_error(NOT_ADDED));
         sleep(self.world.plan.election_timeout * 2).await;
-        // Wait until the disk is claimed before copying it. After a kill during the first start, it may be empty, and
-        // the copy would look like the disk of a new cluster.
+        // Copy the disk only after the member has claimed it. If the member was killed during its first start, the disk
+        // may still be empty, and the copy would look like the disk of a new cluster.
         let is_claimed = async {
             while !self.hosts[0].copy().is_claimed() {
                 sleep(self.world.plan.heartbeat_interval).await;
@@ -55,7 +55,8 @@ impl<'w> Restoration<'w> {
         }
         self.copy = Some(self.hosts[0].copy());
         self.world.log.record("operator", "copies the first disk");
-        // With half of the seeds, a restart gives all later entries a higher term than those in the copy.
+        // For half of the seeds, restart the member, so that all later entries have a higher term than the entries in
+        // the copy.
         if self.world.plan.seed.is_multiple_of(2) {
             self.hosts[0].stop().await;
             self.hosts[0].start().await;
@@ -96,8 +97,8 @@ impl<'w> Restoration<'w> {
         }
     }
 
-    /// Adds a member on the machine `at`, replacing the member `replaces` unless that is 0, and waits until it is a
-    /// voter.
+    /// Adds a member on the machine `at`, and waits until it is a voter. If `replaces` is not 0, the new member
+    /// replaces the member with that id.
     async fn add_member(&self, at: usize, replaces: u64) {
         let add = AddMember { peer_urls: peer_urls(at), is_learner: false, replaces };
         while self.hosts[at].is_lost() {
@@ -125,8 +126,8 @@ impl<'w> Restoration<'w> {
         }
     }
 
-    /// Whether the leader has applied a configuration that is not joint and in which the member on the machine `at` is
-    /// a voter.
+    /// Whether the member on the machine `at` is a voter in the configuration that the leader has applied. A joint
+    /// configuration does not count.
     fn votes(&self, at: usize) -> bool {
         let id = self.hosts[at].id();
         let Some(leader) = self.hosts.iter().find(|host| host.leads()) else { return false };

@@ -78,7 +78,8 @@ pub(crate) fn run(seed: u64) -> Report {
     in_simulation(Plan::of(seed), simulate)
 }
 
-/// Runs `scenario` with the members of a new world, and returns its result. The world ends with it.
+/// Runs `scenario` with the members of a new world, and returns its result. The world is dropped when the scenario
+/// ends.
 pub(crate) fn in_simulation<T>(
     plan: Plan,
     scenario: impl AsyncFnOnce(&Arc<World>, &Rc<[Arc<Host>]>) -> T,
@@ -215,7 +216,7 @@ async fn monitor(world: &World, hosts: &[Arc<Host>]) {
     }
 }
 
-/// Checks the new entries of `log`, and some earlier ones, which may have been replaced.
+/// Checks the new entries of `log`. Also rechecks some earlier entries, because they may have been overwritten.
 async fn check_log(checks: &Checks, member: usize, mut log: LogStore, seen: &mut u64) {
     let last = log.last_index().unwrap_or(0);
     let from = log.first_index().unwrap_or(0).max(seen.min(&mut last.clone()).saturating_sub(20));
@@ -309,7 +310,7 @@ fn same_data<'h>(world: &World, hosts: impl Iterator<Item = &'h Arc<Host>>) {
     }
 }
 
-/// The data that must be equal on all members, each with its rule.
+/// The data that must be equal on all members. Each item is paired with the rule that a difference would violate.
 fn data(host: &Host) -> [(&'static str, String); 5] {
     // Hash the keys as etcd's HashKV does.
     let hash = host.with(|member, _| {

@@ -1,4 +1,5 @@
-//! Traces of requests, a failover, a snapshot and a replacement: the messages between members and the steps of each, in order.
+//! Traces of requests, a failover, a snapshot and a member replacement. A trace lists, in order, the messages between
+//! the members and the steps that each member takes.
 //!
 //! Three members run each scenario, and the trace is compared with the golden file in
 //! `tests/scripts/traces/`. The files document how Quorate works, and the test reports when that changes.
@@ -72,7 +73,8 @@ impl Trace {
             .expect("writing to a String cannot fail");
     }
 
-    /// Whether `index` belongs to the scenario and is the highest yet in a `what` message from `from` to `to`.
+    /// Whether `index` belongs to the scenario, and is higher than any index that `from` has sent to `to` in a message
+    /// of the kind `what`.
     fn is_new(&mut self, (from, to): (usize, usize), what: &'static str, index: u64) -> bool {
         let sent = self.sent.entry((from, to, what)).or_insert(self.before);
         std::mem::replace(sent, index.max(*sent)) < index
@@ -83,17 +85,17 @@ fn write(with: impl FnOnce(&mut Trace)) {
     TRACE.with_borrow_mut(|trace| trace.as_mut().map(with));
 }
 
-/// Notes what the scenario does to `member`.
+/// Adds a line to the trace that says what the scenario does to `member`.
 fn note(member: usize, what: &str) {
     write(|trace| trace.step(member, what));
 }
 
-/// `member` starts to flush its log.
+/// Records that `member` starts to flush its log.
 pub(crate) fn flushes(member: usize) {
     write(|trace| trace.step(member, "flushes its log"));
 }
 
-/// `member` has applied the entry at `index`.
+/// Records that `member` has applied the entry at `index`.
 pub(crate) fn applied(member: usize, index: u64) {
     write(|trace| {
         if let Some(entry @ 1..) = index.checked_sub(trace.before) {
@@ -390,7 +392,7 @@ async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
         machine.start().await;
         sleep(Duration::from_secs(10)).await;
     };
-    // Write 100 entries first, because a member that lacks only a few may vote at once.
+    // Write 100 entries first, because a new member that lacks only a few entries may become a voter at once.
     record(cluster, async |[leader, ..]| _ = cluster.put(*leader, 100, 10).await, scenario).await
 }
 

@@ -1,9 +1,9 @@
 //! DynamoDB clients of the simulation, and the checks of their responses: counters, a lock, and transfers between
 //! accounts in transactions.
 //!
-//! They call the members directly, through the interface that the DynamoDB front end uses. Like the AWS SDKs, they
-//! repeat a call whose outcome is unknown, with the same invocation id or token and the next attempt number, at any
-//! member.
+//! The clients call the members directly, through the interface that the DynamoDB front end uses. Like the AWS SDKs,
+//! they retry a call whose outcome is unknown. A retry may go to any member, and carries the same invocation id or
+//! token and the next attempt number.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,7 +25,7 @@ const TABLE: &str = "things";
 const COUNTERS: usize = 2;
 const ACCOUNTS: usize = 4;
 
-/// How long a call is repeated. Members recognize repeated updates for three minutes.
+/// How long a call is retried. Members deduplicate retried updates for three minutes.
 const REPEATED_FOR: Duration = Duration::from_secs(100);
 
 /// How long a client holds the lock at most, in milliseconds.
@@ -63,7 +63,7 @@ fn account(number: usize) -> String {
     format!("account{number}")
 }
 
-/// The parameters of an update that adds `amount` to the number of an item.
+/// The parameters of an update that adds `amount` to the number stored in an item.
 fn addition(id: &str, amount: i64) -> Json {
     json!({
         "TableName": TABLE,
@@ -73,7 +73,7 @@ fn addition(id: &str, amount: i64) -> Json {
     })
 }
 
-/// The number of an item; 0 if there is no item.
+/// The number stored in an item; 0 if the item does not exist.
 fn amount(attributes: &Json) -> i64 {
     attributes["amount"]["N"].as_str().map_or(0, |text| text.parse().unwrap())
 }
@@ -260,7 +260,8 @@ impl<'w> Clients<'w> {
             sleep(Duration::from_millis(rng.u64(..HELD_MS_MAX))).await;
             self.observed.borrow_mut().held.push((from, self.now()));
         }
-        // Release any lock of this client: a delayed attempt may have taken it after an earlier call had ended.
+        // Release the lock if any call of this client holds it. A delayed attempt of an earlier call may have taken the
+        // lock after that call had ended.
         if holder.starts_with(&format!("client{client}/")) {
             self.release(rng, &holder).await;
         }

@@ -1,5 +1,5 @@
-//! Clients of the Redis, ZooKeeper and DynamoDB APIs with the checks of their responses, and etcd clients that repeat
-//! their writes.
+//! Simulated clients of the Redis, ZooKeeper and DynamoDB APIs, and the checks of their responses. Also contains etcd
+//! clients that retry their writes.
 
 pub(crate) mod dynamodb;
 pub(crate) mod redis;

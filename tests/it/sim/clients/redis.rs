@@ -1,7 +1,7 @@
 //! Redis clients of the simulation, and the checks of their responses: a counter, a sum updated by optimistic
 //! transactions, a queue, a lock, and keys that expire.
 //!
-//! They call the members directly, through the interface that the Redis front end uses.
+//! The clients call the members directly, through the interface that the Redis front end uses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -160,7 +160,7 @@ impl<'w> Clients<'w> {
         }
     }
 
-    /// Updates the sum, as MULTI after WATCH does.
+    /// Updates the sum with an optimistic transaction, like WATCH followed by MULTI.
     async fn add(&self, rng: &mut Rng) {
         let Some((before, version)) = self.read(rng, "get sum").await else { return };
         let value = text(&before).map_or(0, |text| text.parse::<i64>().unwrap()) + 1;
@@ -282,7 +282,8 @@ impl<'w> Clients<'w> {
         }
     }
 
-    /// No element is popped twice, and none is lost except to pops with an unknown outcome.
+    /// Checks that no element is popped twice, and that every missing element can be explained by a pop with an unknown
+    /// outcome.
     fn check_queue(&self, observed: &Observed, left: Vec<String>) {
         let mut seen = BTreeSet::new();
         for job in observed.popped.iter().chain(&left) {
@@ -298,7 +299,8 @@ impl<'w> Clients<'w> {
     }
 }
 
-/// Regression: until the first write, TIME returned the cluster's clock, which had begun with one leader's wall clock.
+/// Regression: until the first write, TIME returned the cluster clock, which had been initialized from one leader's
+/// wall clock and did not follow later changes of the wall clocks.
 pub(crate) fn time_does_not_jump_at_the_first_write(seed: u64) -> Vec<String> {
     const HOUR_MS: i64 = 3_600_000;
     run_scenario(seed, async |cluster| {
@@ -334,8 +336,9 @@ pub(crate) fn own_answers(host: &Host) -> Option<Vec<Reply>> {
     })
 }
 
-/// Regression: the cluster clock had stopped while all members were down, and the clock of Redis keys was set only
-/// after the first commands. A lock taken in between expired early, by the length of the outage (seed 8000024).
+/// Regression: the cluster clock stood still while all members were down. After the restart, the clock of Redis keys
+/// was corrected only after the first commands had run. A lock that was taken before the correction expired too early,
+/// by the length of the outage (seed 8000024).
 pub(crate) fn keys_set_after_an_outage_keep_their_ttl(seed: u64) -> Vec<String> {
     const TTL: Duration = Duration::from_secs(3);
     run_scenario(seed, async |cluster| {
@@ -367,7 +370,7 @@ pub(crate) fn keys_set_after_an_outage_keep_their_ttl(seed: u64) -> Vec<String> 
     })
 }
 
-/// Regression: KEYS read all keys again and again while some of them expired.
+/// Regression: KEYS restarted its scan of all keys again and again while some of the keys were expiring.
 pub(crate) fn expiring_keys_do_not_repeat_a_read(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let clients = Clients::new(&cluster.world, &cluster.hosts);
@@ -398,9 +401,9 @@ pub(crate) fn expiring_keys_do_not_repeat_a_read(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: a leader whose wall clock was a day ahead expired all keys with a TTL, locks included, and shifted the
-/// time permanently. A single wrong clock of three must have no effect, and when most clocks are corrected, the time
-/// has to follow at once.
+/// Regression: a leader whose wall clock was a day ahead expired all keys with a TTL, including locks, and shifted the
+/// cluster's time permanently. One wrong clock out of three must have no effect. When a majority of the clocks is
+/// corrected, the cluster's time must follow at once.
 pub(crate) fn wrong_wall_clocks_move_no_lock(seed: u64) -> Vec<String> {
     const DAY_MS: i64 = 86_400_000;
     run_scenario(seed, async |cluster| {

@@ -1,8 +1,8 @@
-//! etcd clients that send their writes with request ids, and repeat them on other members.
+//! etcd clients that send their writes with request ids, and retry them on other members.
 //!
-//! All attempts of a write are one call in the history, so the checkers require that the write took effect once, and
-//! that the client got the response of that one execution. This also holds in plans with lost or restored disks: they
-//! lose no committed entry, and therefore no id.
+//! The history records all attempts of a write as one call. The checkers therefore require that the write took effect
+//! once, and that the client got the response of that one execution. This also holds in plans with lost or restored
+//! disks, because those faults lose no committed entry, and therefore no request id.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use crate::sim::machines::connection::{SimClient, SimWatch};
 use crate::support::history::{Op, Outcome};
 use crate::support::workload::ClusterClient;
 
-/// After this many repetitions the outcome stays unknown. An attempt takes at most 16 s, so all are well within the
-/// lifetime of an id.
+/// After this many retries the client gives up, and the outcome stays unknown. An attempt takes at most 16 s, so all
+/// attempts are made well within the lifetime of a request id.
 const REPETITIONS_MAX: u32 = 3;
 
-/// One in this many successful writes is repeated as if its response were lost, because faults lose few responses.
+/// One in this many successful writes is retried as if its response had been lost. The injected faults alone lose few
+/// responses.
 const WRITES_PER_LOST_RESPONSE: u64 = 16;
 
-/// A connection that repeats writes of unknown outcome, if its client is one of those that use request ids.
+/// A connection that retries writes with an unknown outcome, provided that its client uses request ids.
 pub(crate) struct RepeatingClient {
     connection: SimClient,
     /// The number of ids used so far.
@@ -76,7 +77,8 @@ impl ClusterClient for RepeatingClient {
                 return outcome;
             }
         }
-        // An error describes only its own attempt: the first one may take effect although a later one was refused.
+        // Return the outcome of the first attempt. An error describes only its own attempt, so the first attempt may
+        // take effect even though a retry was refused.
         first
     }
 

@@ -1,7 +1,7 @@
 //! If two logs contain an entry with the same index and leader, the entries are equal.
 //!
-//! Source: Raft, figure 3, Log Matching. A leader that has lost the tail of its log and restarts in its old term
-//! violates it: it appends other entries at the same indexes.
+//! Source: Raft, figure 3, Log Matching. A leader would violate this property if it lost the tail of its log and
+//! restarted in its old term, because it would append different entries at the same indexes.
 
 use std::collections::BTreeMap;
 

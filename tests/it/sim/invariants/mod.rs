@@ -1,7 +1,7 @@
 //! Invariants that hold at every moment of a simulation: one per file, each with its source.
 //!
-//! The storage below each member's state reports every commit, and a monitor samples the members' logs a few times per
-//! second. Client histories are checked separately, see `support/checkers`.
+//! The simulated storage of each member reports every commit to these checks, and a monitor samples the members' logs a
+//! few times per second. Client histories are checked separately, see `support/checkers`.
 
 use std::sync::Arc;
 
@@ -51,14 +51,14 @@ impl Checks {
         Arc::new(Checks { log, inner: Mutex::default() })
     }
 
-    /// Records a violation of `rule`, which includes its source.
+    /// Records a violation of `rule`. The text of the rule includes its source.
     pub(crate) fn violated(&self, rule: &str, what: impl std::fmt::Display) {
         let text = format!("VIOLATION of {rule}: {what}");
         self.log.record("checks", &text);
         self.inner.lock().violations.push(text);
     }
 
-    /// Resets the checks for a new cluster incarnation, whose entries are different ones.
+    /// Resets the checks for a new cluster incarnation, whose log is unrelated to the previous log.
     pub(crate) fn start_new_incarnation(&self) {
         let mut inner = self.inner.lock();
         inner.one_leader = one_leader_a_term::OneLeaderATerm::default();
@@ -80,19 +80,19 @@ impl Checks {
         self.inner.lock().installs
     }
 
-    /// `member` has started with a state at `index`.
+    /// Records that `member` has started with a state whose applied index is `index`.
     pub(crate) fn opened(&self, member: usize, index: Option<u64>) {
         self.inner.lock().in_order.opened(member, index);
     }
 
-    /// `member` has installed a snapshot. The next entry that it applies follows the snapshot.
+    /// Records that `member` has installed a snapshot. The next entry that it applies follows the snapshot.
     pub(crate) fn installed(&self, member: usize) {
         let mut inner = self.inner.lock();
         inner.installs += 1;
         inner.in_order.installed(member);
     }
 
-    /// The storage of `member` has received `batch`.
+    /// Checks a `batch` that `member` has committed to its storage.
     pub(crate) fn committed(&self, member: usize, batch: &Batch) {
         let Some(commit) = decode(batch) else { return };
         traces::applied(member, commit.index);
@@ -109,14 +109,14 @@ impl Checks {
         }
     }
 
-    /// `member` has applied entries up to `applied`, and its log is durable up to `durable`.
+    /// Checks the applied index of `member` against `durable`, the index up to which its log is durable.
     pub(crate) fn applied(&self, member: usize, applied: u64, durable: u64) {
         if let Some((rule, text)) = applied_is_durable::check(applied, durable) {
             self.violated(rule, format!("member {member}: {text}"));
         }
     }
 
-    /// `member` has these entries in its log.
+    /// Checks `entries`, which were read from the log of `member`.
     pub(crate) fn logged(&self, member: usize, entries: &[LoggedEntry]) {
         let found = self.inner.lock().log_matching.check(member, entries);
         if let Some((rule, text)) = found {

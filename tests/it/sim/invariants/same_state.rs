@@ -45,8 +45,9 @@ fn digest(commit: &Commit<'_>) -> u32 {
     })
 }
 
-/// The newest stamp in `block`. The older ones may differ, because each member drops them as it deletes compacted
-/// records. See crates/state/src/stamps/block.rs for the format.
+/// Describes the newest stamp (the time and author of a revision) in `block`. Older stamps may differ between members,
+/// because each member drops them when it deletes compacted records. See crates/state/src/stamps/block.rs for the
+/// format.
 fn last_stamp(mut block: &[u8]) -> String {
     let number = |block: &mut &[u8]| decode_varint(block).expect("a varint");
     let mut authors: Vec<&[u8]> = vec![b"(anonymous)", b"(lease expiry)"];
@@ -68,9 +69,9 @@ fn last_stamp(mut block: &[u8]) -> String {
 
 /// Whether a write is local to the member, and may differ between members.
 fn is_own(key: &[u8], is_put: bool) -> bool {
-    // The progress of deleting compacted revisions is local. So is the removal of obsolete records of Redis keys,
-    // the ZooKeeper tree and DynamoDB tables: a member deletes them once no snapshot reads them. Until then it stores
-    // tombstones, whose `Slot::sub` is not 0.
+    // Two kinds of writes are local. The first records how far the deletion of compacted revisions has progressed. The
+    // second removes obsolete records of Redis keys, the ZooKeeper tree and DynamoDB tables. A member deletes such a
+    // record once no snapshot reads it, and stores a tombstone until then. A tombstone has a nonzero `Slot::sub`.
     let is_of_model = key.first().is_some_and(|first| b"dkl".contains(first)) && key.len() >= 13;
     key == b"mcompact" || is_of_model && (!is_put || key[9..13] != [0; 4])
 }

@@ -55,7 +55,7 @@ impl SimClient {
 
     /// Like [`ClusterClient::call`], with a request id if there is one.
     pub(crate) async fn call_with_id(&self, op: Op, id: Option<&str>) -> Outcome {
-        // Bounds every call, whatever the member does.
+        // Put a timeout on every call, in case the member never responds.
         let limit = self.world.plan.call_timeout * 2;
         match tokio::time::timeout(limit, self.send(op, id)).await {
             Ok(Ok(reply)) => Outcome::Ok(reply),

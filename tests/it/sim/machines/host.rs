@@ -1,4 +1,4 @@
-//! One simulated machine: a disk, the member process that runs on it at times, and its clocks.
+//! One simulated machine: its disk, its clocks, and its member process, if that is running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,11 +70,12 @@ struct Inner {
     state_dir: SimStateDir,
     rng: Rng,
     process: Option<Process>,
-    /// A member has used the disk, and the disk's state after the last crash is not yet decided.
+    /// Whether a member has run on the disk since `apply_crash` last decided which writes survive.
     is_used: bool,
     /// Initial data, on a disk that no member has claimed yet.
     etcd_data: Option<EtcdData>,
-    /// No member can be started here: none was ever added, its acknowledged data is damaged, or it was removed.
+    /// Set if this machine cannot start a member: no member was ever added for it, the member's acknowledged data is
+    /// damaged, or the member was removed.
     is_lost: bool,
 }
 
@@ -104,7 +105,8 @@ pub(crate) const DAMAGED: &[&str] = &["is damaged", "is missing"];
 /// Error texts of a member that has lost its disk.
 pub(crate) const EMPTY: &[&str] = &["has already been bootstrapped"];
 
-/// Error texts of a joining member that reached only members that do not list it yet. The next start may reach others.
+/// Error texts of a joining member that is not yet in the member list of any member it reached. The next start may
+/// reach other members.
 pub(crate) const NOT_ADDED: &[&str] = &["no new member of the running cluster"];
 
 /// The error text of a member that was removed.
@@ -204,8 +206,8 @@ impl Host {
         self.inner.lock().disk.clone()
     }
 
-    /// From now on the member may exit or refuse to start if its error contains one of `reasons`, because of an
-    /// injected fault.
+    /// Allows the member to exit or to refuse to start from now on, provided that its error contains one of `reasons`.
+    /// Call this when injecting a fault that can cause such an error.
     pub(crate) fn allow_error(&self, reasons: &[&'static str]) {
         self.machine.allowed_errors.lock().extend(reasons);
     }
@@ -312,7 +314,7 @@ impl Host {
         self.world.net.process_ended(self.number, crash == Crash::Kill);
     }
 
-    /// Cleans up after a member that has exited. The next one starts only afterwards.
+    /// Cleans up after a member that has exited. The next member process starts only after the cleanup.
     async fn clean_up(&self) {
         let _one_at_a_time = self.cleaning.lock().await;
         let process = {
@@ -324,7 +326,7 @@ impl Host {
         let scope = process.scope.clone();
         scope.enter(|| drop(process));
         scope.gone().await;
-        // Apply a crash to the disk: the member may have exited by itself, which the disk does not reflect yet.
+        // If the member exited by itself, no crash has been applied to the disk yet. Treat such an exit as a kill.
         if self.is_used() {
             self.apply_crash(Crash::Kill);
         }
@@ -483,7 +485,7 @@ impl Host {
         self.inner.lock().state_dir.hang(is_hung);
     }
 
-    /// Stalls the disk: flushes that begin within `time` from now end only after it.
+    /// Stalls the disk for `time`. A flush that begins during the stall completes only after the stall has ended.
     pub(crate) fn stall(&self, time: Duration) {
         *self.machine.stalled_until.lock() = Some(now() + time);
     }
@@ -498,9 +500,9 @@ pub(crate) struct Machine {
     wall_offset_ms: AtomicI64,
     /// The highest feature level that the installed release supports.
     known_level: AtomicU32,
-    /// Starts use `--initial-cluster-state=existing`.
+    /// Whether the member is started with `--initial-cluster-state=existing`.
     joins: AtomicBool,
-    /// Starts use `--force-new-cluster`.
+    /// Whether the member is started with `--force-new-cluster`.
     forces_new_cluster: AtomicBool,
     suspended: Mutex<Duration>,
     stalled_until: Mutex<Option<Instant>>,
@@ -751,7 +753,8 @@ fn open_state(
     State::open(Arc::new(state_dir.open()), options)
 }
 
-/// Like `src/bootstrap/open.rs`: rejects a gap between log and state, and a non-empty state with a new log.
+/// Checks that the log and the state fit together, as `src/bootstrap/open.rs` does. Rejects a gap between them, and
+/// rejects a non-empty state whose log is new.
 fn check_together(log: &LogStore, applied: Option<u64>) -> Result<(), String> {
     let applied = applied.unwrap_or(0);
     if log.is_fresh() && applied > 0 {

@@ -1,4 +1,5 @@
-//! The event log of a simulation: read to analyse a failure, and compared to check that runs are deterministic.
+//! The event log of a simulation. It is used to analyse failures, and the logs of two runs are compared to check that
+//! runs are deterministic.
 
 use std::fmt;
 use std::io;

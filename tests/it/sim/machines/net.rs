@@ -1,11 +1,13 @@
 //! The simulated network: it transports calls frame by frame, with delays and failures.
 //!
-//! A call is an `http::Request` with a gRPC body, as tonic makes it, and the member's own service handles it at the
-//! other end. The network behaves as TCP and HTTP/2 do for an application. Frames of one stream keep their order and
-//! may be delayed, and streams overtake each other. A blocked link holds everything back until it is unblocked or the
-//! connection times out. A broken connection ends its streams, and a call may have been executed although its response
-//! is lost. Idempotent unary calls are sometimes delivered twice. Proposals are not: one HTTP/2 stream is one call, and
-//! no layer of Quorate repeats it.
+//! A call is an `http::Request` with a gRPC body, as built by tonic. The member's real service handles it at the other
+//! end. To the application, the network behaves like TCP and HTTP/2:
+//!
+//! - The frames of one stream may be delayed, but keep their order. Different streams can overtake each other.
+//! - A blocked link holds back all frames until it is unblocked or the connection times out.
+//! - A broken connection ends its streams. A call may have been executed even though its response is lost.
+//! - Idempotent unary calls are sometimes delivered twice. Proposals are never duplicated, because one HTTP/2 stream
+//!   carries one call, and no layer of Quorate retries that call.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -43,7 +45,7 @@ pub(crate) const FIRST_CLIENT: usize = 100;
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of frames in flight per stream.
 const IN_FLIGHT_MAX: usize = 64;
-/// Maximum number of frames taken at once from a body that has them ready.
+/// Maximum number of immediately available frames that are taken from a body at once.
 const READY_MAX: usize = 8;
 
 /// One direction between two endpoints.
@@ -121,7 +123,7 @@ struct State {
     links: BTreeMap<(usize, usize), LinkState>,
     default: Link,
     endpoints: BTreeMap<usize, Endpoint>,
-    /// The first peer URLs are unreachable.
+    /// Whether the first peer URL of every member is unreachable.
     is_first_down: bool,
     counts: Counts,
 }
@@ -189,7 +191,7 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
-    /// Takes the first network of the members down and breaks its connections.
+    /// Takes down the network of the members' first peer URLs, and breaks its connections.
     pub(crate) fn fail_first_network(&self) {
         let mut state = self.inner.state.lock();
         state.is_first_down = true;
@@ -201,7 +203,7 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
-    /// The process at `endpoint` serves requests from now on.
+    /// Records that the process at `endpoint` serves requests from now on.
     pub(crate) fn serve(&self, endpoint: usize, services: Services) {
         self.inner.state.lock().endpoints.insert(endpoint, Endpoint::Serves(services));
     }
@@ -223,7 +225,7 @@ impl Net {
         }))
     }
 
-    /// When a frame sent now arrives, if it does.
+    /// Decides when a frame that is sent now arrives, and whether it is lost.
     fn delivery(&self, from: usize, to: usize, bytes: usize) -> Delivery {
         let mut state = self.inner.state.lock();
         state.counts.frames += 1;
@@ -274,7 +276,7 @@ impl Net {
         self.inner.state.lock().link_state(from, to).link.is_blocked
     }
 
-    /// Waits until `from` reaches `to`, at most until the connection times out.
+    /// Waits until the link from `from` to `to` is not blocked. Fails if the connection times out first.
     async fn wait_unblocked(
         &self,
         from: usize,
@@ -473,7 +475,8 @@ impl Stream {
         }
     }
 
-    /// Delivers a response. Without one, the caller gets the error of a connection whose peer has died.
+    /// Waits for the time that a response takes to reach the caller. If there is no response, waits until the caller
+    /// would notice that its peer has died.
     async fn delay_response(&self, is_answered: bool) -> Result<(), Status> {
         let is_on =
             !matches!(self.net.inner.state.lock().endpoints.get(&self.to), Some(Endpoint::Silent));
@@ -536,7 +539,7 @@ async fn send_call(
         biased;
         answer = answered => {
             let (head, body) = answer?.into_parts();
-            // The call is not cancelled while the response's body is held.
+            // Move the guard into the response body, so that the call is cancelled only when the body is dropped.
             let body = ReceivedBody { _cancel_on_drop: Some(cancel_on_drop), ..body };
             Ok(Response::from_parts(head, Body::new(body)))
         }
@@ -623,10 +626,11 @@ async fn answer(services: &mut Services, request: Request<ReceivedBody>) -> Resp
     }
 }
 
-/// Sends a body along `route`. Frames that are ready are sent with the head, the rest follows frame by frame.
+/// Sends a body along `route`. Frames that are available immediately travel with the headers. The remaining frames
+/// follow one by one.
 fn transfer(call: &Arc<Stream>, route: (usize, usize), mut body: Body) -> ReceivedBody {
     let mut ready = VecDeque::new();
-    // On a slow link no frames are sent with the head, since each takes its own time.
+    // On a slow link no frames travel with the headers, because each frame needs its own transfer time.
     let is_slow =
         call.net.inner.state.lock().link_state(route.0, route.1).link.bytes_per_second.is_some();
     while ready.len() < READY_MAX && !is_slow {
@@ -644,7 +648,7 @@ fn transfer(call: &Arc<Stream>, route: (usize, usize), mut body: Body) -> Receiv
     }
     let (out, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let (arrive, arrived) = mpsc::channel(IN_FLIGHT_MAX);
-    // The sending half is a task of the sender, and ends with its process.
+    // The sending half runs as a task of the sender's process, so it ends when that process exits.
     drop(tasks::spawn("body-out", send_frames(Arc::clone(call), route, body, out)));
     spawn_outside(forward_frames(Arc::clone(call), route, in_flight, arrive));
     ReceivedBody { ready, rest: Some(arrived), _cancel_on_drop: None }
@@ -683,7 +687,8 @@ async fn send_frames(
     }
 }
 
-/// The network's half of a stream. Ends the stream with an error unless the last frame arrives.
+/// Carries the frames of a stream across the network to the receiver. If the last frame does not arrive, ends the
+/// stream with an error.
 async fn forward_frames(
     call: Arc<Stream>,
     route: (usize, usize),

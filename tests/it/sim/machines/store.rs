@@ -1,4 +1,4 @@
-//! The disk below a simulated member's state. After a crash it holds a prefix of the commits.
+//! The simulated disk that stores a member's state. After a crash it holds a prefix of the commits.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,7 +16,8 @@ use quorate::storage::{Backend, Batch, StorageError};
 
 use crate::sim::invariants::Checks;
 
-/// Maximum number of commits that are pending without a checkpoint; beyond it the oldest are written.
+/// Maximum number of commits that are not durable yet. Beyond this number, the oldest commits are written to the disk
+/// without waiting for a checkpoint.
 const UNWRITTEN_MAX: usize = 4096;
 
 /// One stored state.
@@ -34,7 +35,7 @@ pub(crate) struct Volume {
 #[derive(Default)]
 struct Written {
     durable: BTreeMap<Bytes, Bytes>,
-    /// Commits since the last checkpoint. A crash may lose the last ones of them.
+    /// Commits since the last checkpoint. A crash may lose any suffix of this list.
     unwritten: Vec<Batch>,
 }
 
@@ -155,8 +156,8 @@ impl SimStateDir {
         }
     }
 
-    /// Simulates the exit of the process. With `rng` it is a crash, which may lose the last commits since the
-    /// checkpoint.
+    /// Simulates the exit of the process. If `rng` is given, the exit is a crash, which may lose a suffix of the
+    /// commits since the last checkpoint.
     pub(crate) fn crash(&self, rng: Option<&mut Rng>) {
         let mut current = self.current.lock();
         let after = current.after_crash(|commits| match rng {

@@ -1,5 +1,5 @@
-//! Calls to the etcd API that end without a response: too large, past their deadline, or without a quorum. The expected
-//! errors are those of etcd 3.7.1, observed or read in its source.
+//! Calls to the etcd API that fail because they are too large, exceed their deadline, or find no quorum. The expected
+//! errors match etcd 3.7.1; they were either observed or taken from its source.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -222,7 +222,7 @@ fn calls_end_at_their_deadline() {
     );
 }
 
-/// The errors of etcd 3.7.1 with two of three members killed.
+/// Expects the errors that etcd 3.7.1 returns when two of three members have been killed.
 #[test]
 fn calls_without_a_quorum_fail_like_in_etcd() {
     on_healthy_cluster(
@@ -249,8 +249,8 @@ fn calls_without_a_quorum_fail_like_in_etcd() {
     );
 }
 
-/// A write that finds no leader reaches no log. It fails with DeadlineExceeded, after which etcd clients retry, as in
-/// etcd 3.7.1 with two of three members killed.
+/// A write that finds no leader is not appended to any log. It fails with DeadlineExceeded, so etcd clients retry it.
+/// etcd 3.7.1 behaves the same way when two of three members have been killed.
 #[test]
 fn write_without_a_leader_can_be_retried() {
     on_healthy_cluster(

@@ -85,7 +85,7 @@ pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String
                 "not logged".into(),
             );
         }
-        // The procedure that the members' error message recommends.
+        // Follow the procedure that the members' error message recommends.
         cluster.replace_disk(third, async |at| cluster.hosts[at].wipe_disk()).await;
         if cluster.hosts[third].is_lost() {
             let text = format!("m{third} is refused as a member that lost its data");
@@ -128,8 +128,8 @@ pub(crate) fn a_restored_disk_beside_a_member_that_lags(seed: u64) -> Vec<String
     })
 }
 
-/// Regression: a restored member started while it could not reach the leader, so it did not learn what it had
-/// acknowledged, and the leader sent it the same entries in a loop.
+/// Regression: a member with a restored disk started while it could not reach the leader, so it did not learn which
+/// entries it had acknowledged before. The leader then sent it the same entries in a loop.
 pub(crate) fn a_restored_disk_without_contact_to_the_leader(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;
@@ -192,8 +192,8 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
             cluster.hosts[at].install_release(known);
             cluster.hosts[at].start().await;
             cluster.put(at, 10, 100).await;
-            // Only the leader raises the level. The restarts of the others have made m2 the leader, so leadership is
-            // transferred to the restarted member.
+            // Only the leader raises the feature level. The restarts of the other members have made m2 the leader, so
+            // transfer the leadership to the member that was just restarted.
             let leader = cluster.leader(0..3).await;
             if leader != at {
                 let id = member_id(at);

@@ -1,5 +1,5 @@
-//! Scenarios of a cluster that grew from one member, whose disk is then restored from a copy that lists no other
-//! member.
+//! Scenarios in which a cluster grows from one member. That member's disk is then restored from a copy that lists no
+//! other member.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ const KEYS: u64 = 60;
 const RULE: &str = "a sole voter with an old disk stops (src/raft/peers/stale_disk.rs)";
 
 impl SimCluster {
-    /// Adds the machine `at` through the member `contact`, replacing the member `replaces` unless that is 0.
+    /// Asks the member `contact` to add the machine `at`. If `replaces` is not 0, the new member replaces the member
+    /// with that id.
     async fn add_member(&self, contact: usize, at: usize, (is_learner, replaces): (bool, u64)) {
         let add = AddMember { peer_urls: peer_urls(at), is_learner, replaces };
         let added = self.hosts[contact].change_members(Change::Add(add)).await;
@@ -49,8 +50,8 @@ impl SimCluster {
         copy
     }
 
-    /// Grows the cluster to three members, the second of which is a learner at first. Returns a copy of the first disk
-    /// from that time.
+    /// Grows the cluster to three members. The second member joins as a learner. Returns a copy of the first member's
+    /// disk, taken while the second member was still a learner.
     async fn grow_by_a_learner(&self) -> DiskCopy {
         self.leader(0..1).await;
         self.put(0, 5, 100).await;
@@ -126,8 +127,8 @@ pub(crate) fn a_first_member_is_restored_beside_two(seed: u64) -> Vec<String> {
     })
 }
 
-/// The other member has every entry, but no majority without the first one, so it is restarted with
-/// `--force-new-cluster`.
+/// The cluster has two members. The second member has every entry, but cannot form a majority without the first. It is
+/// therefore restarted with `--force-new-cluster`.
 pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 1), async |cluster| {
         let copy = cluster.grow(2).await;
@@ -144,8 +145,9 @@ pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
     })
 }
 
-/// The copy lists a learner that has since become a voter. If that member is unreachable when the copy starts, the
-/// first member leads until the other one contradicts it.
+/// The copy lists a learner that has since become a voter. If that voter is unreachable when the first member starts
+/// from the copy, the first member acts as the leader. It exits once it reaches the voter and learns that its disk is
+/// outdated.
 pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 2), async |cluster| {
         let copy = cluster.grow_by_a_learner().await;
@@ -169,8 +171,8 @@ pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<Stri
     })
 }
 
-/// Regression: the other voter had just become the leader and could not commit anything alone. So it did not report its
-/// commit index, and the restored member led with its old state.
+/// Regression: the other voter had just become the leader, and could not commit anything alone. It therefore did not
+/// report its commit index, and the restored member became the leader with its old state.
 pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 1), async |cluster| {
         cluster.leader(0..1).await;
@@ -221,8 +223,8 @@ pub(crate) fn a_learner_returns_after_its_restored_leader(seed: u64) -> Vec<Stri
     })
 }
 
-/// A member is down while both others are replaced, and learns of the new members by snapshot. Then its disk is
-/// restored, and its rejoin check has to query the new members.
+/// A member is down while both other members are replaced, and learns about the new members from a snapshot. Then its
+/// disk is restored from a copy, and its rejoin check has to query the new members.
 pub(crate) fn a_snapshot_brings_other_members(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { spares: 2, ..Plan::without_faults(seed) }, async |cluster| {
         let away = cluster.leader(0..3).await;

@@ -34,8 +34,8 @@ async fn put_and_get(cluster: &SimCluster, at: usize) -> Duration {
     clock::now() - began
 }
 
-/// Regression: if a round trip took longer than the heartbeat interval, no response to a heartbeat counted, and the
-/// cluster elected one leader after another. Reads at followers timed out.
+/// Regression: if a round trip took longer than the heartbeat interval, all responses to heartbeats were ignored, and
+/// the cluster elected one leader after another. Reads at followers timed out.
 pub(crate) fn round_trips_outlast_heartbeat_intervals(seed: u64) -> Vec<String> {
     // A call of the simulation takes up to two round trips, because it connects first.
     let heartbeat_interval = Duration::from_millis([100, 200][seed as usize % 2]);
@@ -65,8 +65,8 @@ pub(crate) fn round_trips_outlast_heartbeat_intervals(seed: u64) -> Vec<String> 
     })
 }
 
-/// Regression: a leader requested read confirmations only from voters that are next to each other in the list. If every
-/// second voter was silent, each read waited for a timeout.
+/// Regression: a leader requested read confirmations only from voters that are adjacent in the member list. If silent
+/// and responsive voters alternated in that list, each read waited for a timeout.
 pub(crate) fn silent_voters_delay_one_read(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { members: 5, ..Plan::without_faults(seed) }, async |cluster| {
         let leader = cluster.leader(0..5).await;

@@ -1,7 +1,8 @@
 //! Two liveness invariants, under hung and full disks, expensive entries and outages:
 //!
-//! - A lease that is renewed on time survives, and one that is not expires within its TTL plus the stall.
-//! - A connected client learns of a change within a bound, or is disconnected.
+//! - A lease that is renewed on time survives. A lease that is not renewed expires within its TTL plus the duration of
+//!   the stall.
+//! - A connected client either learns of a change within a bounded time, or is disconnected.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -82,7 +83,8 @@ impl SimCluster {
         }
     }
 
-    /// Renews the lease as clientv3 does, for `time`. Such a client gives up when the last TTL it received has passed.
+    /// Keeps renewing the lease for `time`, the way etcd's clientv3 does. That client gives up when the last TTL that
+    /// it received has elapsed.
     async fn renew_for(&self, at: usize, time: Duration) {
         let end = clock::now() + time;
         while clock::now() < end {
@@ -120,14 +122,15 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
     let script_time = TTL;
     let plan = Plan {
         blocking_max: script_time,
-        // Keep the whole log in memory: reading it from disk would take as long as a script, like a disk that hangs.
+        // Keep the whole log in memory. In this plan a read from disk would take as long as a script, which would look
+        // like a hung disk.
         ring_bytes: 1 << 20,
         snapshot_count: 10_000,
         ..Plan::without_faults(seed)
     };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
-        // Wait for the feature level to rise first, because that blocks like a script.
+        // Wait until the feature level has risen, because applying that change blocks for as long as a script.
         sleep(2 * script_time).await;
         cluster.grant(leader).await;
         let is_over = Cell::new(false);
@@ -138,7 +141,8 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
         }));
         let holder = async {
             cluster.renew_for((leader + seed as usize) % 3, 3 * TROUBLE_TIME).await;
-            // Leadership may have moved, and followers whose scripts happen to be slower fall behind.
+            // Check the expiry at the current leader. Leadership may have moved, and a follower falls behind if its
+            // scripts happen to run more slowly.
             cluster.check_expiry(cluster.leader(0..3).await, TTL + 3 * script_time).await;
             is_over.set(true);
         };
@@ -200,7 +204,7 @@ pub(crate) fn new_leader_does_not_count_an_outage(seed: u64) -> Vec<String> {
         let leader = cluster.leader(0..3).await;
         let (restarted, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
         cluster.settle().await;
-        // Only the survivor gets the grant, so only it can be elected.
+        // Of the two followers, only the survivor receives the grant, so only the survivor can win the next election.
         cluster.hosts[restarted].crash(Crash::Kill).await;
         cluster.grant(survivor).await;
         cluster.hosts[leader].crash(Crash::Kill).await;
@@ -236,8 +240,8 @@ pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<Strin
     })
 }
 
-/// Regression: a member that heard the leader but applied nothing kept its clients, and a leader in that state kept its
-/// leadership.
+/// Regression: a member that still received messages from the leader but applied no entries kept its clients connected.
+/// A leader that applied no entries kept its leadership.
 pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<String> {
     let troubles = [Trouble::LogHangs, Trouble::StateHangs, Trouble::DiskIsFull, Trouble::CutOff];
     let scenario = |trouble| {

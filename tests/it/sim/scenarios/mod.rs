@@ -166,15 +166,16 @@ fn watch_all() -> WatchCreateRequest {
 }
 
 /// A leader whose disk hangs must be replaced. In etcd, a leader sends no heartbeats while it waits for its disk. In
-/// Quorate it continues to send them, and the followers acknowledge them. Without a separate check it would stay leader
-/// and answer no keep-alive.
+/// Quorate the leader keeps sending heartbeats, and the followers acknowledge them. Without a separate check for a hung
+/// disk, it would stay the leader but never answer a keep-alive.
 fn disk_of_the_leader_hangs(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;
         let other = (first + 1) % 3;
         cluster.call_until_ok(other, Op::Grant(LeaseGrantRequest { id: 5, ttl: 600 })).await;
         cluster.hosts[first].stall(Duration::from_secs(300));
-        // Sleep, because keep-alives are answered from memory while the last logged renewal is at most a second old.
+        // Sleep, so that the keep-alive needs the disk. A keep-alive is answered from memory as long as the last logged
+        // renewal is at most a second old.
         sleep(Duration::from_secs(2)).await;
         let begun = clock::now();
         let limit = cluster.world.plan.election_timeout * 10;
@@ -246,7 +247,8 @@ fn compaction_meets_a_snapshot(seed: u64) -> Vec<String> {
     })
 }
 
-/// A deposed leader is reconnected to one voter, which already follows another leader, and must not serve stale reads.
+/// A deposed leader is reconnected to one voter, which already follows another leader. The deposed leader must not
+/// serve stale reads.
 fn deposed_leader_reads(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let old = cluster.leader(0..3).await;
@@ -281,7 +283,8 @@ fn deposed_leader_reads(seed: u64) -> Vec<String> {
     })
 }
 
-/// A voter that follows another leader must not confirm the deposed one, which would otherwise serve stale reads.
+/// A voter that follows a new leader must not confirm the leadership of the deposed leader. Otherwise the deposed
+/// leader would serve stale reads.
 fn deposed_leader_requests_confirmation(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let old = cluster.leader(0..3).await;
@@ -308,8 +311,9 @@ fn deposed_leader_requests_confirmation(seed: u64) -> Vec<String> {
     })
 }
 
-/// A partitioned leader is elected again after an interim leader. The interim leader's lease clock was behind, and it
-/// wrote nothing, but it answered a keep-alive from memory. The lease must last for a full TTL after that answer.
+/// A leader is partitioned, an interim leader takes over, and then the first leader is elected again. The interim
+/// leader's lease clock is behind. It writes nothing to the log, but it answers a keep-alive from memory. The lease
+/// must last for a full TTL after that answer.
 fn leader_with_a_fast_lease_clock_returns(seed: u64) -> Vec<String> {
     const TTL_SECONDS: i64 = 20;
     run_scenario(seed, async |cluster| {
@@ -460,8 +464,8 @@ fn slow_follower_holds_no_log(seed: u64) -> Vec<String> {
             let retained = cluster.hosts[leader].with(|_, log| log.retained_bytes());
             longest = longest.max(retained.unwrap_or_default());
         }
-        // The log is kept up to a limit while the follower receives a snapshot, and for half a minute afterwards. The
-        // limit has a margin, because the purge follows some seconds later.
+        // The leader retains its log, up to a limit, while the follower receives a snapshot and for half a minute
+        // afterwards. Add a margin to that limit, because the purge runs a few seconds after the limit is reached.
         let limit = (limits::LOG_PINNED_TIMES_MAX + 8) * cluster.world.plan.log_retained_bytes_max;
         if longest > limit {
             let text = format!("{longest} bytes of {} were kept", ROUNDS * 32 * (16 << 10));
@@ -499,9 +503,9 @@ fn with_short_log(seed: u64, retained_kib: u64) -> Plan {
     Plan { log_retained_bytes_max: retained_kib << 10, ..Plan::without_faults(seed) }
 }
 
-/// A member that needs purged entries receives a snapshot of 1 MiB at `kib_per_second`, while `kib_written` KiB are
-/// written per second for `seconds`. Returns the maximum size of the leader's log and the number of installed
-/// snapshots.
+/// Lets a member that needs purged entries catch up with a snapshot of 1 MiB, which is transferred at `kib_per_second`.
+/// Meanwhile clients write `kib_written` KiB per second for `seconds`. Returns the maximum size of the leader's log and
+/// the number of installed snapshots.
 async fn catch_up(
     cluster: &SimCluster,
     kib_per_second: u64,
@@ -529,7 +533,7 @@ async fn catch_up(
     (longest, cluster.world.checks.installs())
 }
 
-/// Regression: the log is not purged while a follower receives a snapshot, and with a slow follower it filled the
+/// Regression: the log is not purged while a follower receives a snapshot, so a slow follower made the log fill the
 /// leader's disk.
 fn slow_receiver_fills_no_disk(seed: u64) -> Vec<String> {
     run_scenario_in(with_short_log(seed, 64), async |cluster| {
@@ -542,7 +546,8 @@ fn slow_receiver_fills_no_disk(seed: u64) -> Vec<String> {
     })
 }
 
-/// A follower that has installed its snapshot catches up with the writers, but needs more than half a minute for it.
+/// After installing its snapshot, a follower needs more than half a minute to catch up with the writers. It must not
+/// need a second snapshot.
 fn fast_receiver_needs_one_snapshot(seed: u64) -> Vec<String> {
     run_scenario_in(with_short_log(seed, 256), async |cluster| {
         let (_, installed) = catch_up(cluster, 64, (48, 100)).await;
@@ -619,8 +624,8 @@ fn undecodable_append_is_reported(seed: u64) -> Vec<String> {
     })
 }
 
-/// A leader's machine is suspended just after it has renewed a lease. Meanwhile another member leads and expires the
-/// lease. For the suspended leader's clock no time has passed.
+/// A leader's machine is suspended just after the leader has renewed a lease. Meanwhile another member becomes the
+/// leader and expires the lease. When the machine resumes, its clock shows that no time has passed.
 fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;

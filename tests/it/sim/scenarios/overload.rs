@@ -15,12 +15,13 @@ use crate::sim::scenarios::{run_scenario, run_scenario_in};
 use crate::support::history::{Op, Outcome};
 use crate::support::workload::ClusterClient;
 
-/// Small writes at a follower must succeed while other clients write large values. Each large value fills a log entry
-/// by itself, and there is always another one waiting.
+/// Small writes at a follower must succeed while other clients write large values. Each large value fills a whole log
+/// entry, and another large value is always queued.
 pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
     const WRITERS: usize = 6;
     const LARGE: usize = 600 << 10;
-    // Large writes per client, limited to bound the run's memory. Each small write waits for only a few entries.
+    // The number of large writes per client. The limit bounds the memory of the run, and is high enough because each
+    // small write waits for only a few entries.
     const WRITES_MAX: usize = 30;
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

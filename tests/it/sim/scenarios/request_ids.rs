@@ -1,7 +1,7 @@
 //! A scenario of writes with request ids, which take effect once however often they are repeated.
 //!
-//! A counter is the version of a key. Every execution of a put raises it, and the previous pair in the response tells
-//! from which value.
+//! The version of a key serves as a counter. Every execution of a put increments the version, and `prev_kv` in the
+//! response shows the version before the increment.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -46,7 +46,8 @@ struct Clients<'c> {
 }
 
 /// Clients increment counters while leaders crash and responses are lost. Then a member catches up by snapshot and
-/// leads, and all members lose power. Each acknowledged increment counts once, and keeps its first response.
+/// becomes the leader, and all members lose power. Each acknowledged increment must be counted once, and a retry must
+/// return the original response.
 pub(crate) fn repeated_increments_count_once(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let clients = Clients {
@@ -154,8 +155,8 @@ impl Clients<'_> {
         hosts.filter_map(|host| host.with(|member, _| member.state().revision())).max().unwrap_or(0)
     }
 
-    /// Checks that each counter at the member `at` equals the number of its acknowledged increments, and that each of
-    /// them started from another value.
+    /// Checks that each counter at the member `at` equals the number of its acknowledged increments, and that no two
+    /// increments started from the same value.
     async fn check_counters(&self, at: usize) {
         for counter in COUNTERS {
             let Reply::Range(read) = self.reply(at, Op::Range(get(counter)), None).await else {
@@ -174,8 +175,8 @@ impl Clients<'_> {
         }
     }
 
-    /// Repeats a sample of the increments, including the last one, at the member `at`, and compares the responses with
-    /// the first ones.
+    /// Resends a sample of the increments, including the last increment, to the member `at`. Checks that the responses
+    /// match the original responses.
     async fn check_repetitions(&self, at: usize) {
         let acknowledged = self.acknowledged.take();
         for Increment { id, op, reply: first, .. } in acknowledged.iter().rev().step_by(10) {

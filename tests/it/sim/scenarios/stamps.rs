@@ -1,4 +1,4 @@
-//! A scenario of the times that History/List reports for revisions.
+//! A scenario that checks the times of day that the RPC `History/List` reports for revisions.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -27,12 +27,12 @@ const TWO_POLLS: Duration = Duration::from_secs(25);
 struct Write {
     situation: &'static str,
     revision: i64,
-    /// The correct times of day during the call.
+    /// The true time of day from the start to the end of the call.
     unix_ms: RangeInclusive<u64>,
 }
 
-/// A member whose wall clock is wrong by a day becomes the leader. Its revisions get the time of the other two, and all
-/// members report the same times.
+/// A member whose wall clock is wrong by a day becomes the leader. The revisions that it creates must get their time
+/// from the clocks of the other two members, and all members must report the same times.
 pub(crate) fn wrong_wall_clock_dates_no_revision(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let right = cluster.leader(0..3).await;

@@ -15,7 +15,7 @@ use crate::sim::machines::host::Crash;
 use crate::sim::machines::store::SimStateDir;
 use crate::sim::scenarios::run_scenario;
 
-/// The data of a former etcd member: this many keys.
+/// The data of a former etcd member, described by its number of keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EtcdData {
     pub(crate) initial_data: BaseSnapshot,
@@ -23,7 +23,7 @@ pub(crate) struct EtcdData {
 }
 
 impl EtcdData {
-    /// Stores it in `state_dir` as the current state.
+    /// Stores this data in `state_dir` as the current state.
     pub(crate) fn fill(
         &self,
         state_dir: &SimStateDir,
@@ -53,8 +53,8 @@ impl EtcdData {
     }
 }
 
-/// All members of an etcd cluster were stopped. The first machine lags behind, the second has a new disk, and the one
-/// with the latest writes starts last.
+/// All members of an etcd cluster were stopped. The first machine lags behind, and the second has a new disk. The third
+/// machine has the latest writes, and starts last.
 pub(crate) fn the_newest_data_arrive_last(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         cluster.leader(0..3).await;

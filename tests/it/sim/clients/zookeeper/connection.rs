@@ -1,4 +1,4 @@
-//! A session on one member, and the checks of what it sees there.
+//! Runs a ZooKeeper session on one member, and checks the replies and events that the session receives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,7 @@ struct OpenSession {
     client: Client,
     caller: Caller,
     connection: ZooKeeperConnection,
-    /// The last zxid that was seen on this connection or before it.
+    /// The last zxid that the client has seen, on this connection or an earlier one.
     last_zxid: i64,
     /// The version that the counter had when the client began to watch it.
     watched: Option<i32>,
@@ -117,7 +117,7 @@ impl ClientConnection {
         self.known.lock().connection == self.connection
     }
 
-    /// Changes what the client knows, unless it has given up this connection.
+    /// Updates the client's record of its session, unless the client has abandoned this connection.
     fn update_known(&self, change: impl FnOnce(&mut Known)) {
         let mut known = self.known.lock();
         if known.connection == self.connection {
@@ -181,7 +181,7 @@ impl ClientConnection {
         Ok(Some(OpenSession { member, client, caller, connection, last_zxid, watched: None }))
     }
 
-    /// Handles a member's report that the session has expired, and checks that its timeout has passed.
+    /// Handles a member's report that the session has expired, and checks that the session timeout has really elapsed.
     fn expire(&self) {
         let now = self.now();
         self.update_known(|known| {
@@ -328,7 +328,8 @@ impl ClientConnection {
         let begun = self.now();
         let command = Command::RenewSessions(vec![open.caller.session]);
         open.member.zookeeper_write(&open.client, &command).await?;
-        // Checks that the session still exists. If it expired earlier, this member has applied the expiry by now.
+        // The renewal counts only if the session still exists. If the session expired before the renewal, this member
+        // has applied the expiry by now.
         let session = open.caller.session;
         if open.connection.read(|tree, _, _| tree.session(session).is_some()) {
             self.update_known(|known| known.renewed = Some(begun));
@@ -359,7 +360,7 @@ impl ClientConnection {
     async fn close(&self, open: &mut OpenSession) -> Result<(), Error> {
         let Caller { session, epoch, .. } = open.caller;
         let command = Command::CloseSession { session, epoch };
-        // If the outcome stays unknown, the next connection finds out.
+        // If the outcome of the close is unknown, the next connection finds out whether the session still exists.
         self.update_known(|known| known.renewed = None);
         if open.member.zookeeper_write(&open.client, &command).await? != Outcome::Done {
             return Ok(());

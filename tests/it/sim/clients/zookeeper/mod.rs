@@ -4,8 +4,8 @@
 //! This file contains the clients and the final checks. `connection` runs a session on one member and checks what the
 //! session observes.
 //!
-//! A connection is a task of the member's process, and ends with it. It calls the functions that the ZooKeeper front
-//! end uses.
+//! A connection runs as a task of the member's process, and ends when that process exits. It calls the same functions
+//! as the ZooKeeper front end.
 
 mod connection;
 
@@ -53,10 +53,10 @@ struct Known {
     connection: u64,
     session: Option<Grant>,
     last_zxid: i64,
-    /// When the last successful renewal was requested. The timeout cannot have begun earlier. `None` if the client has
-    /// closed the session.
+    /// When the last successful renewal was requested. The session timeout cannot have started before this time. `None`
+    /// if the client has closed the session.
     renewed: Option<Duration>,
-    /// Ephemeral nodes that certainly exist as long as the session.
+    /// Ephemeral nodes that must exist for as long as the session exists.
     nodes: BTreeSet<String>,
     /// Sessions that members have reported as expired.
     expired: Vec<Grant>,
@@ -103,7 +103,7 @@ impl<'w> Clients<'w> {
         };
         let hosts = self.hosts.iter().cycle();
         for host in hosts {
-            // Accept any replies: nodes that exist already are from an earlier attempt.
+            // Ignore errors in the replies: if a node exists already, an earlier attempt has created it.
             if let Some(Outcome::Replies(_)) = host.call(write).await {
                 return;
             }
