@@ -1,4 +1,4 @@
-//! What operators see of each user's writes, and how they limit them.
+//! Per-user write statistics for operators, and per-user rate limits.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
-//! Clients fill the disks of a cluster and free them again, without an operator. Also: damage that a member finds
-//! while it runs.
+//! Clients fill the disks of a cluster and free the space again, without help from an operator. This file also tests
+//! disk corruption that a member detects while it runs.
 
 use std::fs;
 use std::time::Duration;
@@ -36,8 +36,8 @@ const FLAGS: [&str; 4] = [
 
 const VALUE_BYTES: usize = 100_000;
 
-/// At least this many values fit on a disk. If a write is refused earlier, that lasts only until the log has been
-/// purged.
+/// At least this many values fit on a disk. A write may be refused before this number is reached, but only until the
+/// log has been purged.
 const VALUES_MIN: usize = 100;
 
 /// Starts `count` members; `None` if this user may not mount.
@@ -133,8 +133,8 @@ impl Api {
         }
     }
 
-    /// Writes values from number `first` on, and returns the number of the first one that is refused. Refusals below
-    /// `end_min` are retried.
+    /// Writes numbered values, starting at `first`, until a write is refused, and returns the number of that value. A
+    /// refused write whose number is below `end_min` is retried instead.
     async fn fill(self, member: &Server, first: usize, end_min: usize) -> usize {
         let deadline = clock::now() + TIMEOUT;
         let mut number = first;
@@ -179,7 +179,7 @@ async fn deleting_through_any_api_frees_the_disks_of_a_cluster() {
     }
 }
 
-/// Regression: such a write was acknowledged, and then made every member exit.
+/// Regression: a write larger than the free space was acknowledged, and then made every member exit.
 #[tokio::test]
 async fn write_larger_than_the_free_space_is_refused() {
     let Some(cluster) = start(1).await else { return };
@@ -189,7 +189,8 @@ async fn write_larger_than_the_free_space_is_refused() {
     assert_eq!(redis.call("set small 1").await, "+OK");
 }
 
-/// Regression: the size of a script says nothing about what it stores, so it filled the disk and stopped applying.
+/// Regression: the size of a script says nothing about how much data it stores. A small script could therefore fill the
+/// disk, and the member then stopped applying entries.
 #[tokio::test]
 async fn script_that_exceeds_the_disk_is_undone() {
     let Some(cluster) = start(1).await else { return };

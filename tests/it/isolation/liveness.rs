@@ -1,5 +1,5 @@
-//! Keep-alives and pings do not wait for the state, and an unhealthy member sends its clients elsewhere. The simulation
-//! (`sim/scenarios/liveness.rs`) covers the timing; these tests cover the front ends.
+//! Keep-alives and pings are answered even while the state machine is busy, and an unhealthy member sends its clients
+//! to other members. The simulation (`sim/scenarios/liveness.rs`) covers the timing; these tests cover the front ends.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Entries that take long to apply, and long reads that entries wait for.
+//! Log entries that take a long time to apply, and long reads that hold up the next entries.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -25,8 +25,8 @@ async fn terms(cluster: &Cluster) -> Vec<(u64, u64)> {
     all.into_iter().flatten().map(|status| (status.raft_term, status.leader)).collect()
 }
 
-/// Queues a transaction with enough scripts to take several election timeouts, and returns their number. `client` has
-/// yet to send EXEC.
+/// Starts a transaction and queues enough scripts to run for several election timeouts. Returns the number of scripts.
+/// The caller must send EXEC.
 async fn queue_scripts(client: &mut Redis) -> usize {
     let begun = clock::now();
     assert_eq!(client.call(SCRIPT).await, "$-1");
@@ -122,7 +122,8 @@ async fn pipelined_scripts_when_the_client_has_gone_are_given_up() {
     assert_eq!(Redis::to(member).await.call("incr n").await, format!(":{}", executed + 1));
 }
 
-/// Regression: entries took turns with long reads, so a client that kept reading made a follower fall behind and stall.
+/// Regression: a follower alternated between applying entries and serving long reads. A client that kept reading
+/// therefore made the follower fall behind and stall.
 #[tokio::test]
 async fn follower_keeps_up_during_long_reads() {
     const WRITES: usize = 300;
@@ -172,7 +173,8 @@ async fn large_commands_arrive_unchanged_through_every_member() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
     let leader = cluster.leader().await;
-    // The first Redis command of a term sets the clocks, so it is not encoded in advance.
+    // The leader is used twice, because the first Redis command of a term sets the clocks and is therefore not encoded
+    // in advance.
     for (at, letter) in [leader, 0, 1, 2].into_iter().zip(b'a'..) {
         let value = vec![letter; 5 << 20];
         let mut writer = Redis::to(&cluster.members[at]).await;

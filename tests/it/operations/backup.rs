@@ -1,4 +1,4 @@
-//! Backups: a saved file can be restored to a cluster, whatever its size; any other file is refused.
+//! Backups: a saved file can be restored to a cluster of any size, and any other file is refused.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -69,8 +69,8 @@ pub(crate) fn restore(
     output(command.args(["--initial-advertise-peer-urls", &addresses.peer_url]).args(more));
 }
 
-/// A member on `data_dir`. Its flags name the members in `all`, which may be only itself, as after restoring an etcd
-/// backup.
+/// Starts a member on `data_dir`, with flags that list the members in `all`. The list can consist of just this member,
+/// as it does after an etcd backup has been restored.
 fn launch(addresses: &MemberAddresses, all: &[MemberAddresses], data_dir: &Path) -> Server {
     let alone = Launch::alone(&program_under_test(), data_dir, &[]);
     Server::launch(Launch { addresses: addresses.clone(), all: all.to_vec(), ..alone })
@@ -86,7 +86,7 @@ async fn all_ready(members: &mut [Server]) {
 async fn snapshot_on_standard_output_is_complete() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
-    // Several pieces of output.
+    // Write enough data that the snapshot is output in several chunks.
     let mut client = kv(channel(source.endpoint(), DEADLINE));
     for number in 0..3 {
         client.put(put(format!("large/{number}"), "v".repeat(1 << 20))).await.expect("a write");
@@ -159,7 +159,8 @@ async fn restored_majority_starts_at_the_latest_level() {
     until_raised(&dir(&all_addresses[2])).await;
 }
 
-/// An empty member that did not know of the backup would have formed an empty cluster with another empty member.
+/// Only one member has the backup. If the two empty members did not learn about it, they would form an empty cluster
+/// with each other.
 #[tokio::test]
 async fn member_without_the_backup_gets_it_from_the_others() {
     let scratch = TempDir::new().unwrap();

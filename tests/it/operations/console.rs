@@ -11,7 +11,7 @@ use crate::support::server::{Server, program_under_test};
 
 const RANGE: &str = r#"{"key":"Zm9v"}"#;
 
-/// The path below `/console/api/` and a valid request of each call of the service History.
+/// For each method of the History service: its path below `/console/api/`, and a valid request.
 const HISTORY_CALLS: [(&str, &str); 3] = [
     ("v3/history/list", RANGE),
     ("v3/history/revision-at", r#"{"time_unix_ms":"1"}"#),
@@ -123,7 +123,7 @@ async fn locks_are_found_by_the_leases_of_their_keys() {
         let grant = json!({ "ID": id, "TTL": 60 }).to_string();
         assert_eq!(http_post(at, "/v3/lease/grant", &grant).await.0, 200);
     }
-    // The keys jobs/b and jobs/a, and one that is not a lock.
+    // The keys are `jobs/b` and `jobs/a`, which queue for a lock, and `jobs/c`, which is not a lock key.
     for (key, lease) in [("am9icy9i", 11), ("am9icy9h", 10), ("am9icy9j", 10)] {
         let put = json!({ "key": key, "lease": lease }).to_string();
         assert_eq!(http_post(at, "/v3/kv/put", &put).await.0, 200);

@@ -1,5 +1,5 @@
-//! `quoratectl`: its commands compared with etcdctl's, those that etcdctl lacks, and its benchmarks, against any
-//! member.
+//! Tests of `quoratectl`: the commands that it shares with etcdctl (by comparing the two), the commands that etcdctl
+//! lacks, and the benchmarks. The tests can run against a member of etcd or of Quorate.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -22,7 +22,7 @@ use crate::support::program::{output, quoratectl};
 use crate::support::server::{MemberAddresses, Server, program_under_test};
 use crate::support::skip::oracle;
 
-/// The endpoint to test, and the process if this test started it.
+/// Returns the endpoint to test, and the server process if this test started one.
 fn member() -> (String, Option<Server>) {
     if let Ok(endpoints) = env::var("ETCD_ENDPOINTS") {
         return (endpoints, None);
@@ -31,7 +31,7 @@ fn member() -> (String, Option<Server>) {
     (server.endpoint().to_owned(), Some(server))
 }
 
-/// Compares both clients with a script; `server` is the script's first argument.
+/// Runs a script that compares quoratectl with etcdctl. `server` is the script's first argument.
 fn compare(script: &str, server: &OsStr) {
     let Some(etcdctl) = oracle("ETCDCTL") else { return };
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop").join(script);
@@ -45,7 +45,7 @@ fn output_for_keys_and_members_equals_etcdctls() {
     compare("ctl_compare.sh", endpoints.trim_start_matches("http://").as_ref());
 }
 
-/// The script gives etcdctl fixed times to react, which a busy machine exceeds.
+/// The script waits a fixed time for etcdctl to react. On a busy machine, etcdctl may take longer than that.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn coordination_output_equals_etcdctls() {
@@ -65,7 +65,8 @@ fn tls_flags_work_like_etcdctls() {
     compare("ctl_tls.sh", etcd.as_ref());
 }
 
-/// Started as kubeadm and bitnami's image start etcd, a member responds to every etcdctl command as etcd does.
+/// When a member is started the way kubeadm and the bitnami image start etcd, it responds to every etcdctl command as
+/// etcd does.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn member_replaces_an_etcd() {

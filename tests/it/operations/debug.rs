@@ -1,4 +1,5 @@
-//! `quoratectl debug`: the archive has what can be read of a cluster, and nothing confidential.
+//! `quoratectl debug`: the archive contains all diagnostic data that can be read from a cluster, and nothing
+//! confidential.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -50,7 +51,7 @@ async fn archive_describes_all_members_without_secrets() {
     ] {
         output(ctl(first, line).arg("--command-timeout=60s"));
     }
-    // A linearizable read, so that every member knows the users and the addresses of the others.
+    // Do a linearizable read on each member, so that it knows the users and the addresses of the other members.
     for member in &cluster.members {
         output(&mut ctl(member, "--user=root:hidden-password --command-timeout=60s get any"));
     }

@@ -1,4 +1,5 @@
-//! The files in `deploy/` work: those that can run here are run, the others are checked by the program that reads them.
+//! Checks the files in `deploy/`. A file is run if that is possible here. Otherwise it is validated by the program that
+//! reads it.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -151,7 +152,7 @@ fn list<'a>(manifest: &'a str, name: &str) -> Vec<&'a str> {
 #[test]
 fn manifests_are_valid_and_use_existing_flags() {
     let manifest = text("kubernetes/quorate.yaml");
-    // Kubernetes substitutes these.
+    // Kubernetes substitutes these variables.
     let names = [("$(POD_NAME)", "quorate-0"), ("$(POD_NAMESPACE)", "default")];
     let filled = names.iter().fold(manifest, |text, (name, value)| text.replace(name, value));
     let arguments = list(&filled, "args:");
@@ -194,7 +195,7 @@ async fn pods_stay_ready_during_the_alarm_corrupt() {
     assert_eq!(http_get(server.endpoint(), path).await, "ok\n");
 }
 
-/// The flags in kubeadm's manifest, of current and older releases.
+/// Tests the flags in kubeadm's etcd manifest, for both current and older kubeadm releases.
 #[test]
 fn kubeadms_flags_are_accepted() {
     let page = text("../docs/kubernetes.md");

@@ -230,7 +230,8 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
     }
     let good = ctl(at, "export /app/");
     ctl(at, "del /app/ --prefix");
-    // The printed diff overflows the pipe, so the command blocks before it applies the rollback. `line` runs meanwhile.
+    // The printed diff is larger than the pipe's buffer, so the command blocks before it applies the rollback. The
+    // command `line` runs while the rollback is blocked.
     let roll_back_after = |line: &str| {
         let mut rollback = command(at, "rollback /app/ --to=101 --yes");
         let mut rollback = rollback.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

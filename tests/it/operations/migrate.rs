@@ -1,4 +1,4 @@
-//! `quoratectl` copies a running cluster to another one; both are equal when the clients switch over.
+//! `quoratectl` copies a running cluster to another cluster. Both must hold the same data when the clients switch over.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -130,7 +130,8 @@ async fn znodes_of_a_real_zookeeper_keep_versions_and_sequences() {
     migrate_znodes(source, false).await;
 }
 
-/// Copies from the server at `source`. With `is_raised` its counters are raised first, which only Quorate can do.
+/// Copies the znodes of the server at `source`. If `is_raised` is set, the counters of a source node are raised first,
+/// which only Quorate supports.
 async fn migrate_znodes(source: String, is_raised: bool) {
     let to = Server::start_alone_with(&program_under_test(), &[ZOOKEEPER_URLS]);
     let target = zookeeper::address(&to).await;

@@ -23,7 +23,7 @@ use crate::support::server::{Launch, MemberAddresses, Server, program_under_test
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Held while a demo runs: two that start at the same time can choose the same ports.
+/// Held while a demo runs, because two demos that start at the same time can choose the same ports.
 static DEMO: Mutex<()> = Mutex::new(());
 
 /// The standard output and standard error of a quoratectl command, which may fail.
@@ -277,8 +277,8 @@ async fn a_lost_majority_is_logged_and_explains_a_timeout() {
     assert!(metrics.contains("\netcd_server_is_leader 0\n"), "{metrics}");
 }
 
-/// Checking a password needs a majority. Regression: without a majority, no message described the members, and a login
-/// gave up after `--dial-timeout`.
+/// A password can only be checked with a majority. Regression: without a majority, quoratectl printed nothing about the
+/// state of the members, and a login gave up after `--dial-timeout`.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn members_without_a_majority_are_described_and_awaited() {
@@ -319,7 +319,7 @@ async fn members_without_a_majority_are_described_and_awaited() {
     assert!(health.status.success(), "{}", String::from_utf8(health.stderr).unwrap());
 }
 
-/// Regression: the commands for single endpoints said only "context deadline exceeded", and `watch` nothing.
+/// Regression: the commands for single endpoints printed only "context deadline exceeded", and `watch` printed nothing.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn unreachable_endpoints_are_explained() {

@@ -90,7 +90,7 @@ fn field<'a>(head: &'a str, name: &str) -> &'a str {
 }
 
 /// Regression: `/health` had the content type JSON, `/version` accepted every method, and OPTIONS was refused. The
-/// expected values are those of etcd 3.7.1, by `curl -i`.
+/// expected values were recorded from etcd 3.7.1 with `curl -i`.
 #[tokio::test]
 async fn pages_accept_the_same_methods_as_etcd() {
     let server = Server::start_alone(&program_under_test());
@@ -194,8 +194,8 @@ async fn new_member_is_alive_before_the_others() {
     assert_eq!(metric(&at, "etcd_server_has_leader").await, 1.0);
 }
 
-/// Regression: connections stayed open after the start, and their first request got the response of a member that is
-/// starting. HTTP/1 responses did not announce that the connection would be closed.
+/// Regression: connections that were opened during startup stayed open afterwards, and their first request was answered
+/// as if the member were still starting. Also, HTTP/1 responses did not announce that the connection would be closed.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn connections_end_when_the_member_has_started() {
@@ -251,7 +251,7 @@ async fn local_pages_respond_without_a_quorum() {
     assert_eq!(member.line("ready to serve client requests"), None);
 }
 
-/// The metrics that etcd's dashboards use are served, and count what they count in etcd.
+/// The metrics that etcd's dashboards use are served, and have the same meaning as in etcd.
 #[tokio::test]
 async fn metrics_of_common_dashboards_exist() {
     let server = Server::start_alone(&program_under_test());

@@ -41,7 +41,7 @@ async fn signals_cause_a_graceful_shutdown_or_are_ignored() {
         server.signal(signal);
     }
     kv(channel(server.endpoint(), DEADLINE)).put(put("k", "v")).await.expect("it goes on");
-    // Stop the member with SIGHUP, or with SIGTERM under `nohup`, where it ignores SIGHUP as well.
+    // Stop the member with SIGHUP. Under `nohup` the member ignores SIGHUP too, so use SIGTERM in that case.
     let (signal, name) =
         if ignores_hang_up() { (Signal::TERM, "SIGTERM") } else { (Signal::HUP, "SIGHUP") };
     server.signal(signal);
@@ -60,7 +60,7 @@ async fn graceful_shutdown_completes_writes_in_progress() {
     let mut server = Server::start_alone_with(&program_under_test(), &[flag]);
     let endpoint = server.endpoint().to_owned();
     let redis = address(&server).await;
-    // Endless calls must not delay the shutdown.
+    // Streaming calls that never end must not delay the shutdown.
     let create = RequestUnion::CreateRequest(WatchCreateRequest::default());
     let requests = futures_util::stream::iter([WatchRequest { request_union: Some(create) }]);
     let requests = futures_util::StreamExt::chain(requests, futures_util::stream::pending());
@@ -156,7 +156,7 @@ fn signals(process: &str, mask: &str) -> u64 {
     u64::from_str_radix(mask, 16).unwrap()
 }
 
-/// Whether this process was started with SIGHUP ignored, which its children inherit.
+/// Whether this process was started with SIGHUP ignored. Child processes inherit that setting.
 fn ignores_hang_up() -> bool {
     signals("self", "SigIgn:") & 1 == 1
 }

@@ -4,9 +4,9 @@
 //! `systemctl`, `scp` and others are scripts. `tests/machines/runbook.sh` runs the same chapters on Debian machines
 //! with systemd.
 //!
-//! A code block with names after `sh` runs on these machines, any other block on the operator's machine. Comments that
-//! begin with `test:` name an event to simulate first, such as `m2 dies`, or a precondition, such as `no cluster`. At
-//! the end all keys must still be present, also after a reboot.
+//! If a code block lists machine names after `sh`, it runs on those machines. Any other block runs on the operator's
+//! machine. Comments that begin with `test:` name an event to simulate first, such as `m2 dies`, or a precondition,
+//! such as `no cluster`. At the end of a chapter all keys must still be present, and they must survive a reboot.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -200,8 +200,8 @@ fn happened(event: &str) -> String {
             )
         }
         Some(("only", "m1")) => {
-            // The other members never existed. As with the settings of the package, m1 advertises `localhost`. It still
-            // listens on its own address, because all machines share the ports of 127.0.0.1.
+            // Simulate a cluster that never had other members. m1 advertises `localhost`, as it does with the package's
+            // settings. It still listens on its own address, because all machines share the ports of 127.0.0.1.
             "for m in m1 m2 m3; do MACHINE=$m systemctl disable --now quorate; rm -rf \"$LAB/$m/var/lib/quorate/data\"; done
              settings=$LAB/m1/etc/default/quorate
              sed -i '/INITIAL\\|ADVERTISE/d' \"$settings\"

@@ -16,7 +16,7 @@ use crate::support::server::{Launch, Server, program_under_test};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Prints the revision and all files in one line, and fails.
+/// A shell command that prints the revision and all files on one line, and then exits with an error.
 const COMMAND: &str = r#"cd "$QUORATE_SYNC_DIRECTORY" && echo "> $QUORATE_SYNC_REVISION" $(grep -r . | sort); exit 3"#;
 
 fn command(endpoints: &str) -> Command {
@@ -48,7 +48,7 @@ impl Follower {
         Follower { child, runs }
     }
 
-    /// What the next run of the command printed.
+    /// Waits for the next run of the command, and returns its output.
     fn next(&self) -> String {
         self.runs.recv_timeout(TIMEOUT).expect("the command runs")
     }

@@ -4,11 +4,14 @@
 //! |---|---|
 //! | `ETCD_SERVER` | an etcd to start; without it only the fixtures are read |
 //!
-//! `fixtures/etcd-3.7` is the data directory of a killed etcd, some of whose last writes are only in its log. If it is
-//! missing, `QUORATE_BLESS=1` creates it with `ETCD_SERVER`. `fixtures/etcd-3.4` is that of an etcd 3.4.23 with the
-//! flags `--enable-v2 --backend-batch-interval=1h`, with keys of both APIs, users and roles. Its last key, its last
-//! user and a learner are only in its log. `fixtures/etcd-3.4-full` is that of an etcd 3.4.23 that was killed while the
-//! NOSPACE alarm was active. Its log ends with writes that it refused.
+//! The fixtures are data directories of etcd:
+//!
+//! - `fixtures/etcd-3.7` is from an etcd that was killed. Some of its last writes are only in its log. If the fixture
+//!   is missing, `QUORATE_BLESS=1` creates it with `ETCD_SERVER`.
+//! - `fixtures/etcd-3.4` is from an etcd 3.4.23 that ran with `--enable-v2 --backend-batch-interval=1h`. It has v2 and
+//!   v3 keys, users and roles. Its last key, its last user and a learner are only in its log.
+//! - `fixtures/etcd-3.4-full` is from an etcd 3.4.23 that was killed while the NOSPACE alarm was active. Its log ends
+//!   with writes that etcd refused.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -197,7 +200,8 @@ async fn etcd_cluster_is_replaced_at_once() {
     assert_eq!(reads.range(held).await.expect("an answer").into_inner().count, 8);
 }
 
-/// The first member lags behind, the second has a new disk, and only the third, which starts late, has the last writes.
+/// The first member lags behind, and the second has a new disk. Only the third member has the last writes, and it
+/// starts late.
 #[tokio::test]
 async fn last_writes_of_etcd_survive_a_late_member() {
     let Some(etcd) = etcd() else { return };
@@ -227,7 +231,8 @@ async fn last_writes_of_etcd_survive_a_late_member() {
     }
 }
 
-/// An etcd follower logs a snapshot from the leader before it replaces its database. This one was killed in between.
+/// An etcd follower first records a snapshot from the leader in its log, and then replaces its database. The follower
+/// in this test was killed between the two steps.
 #[tokio::test]
 async fn uninstalled_etcd_snapshot_is_used() {
     let Some(etcd) = etcd() else { return };
@@ -269,7 +274,7 @@ async fn uninstalled_etcd_snapshot_is_used() {
     assert_eq!(hash(&members[2]).await, expected);
 }
 
-/// Killed under load, with a separate log directory: the last acknowledged writes are only in the log.
+/// etcd is killed under load, so its last acknowledged writes are only in its log. The log is in a separate directory.
 #[tokio::test]
 async fn data_of_a_killed_etcd_is_complete() {
     let Some(etcd) = etcd() else { return };
@@ -341,7 +346,7 @@ async fn writes_that_etcd_refused_are_not_taken_over() {
     kv.put(put("after", "the alarm of that etcd is no longer active")).await.expect("a write");
 }
 
-/// Where the first record at or after `offset` begins in a log of etcd.
+/// Returns the position of the first record that begins at or after `offset` in an etcd log.
 fn record_after(log: &[u8], offset: usize) -> usize {
     let mut at = 0;
     while at < offset {
@@ -371,7 +376,8 @@ async fn failed_takeover_leaves_etcd_unchanged() {
     let bytes = fs::read(&log).unwrap();
     let mut corrupted = bytes.clone();
     corrupted[bytes.len() / 2] ^= 1;
-    // Zeros at the start of a record look like the end of the log. The database has later entries.
+    // Zeros at the start of a record look like the end of the log. The damage is detectable because the database
+    // contains later entries.
     let mut shortened = bytes.clone();
     shortened[record_after(&bytes, bytes.len() / 2)..].fill(0);
     for damaged in [corrupted, shortened] {
@@ -387,8 +393,8 @@ async fn failed_takeover_leaves_etcd_unchanged() {
     assert_eq!(hash(&member).await, EXPECTED);
 }
 
-/// Release 0.2.0 moved etcd's files before the takeover. If it was then killed or refused the files, this release still
-/// takes over the directory.
+/// Release 0.2.0 moved etcd's files before the takeover. It may then have been killed, or may have refused the files.
+/// The current release must still take over such a directory.
 #[tokio::test]
 async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     let scratch = TempDir::new().unwrap();

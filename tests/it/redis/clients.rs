@@ -1,5 +1,5 @@
-//! What Redis clients and tools use apart from the keys: limits, INFO, MONITOR, fair blocking, and failover for clients
-//! that know only one address.
+//! Server features that Redis clients and tools rely on besides the data commands: limits, INFO, MONITOR, fair
+//! blocking, and failover for clients that know only one address.
 
 use std::time::Duration;
 
@@ -96,8 +96,9 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
     assert!(waiting.read().await.unwrap().starts_with("-NOGROUP"));
 }
 
-/// Regression: an entry woke all consumers of its group, and any of them received it. Also, the last consumer counted as
-/// blocked before its first attempt, which then took the entry.
+/// Regression: a new stream entry woke all consumers of the group, and an arbitrary consumer received it. Also, the
+/// last consumer was counted as blocked before its first read attempt, and that attempt then took the entry out of
+/// turn.
 async fn consumers_are_served_in_order(member: &Server, client: &mut Redis) {
     client.call("xgroup create jobs workers $ mkstream").await;
     let mut all = Vec::new();
@@ -214,7 +215,8 @@ async fn transactions_hold_any_command(member: &Server) {
     client.call("client unpause").await;
 }
 
-/// Regression: a transaction subscribed after its changes, and UNSUBSCRIBE dropped messages that had arrived before.
+/// Regression: a SUBSCRIBE in a transaction took effect only after the transaction's changes. Also, UNSUBSCRIBE dropped
+/// messages that had already arrived.
 async fn subscribers_miss_no_message(member: &Server, client: &mut Redis) {
     let mut subscriber = Redis::to(member).await;
     subscriber.call("hello 3").await;
@@ -253,7 +255,7 @@ async fn reads_count_unless_a_client_does_not_touch(member: &Server) {
     assert!(
         client.call("object idletime used").await.starts_with("-ERR An LFU maxmemory policy is")
     );
-    // Poll, because counting reads begins only shortly after the policy is set.
+    // Poll, because there is a short delay between setting the policy and the start of read counting.
     let deadline = clock::now() + TIMEOUT;
     while client.call("object freq used").await != ":6" {
         assert!(clock::now() < deadline, "reads are counted");
@@ -281,7 +283,8 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
         let line = monitor.read().await.unwrap();
         assert!(line.contains(command), "{command}: {line}");
     }
-    // As in Redis: the script is shown first, then each of its commands with the database that it has selected.
+    // As in Redis, MONITOR shows the script first, and then each of its commands with the database that the script has
+    // selected.
     let script = "eval \"redis.call('select',2) redis.call('set','it','1') return redis.pcall('nothing')\" 0";
     client
         .send(&format!(
@@ -325,8 +328,8 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
     assert!(!slow.contains(" auth ") && !slow.contains(" hello "), "{slow}");
 }
 
-/// Regression: the slow log showed a transaction as one entry, only the first command of a pipeline, and no commands of
-/// scripts.
+/// Regression: the slow log showed a whole transaction as one entry. It also omitted all commands of a pipeline except
+/// the first, and all commands of scripts.
 async fn slowlog_shows_every_command(client: &mut Redis) {
     client.call("config set slowlog-log-slower-than 0").await;
     client.call("slowlog reset").await;
@@ -349,7 +352,7 @@ async fn slowlog_shows_every_command(client: &mut Redis) {
         rest = found.unwrap_or_else(|| panic!("{command}: {slow}")).1;
     }
     assert!(!slow.contains("exec") && !slow.contains(" get  "), "{slow}");
-    // Regression: each entry kept a copy of the client's name, however long.
+    // Regression: each entry kept a full copy of the client's name, however long the name was.
     client.call("config set slowlog-log-slower-than 0").await;
     client.call(&format!("client setname {}", "x".repeat(10_000))).await;
     assert!(client.call("slowlog get 1").await.len() < 2000);

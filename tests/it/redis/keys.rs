@@ -113,7 +113,7 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
     }
     let [one, other, third] = &mut clients[..] else { panic!("three members") };
     assert_eq!(one.call("set key value px 300").await, "+OK");
-    // Once the key has expired on one member, no other member serves it.
+    // Once the key has expired on one member, no other member may return it.
     let deadline = clock::now() + TIMEOUT;
     while other.call("get key").await == "value" {
         assert!(clock::now() < deadline, "a key ends");
@@ -259,8 +259,8 @@ async fn each_entry_is_delivered_to_one_consumer() {
     assert!(reply.starts_with("-NOGROUP"), "{reply}");
 }
 
-/// Regression: a client that waited for a list received the only wake-up for a sorted set, and the next client waited
-/// forever.
+/// Regression: a write to a sorted set woke only one client, even if that client was waiting for a list. The next
+/// client, which was waiting for the sorted set, then waited forever.
 #[tokio::test]
 async fn clients_that_wait_for_different_types_are_all_served() {
     let member = Server::start_alone_with(&program_under_test(), &[REDIS_URL_FLAG]);
@@ -310,8 +310,8 @@ async fn full_memory_evicts_unread_keys() {
             let value = reader.call(&format!("get read:{number}")).await;
             assert_eq!(value.len(), 1000, "round {round}: {number} is read all the time");
         }
-        // Adds keys and waits until the leader has made room. Polls the member that took the write, since others may
-        // lag behind.
+        // Add keys, and wait until the leader has evicted enough of them. Poll the member that took the write, because
+        // the other members may lag behind.
         assert_eq!(clients[1].call(&format!("eval \"{fill}\" 1 round{round}:")).await, "$-1");
         let has_room =
             async { while info(&mut clients[1], "used_memory").await > BYTES_MAX / 16 * 15 {} };

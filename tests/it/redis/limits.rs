@@ -79,7 +79,8 @@ async fn subscriber_that_has_missed_a_message_is_disconnected() {
     subscriber.call("subscribe news").await;
     unaffected.call("subscribe news").await;
     paused.signal(Signal::STOP);
-    // The first call to the member times out. The second message is not sent to it, and no later one follows.
+    // The call that delivers the first message to the paused member times out. The second message is then not sent to
+    // that member at all, and no further message is published.
     for _ in 0..2 {
         publisher.call("publish news missed").await;
         assert_eq!(unaffected.read().await.unwrap(), "message news missed");
@@ -138,7 +139,7 @@ async fn maxclients_and_timeout_are_enforced() {
 #[tokio::test]
 async fn silent_clients_leave_file_descriptors_to_other_protocols() {
     const DESCRIPTORS: usize = 800;
-    /// The member accepts 300 clients. One of them is `client`, so 299 are silent.
+    /// The member accepts 300 clients: `client` and 299 of the silent clients. It refuses the rest.
     const REFUSED: usize = DESCRIPTORS - 299;
     let program = program_under_test();
     let scratch = tempfile::tempdir().unwrap();
@@ -254,8 +255,8 @@ async fn pubsub_shows_only_channels_that_the_user_may_read() {
     }
 }
 
-/// Regression: `$` was not replaced if the cluster had no leader when the command arrived. Each attempt then waited for
-/// later entries, and the client received none.
+/// Regression: if the cluster had no leader when XREAD arrived, `$` was not resolved to an entry id. Each retry then
+/// waited for entries newer than that retry, so the client never received an entry.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn xread_returns_although_it_began_without_a_leader() {
@@ -273,8 +274,8 @@ async fn xread_returns_although_it_began_without_a_leader() {
     assert!(reply.is_err() || reply.as_ref().is_ok_and(|it| it.starts_with('-')), "{reply:?}");
 }
 
-/// Regression: on other members, a later message overtook one published in a transaction, because the log index that it
-/// carried was lower than that of the transaction.
+/// Regression: on other members, a message that was published in a transaction was overtaken by a later message. The
+/// cause was that the later message carried a lower log index than the transaction.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn messages_of_a_client_arrive_in_order_on_other_members() {

@@ -10,7 +10,8 @@ use crate::support::server::{Server, program_under_test};
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Regression: messages were encoded like MONITOR lines, so one that contained line breaks became several replies.
+/// Regression: messages were encoded like MONITOR lines, so a message that contained line breaks became several
+/// replies.
 #[tokio::test]
 async fn messages_keep_their_form_while_monitor_is_used() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -46,7 +47,7 @@ async fn messages_keep_their_form_while_monitor_is_used() {
     assert_eq!(client.call("ping").await, "+PONG");
 }
 
-/// Regression: the password was checked before the options after it.
+/// Regression: HELLO checked the password before it had validated the options that follow the password.
 #[tokio::test]
 async fn hello_with_a_wrong_option_changes_nothing() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS, "--bcrypt-cost=4"]);

@@ -53,7 +53,7 @@ const WATCHERS: u64 = 10_000;
 const STREAMS: u64 = 100;
 const WATCHED_KEYS: u64 = 100;
 
-/// Half of the puts match; each of those has 100 watchers, as in `benches/compare.py`.
+/// Half of the puts are to watched keys, and each of these puts reaches 100 watchers, as in `benches/compare.py`.
 #[test]
 #[ignore = "measures, proves nothing"]
 fn bench_watch() {

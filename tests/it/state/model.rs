@@ -1,7 +1,11 @@
-//! Random commands on states and on a model that keeps a full copy of the store per revision.
+//! Applies random commands to real state machines and to a model, which keeps a full copy of the store per revision.
 //!
-//! Checks that responses, events and errors match the model; that states which apply the same log hold the same bytes
-//! and the same hash, however they compact, cache or restart in between; and that a snapshot opens as an equal state.
+//! The tests check that:
+//!
+//! - responses, events and errors match the model;
+//! - states that apply the same log have the same bytes and the same hash, regardless of how they compact, cache or
+//!   restart in between;
+//! - a state that is opened from a snapshot equals the original state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -197,7 +201,8 @@ impl Model {
         changes: &mut Vec<Line>,
     ) {
         let next = self.revision() + 1;
-        // As in etcd, an event refers to the pair before its revision, not to an intermediate one within it.
+        // As in etcd, the previous key-value pair of an event is the pair as of the preceding revision. Intermediate
+        // changes within the event's own revision do not count.
         let was = |kv: &KeyValue| {
             let before = self.stores.values().next_back().and_then(|store| store.get(&kv.key));
             before.filter(|_| kv.version > 0).map_or(0, |kv| kv.mod_revision)
@@ -244,8 +249,9 @@ impl Model {
 
 /// Whether two operations of a branch might modify the same key, determined by trying every key.
 ///
-/// As in etcd, a delete up to the end of the store conflicts only with puts that keep the old value or lease, and a
-/// delete in a nested Txn does not conflict with a put in an earlier nested Txn.
+/// There are two exceptions, as in etcd. A delete whose range extends to the end of the key space conflicts only with
+/// puts that keep the old value or lease. A delete in a nested Txn does not conflict with a put in an earlier nested
+/// Txn.
 fn clashes(ops: &[RequestOp]) -> bool {
     #[derive(Clone, Copy, PartialEq)]
     enum By {
@@ -533,7 +539,7 @@ fn through_snapshot(state: &mut State<Memory>, random: &mut Rng) -> State<Memory
     let mut writer = SnapshotWriter::new(&*fresh);
     while let Some(chunk) = reader.next_chunk(&**state.backend(), random.usize(..400)).unwrap() {
         writer.write_chunk(chunk).unwrap();
-        // Compaction collects many records before it deletes the first, so some steps must be large.
+        // Compaction collects many records before it deletes any of them, so some steps must be large.
         let most = if random.bool() { 5 } else { 500 };
         state.compact_step(random.usize(..most)).unwrap();
     }
@@ -623,7 +629,8 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     }
     finish_compaction(&mut one);
     finish_compaction(&mut two);
-    // Compare snapshots: the states may store renewals in different places, but snapshots store them with their leases.
+    // Compare the states through snapshots. Two states may store a lease renewal in different places, whereas a
+    // snapshot always stores it with its lease.
     let [copy_of_one, copy_of_two] =
         [&mut one, &mut two].map(|state| through_snapshot(state, &mut random));
     assert_eq!(copy_of_one.backend().pairs(), copy_of_two.backend().pairs());

@@ -64,7 +64,7 @@ async fn t1_events_come_before_the_data(at: &str) {
         });
     }
     assert_eq!(order, ["1", "Created", "2", "3"]);
-    // Another client's write: no reply may show it before its event has arrived.
+    // When another client writes, the watch event must arrive before any reply that shows the write.
     for round in 0..50u8 {
         other.send(&[set_data("/t1", &[round])]).await;
         loop {

@@ -163,7 +163,7 @@ async fn admin_server_answers_with_zookeepers_fields() {
     assert!(http_request(at, "GET", "/metrics", "").await.0.contains(" 404 "));
 }
 
-/// Regression: each write after a read had its own entry in the log, and waited for the disk.
+/// Regression: each write that followed a read got its own log entry, and waited for its own disk flush.
 #[tokio::test]
 async fn writes_between_reads_share_entries() {
     const ROUNDS: usize = 300;
@@ -184,7 +184,7 @@ async fn writes_between_reads_share_entries() {
     }
     client.send(&requests).await;
     for round in 1..=ROUNDS {
-        // The zxids of another client's writes come in between.
+        // Interleave writes of another client, so that their zxids fall between the zxids of this client's writes.
         other.call(set_data("/read/child", b"y")).await.unwrap();
         let Ok(Response::Stat(stat)) = client.reply().await.unwrap().result else { panic!() };
         assert_eq!(stat.version, i32::try_from(round).unwrap());

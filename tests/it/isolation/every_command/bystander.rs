@@ -1,4 +1,5 @@
-//! The client that must not be harmed. It has a thread of its own, so that preparing large requests does not delay it.
+//! The bystander: a well-behaved client that the load of the test must not harm. It runs on its own thread, so that
+//! preparing large requests does not delay it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +26,14 @@ use crate::support::zookeeper::{self, ZooKeeper};
 const LEASE: i64 = 1;
 const LEASE_TTL: Duration = Duration::from_secs(5);
 
-/// Java clients disconnect after two thirds of their session timeout, here 10 s, without a reply.
+/// Java clients disconnect when they get no reply for two thirds of their session timeout. The session timeout is 10 s
+/// here.
 const PING_GAP_MAX: Duration = Duration::from_millis(6600);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What the bystander has experienced.
+/// The latencies that the bystander has measured.
 #[derive(Default)]
 struct Record {
     /// For each API, how long each small write took until it succeeded.
@@ -42,7 +44,7 @@ struct Record {
     cases: Vec<(String, Duration)>,
 }
 
-/// A running bystander. Its thread panics if it loses something.
+/// A running bystander. Its thread panics if it loses its lease, its session or a lock.
 pub(super) struct Bystander {
     record: Arc<Mutex<Record>>,
     stop: oneshot::Sender<()>,
@@ -115,8 +117,8 @@ async fn keep_writing(
     }
 }
 
-/// Repeats `renew`, which returns whether it was acknowledged. Panics after `gap_max` without an acknowledgement, when
-/// a real client would give up.
+/// Calls `renew` in a loop; `renew` returns whether the renewal was acknowledged. Panics if no renewal is acknowledged
+/// for `gap_max`, because a real client would give up at that point.
 async fn keep_renewing(what: &str, gap_max: Duration, mut renew: impl AsyncFnMut() -> bool) {
     loop {
         let renewed = async {

@@ -22,12 +22,12 @@ fn key(number: usize) -> Value {
     json!({"id": {"S": number.to_string()}})
 }
 
-/// An item of almost 400 KB, with as many elements as fit, because each has to be parsed and encoded.
+/// An item of almost 400 KB. It has as many elements as fit, because every element costs time to parse and encode.
 fn item(number: usize) -> Value {
     json!({"id": {"S": number.to_string()}, "list": {"L": vec![json!({"BOOL": true}); 40_000]}, "text": {"S": "x".repeat(300_000)}})
 }
 
-/// The condition with the most comparisons of the large list that fits into an expression.
+/// A condition with as many comparisons of the large list as fit into one expression.
 fn condition() -> Value {
     vec!["NOT contains(#l,id)"; 100].join(" AND ").into()
 }

@@ -30,7 +30,7 @@ const EXEMPT: &str =
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
                      ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt";
 
-/// RPCs whose first field is a name or a key. They get one of the maximum size.
+/// RPCs whose first field is a name or a key. Their cases set that field to a value of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \
                      UserGrantRole UserRevokeRole UserDelete RoleAdd RoleGet RoleRevokePermission RoleDelete Unlock \
                      Leader Check";
@@ -38,7 +38,7 @@ const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate U
 /// The size of the one large field of a request.
 const FIELD_BYTES: usize = REQUEST_BYTES_MAX_DEFAULT - 1024;
 
-/// The prepared keys: many small ones of a lease, and a few of the maximum size.
+/// The prepared keys: many small keys that are attached to a lease, and a few keys with values of the maximum size.
 const SMALL_KEYS: usize = 1600 * TXN_OPS_MAX_DEFAULT;
 const LARGE_KEYS: usize = 32;
 const LEASE: i64 = 7;
@@ -61,7 +61,8 @@ impl Case {
 
     fn path(&self) -> String {
         let name = self.name.split(' ').next().unwrap();
-        // A name may be `service/method`. Health and reflection need this: they share names with other RPCs.
+        // A name may have the form `service/method`. The health and reflection services need this form, because other
+        // services have methods with the same names.
         let (service, name) = name.split_once('/').unwrap_or(("", name));
         let method = METHODS.iter().find(|it| it.name == name && it.service.ends_with(service));
         format!("/{}/{name}", method.unwrap_or_else(|| panic!("there is no RPC {name}")).service)
@@ -106,8 +107,8 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         limit: u32::MAX,
         ..Default::default()
     };
-    // Roll back half of the small keys, which is near a rollback's size limit. The earlier cases have not compacted
-    // their history.
+    // Roll back half of the small keys, which comes close to the size limit of a rollback. The earlier cases have not
+    // compacted the history of these keys.
     let (start, end) = ("/load/small/1".into(), "/load/small/19".into());
     let rollback =
         RollbackRequest { key: start, range_end: end, revision: 1, ..Default::default() };

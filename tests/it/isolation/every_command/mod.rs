@@ -1,12 +1,13 @@
-//! Every command of the four APIs at its largest legal size costs no other client its lock.
+//! Checks that no command of the four APIs, even at its largest legal size, makes another client lose its lock.
 //!
-//! Three members with limited memory and small disks get each command alone, pipelined, and from several connections.
-//! Meanwhile the `bystander` holds a lease with an election, a ZooKeeper session and a Redis lock, and makes small
-//! writes. It must lose none of them, and no write may wait for longer than one script runs. No member may exit or
-//! exceed its memory.
+//! Each command is sent to three members with limited memory and small disks: first alone, then pipelined, then from
+//! several connections. Meanwhile another client, the `bystander`, holds a lease with an election, a ZooKeeper session
+//! and a Redis lock, and makes small writes. It must not lose the lease, the session or the lock, and none of its
+//! writes may take longer than the running time of one script. No member may exit or exceed its memory limit.
 //!
-//! The file of each API compares its cases with the table of its commands, so a new command fails `cargo test` until it
-//! has a case. `QUORATE_CASES` selects the cases whose names begin with one of its comma-separated texts.
+//! Each API has a file of cases, which checks that the cases cover the API's command table. So a new command fails
+//! `cargo test` until it has a case. To run only some cases, set `QUORATE_CASES` to a comma-separated list of name
+//! prefixes.
 
 mod bystander;
 mod dynamodb;
@@ -64,17 +65,17 @@ impl Addresses {
     }
 }
 
-/// What became of the first request on a connection.
+/// The outcome of the first request on a connection.
 #[derive(Debug)]
 enum Outcome {
     Executed,
-    /// The member protected itself.
+    /// The member refused the request to protect itself.
     Refused(String),
     /// The case is wrong.
     Invalid(String),
 }
 
-/// Sends the cases, and reports each.
+/// Sends the cases, and prints the result of each case.
 struct Load<'a> {
     members: &'a [Server],
     addresses: Vec<Addresses>,
@@ -91,8 +92,8 @@ impl Load<'_> {
         selected.split(',').any(|start| name.starts_with(start))
     }
 
-    /// Sends a request of `bytes` alone, pipelined, and from several connections. `prepare` creates its data, and
-    /// `send` sends a number of copies on a new connection.
+    /// Sends a request of size `bytes` in three ways: alone, pipelined, and from several connections. `prepare` creates
+    /// the data that the request works on. `send` sends a given number of copies of the request on a new connection.
     async fn run(
         &self,
         name: &str,

@@ -19,7 +19,8 @@ const COMMAND_BYTES_MAX: usize = 80 << 20;
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 const COMMAND_OVERHEAD_BYTES: usize = 64;
 
-/// The size of prepared keys. Commands that visit two of them are just below the limit of `too expensive`.
+/// The number of elements in a prepared key. A command that visits two such keys stays just below the limit at which it
+/// would be refused as `too expensive`.
 const ELEMENTS: usize = 400_000;
 
 const ENDLESS: &str = "while(1)do(redis.call)('exists','n')end";
@@ -41,7 +42,7 @@ fn names(case: &str) -> impl Iterator<Item = &str> {
     case.split(", ").filter_map(|command| command.trim_start_matches('*').split(' ').next())
 }
 
-/// The values of placeholders that the members determine.
+/// The placeholder values that have to be fetched from the members.
 #[derive(Default)]
 struct Values {
     sha: Vec<u8>,

@@ -47,7 +47,7 @@ fn creations<'a>(paths: impl Iterator<Item = &'a str>, flags: i32) -> Request<'a
     ))
 }
 
-/// The requests of each case, which is named after the last one.
+/// The requests of each case. A case is named after its last request.
 fn cases(texts: &Texts) -> Vec<Vec<Request<'_>>> {
     let long = texts.long.as_str();
     let data = Some(long.as_bytes());

@@ -1,4 +1,4 @@
-//! Changes of access and members are logged without any flag. Messages and fields are those of etcd 3.7.1.
+//! Changes to access control and to the membership are logged by default. The messages and fields match etcd 3.7.1.
 
 use quorate::pb::quorate::operate::operate_client::OperateClient;
 use quorate::pb::quorate::operate::{
@@ -68,7 +68,7 @@ async fn changes_of_users_and_roles_are_logged_with_their_author() {
     by_root("deleted a role", json!({"role-name": "app"})).await;
     root("disable", json!({})).await;
     by_root("disabled authentication", json!({})).await;
-    // The last two are the start of a bcrypt hash, plain and in base64.
+    // The last two strings are the start of a bcrypt hash, in plain text and in base64.
     for secret in [SECRET, &token, "$04$", "JDJ"] {
         assert_eq!(member.line(secret), None);
     }

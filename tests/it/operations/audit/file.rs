@@ -29,7 +29,7 @@ async fn stop(member: &mut Server) {
     member.until_exit(DEADLINE).await;
 }
 
-/// The first key of each write, and the names of other events.
+/// Summarizes each record: a write by its first key, any other event by its name.
 fn summary(records: &[Value]) -> Vec<&str> {
     records.iter().filter_map(|it| it["keys"][0]["key"].as_str().or(it["event"].as_str())).collect()
 }
@@ -41,7 +41,7 @@ async fn restart_repeats_no_record() {
     audited.assert_writes(&[json!({"revision": 2})]).await;
     assert_eq!(fs::metadata(&audited.path).unwrap().permissions().mode() & 0o777, 0o600);
     audited.member.kill().await;
-    // As if a crash had cut off the end of the line.
+    // Truncate the line, as a crash could.
     let text = fs::read_to_string(&audited.path).unwrap();
     fs::write(&audited.path, text.trim_end()).unwrap();
     audited.member.restart();
@@ -113,7 +113,7 @@ async fn records_wait_while_the_disk_is_full() {
 #[tokio::test]
 async fn hanging_file_stops_no_write_and_leaves_a_gap_record() {
     let mut audited = Audited::start_after(|path| _ = output(Command::new("mkfifo").arg(path)));
-    // Returns once the member has opened the pipe. Its writes then block until the pipe is read.
+    // `open` returns once the member has opened the pipe. The member's writes then block until the test reads the pipe.
     let pipe = fs::File::open(&audited.path).unwrap();
     let mut redis = Redis::to(&audited.member).await;
     let key = vec![b'k'; 500];

@@ -16,7 +16,7 @@ use crate::support::server::{Server, program_under_test};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Every value and password in these tests contains this word, and no record may.
+/// Every value and password in these tests contains this word. It must not appear in any record.
 const SECRET: &str = "hunter2";
 
 /// A member with all four APIs, and the path of its audit log.
@@ -31,7 +31,7 @@ impl Audited {
         Audited::start_after(|_| {})
     }
 
-    /// Starts the member after `prepare` has put something at the path.
+    /// Calls `prepare` with the path of the audit log, and then starts the member.
     fn start_after(prepare: impl FnOnce(&Path)) -> Audited {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit.log");
@@ -47,7 +47,8 @@ impl Audited {
         Audited { member, path, _directory: directory }
     }
 
-    /// Waits for one write record per element of `expected`. Checks their fields, and that there are no others.
+    /// Waits for one write record per element of `expected`. Checks the fields of these records, and that there are no
+    /// further write records.
     async fn assert_writes(&self, expected: &[Value]) -> Vec<Value> {
         let records = until(async || {
             let mut records = read(&self.path);
@@ -87,7 +88,7 @@ fn read(path: &Path) -> Vec<Value> {
     lines.map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("{line}"))).collect()
 }
 
-/// Checks the fields that `expected` has. `null` stands for a missing one.
+/// Checks that `record` matches every field of `expected`. A `null` in `expected` means that the field must be missing.
 #[track_caller]
 fn assert_has(record: &Value, expected: &Value) {
     for (name, value) in expected.as_object().unwrap() {
@@ -95,7 +96,7 @@ fn assert_has(record: &Value, expected: &Value) {
     }
 }
 
-/// Calls the JSON gateway, with a token unless it is empty, and returns the body of the response.
+/// Calls the JSON gateway and returns the body of the response. Sends `token` unless it is empty.
 async fn post(member: &Server, token: &str, path: &str, body: Value) -> Value {
     let more = if token.is_empty() { String::new() } else { format!("authorization: {token}\r\n") };
     let (path, body) = (format!("/v3/{path}"), body.to_string());
