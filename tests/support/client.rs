@@ -100,7 +100,7 @@ pub(crate) async fn save(endpoint: &str) -> Vec<u8> {
 /// same data.
 pub(crate) async fn hash(endpoint: &str, at_revision: i64) -> (u32, i64, i64) {
     let channel = channel(endpoint, Duration::from_secs(120));
-    // A linearizable read first, so that the member has applied the revision.
+    // Do a linearizable read first, so that the member has applied the revision.
     kv(channel.clone()).range(get("hash")).await.expect("a ready member reads");
     let request = HashKvRequest { revision: at_revision };
     let answer = maintenance(channel).hash_kv(request).await.expect("a ready member hashes");
@@ -132,8 +132,8 @@ pub(crate) async fn http_get(endpoint: &str, path: &str) -> String {
     http_request(endpoint, "GET", path, "").await.1
 }
 
-/// Sends an HTTP/1 request with the extra header lines `more`, each terminated, and returns the response's headers and
-/// body.
+/// Sends an HTTP/1 request, and returns the headers and the body of the response. `more` holds extra header lines, each
+/// ending in CRLF.
 pub(crate) async fn http_request(
     endpoint: &str,
     method: &str,
@@ -172,7 +172,7 @@ pub(crate) async fn http_post(endpoint: &str, path: &str, body: &str) -> (u16, S
     http_post_with(endpoint, path, "", body).await
 }
 
-/// As [`http_post`], with the extra header lines `more`, each terminated.
+/// As [`http_post`], with the extra header lines `more`, each ending in CRLF.
 pub(crate) async fn http_post_with(
     endpoint: &str,
     path: &str,

@@ -52,7 +52,7 @@ impl Cluster {
         follower.endpoint().to_owned()
     }
 
-    /// The index of the leader, once it and at least one other member agree.
+    /// Waits until the leader and at least one other member agree on who leads, and returns the index of the leader.
     pub(crate) async fn leader(&self) -> usize {
         let deadline = clock::now() + LEADER_TIMEOUT;
         loop {

@@ -114,7 +114,7 @@ async fn exchange(
     Ok((stream, Response { status, headers, body }))
 }
 
-/// Sends a request to one member after another until there is a result, as an SDK behind a load balancer.
+/// Sends a request to one member after another until there is a result, as an SDK behind a load balancer would.
 pub(crate) async fn call_any(
     addresses: impl Fn(usize) -> String,
     operation: &str,

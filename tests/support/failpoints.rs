@@ -14,7 +14,7 @@ pub(crate) enum Scenario {
     TornLog,
     /// As `Again`, with unfinished files beside the log.
     Leftovers,
-    /// As `Again`, after the storage was killed while it switched from one metadata log to the next.
+    /// As `Again`, but the member was killed while its storage was switching from one metadata log to the next.
     BetweenLogs,
     /// As `Again`, with a state that has been replaced but not removed.
     StaleState,
@@ -24,9 +24,9 @@ pub(crate) enum Scenario {
     Redis,
     /// One of three members lags behind and receives a snapshot.
     Receiver,
-    /// A member sends a snapshot to one that lags behind.
+    /// A member sends a snapshot to a member that lags behind.
     Sender,
-    /// A leader with entries that no other member has is partitioned, and returns when another member leads.
+    /// A leader that holds unreplicated entries is partitioned, and returns after another member has become the leader.
     Deposed,
 }
 
@@ -38,13 +38,14 @@ pub(crate) struct Failpoint {
     pub(crate) name: &'static str,
     /// The scenario that reaches it.
     pub(crate) scenario: Scenario,
-    /// Maximum number of times it is passed before the crash.
+    /// Maximum number of times that the member passes the failpoint before it crashes there.
     pub(crate) passes_max: u32,
-    /// Other failpoints that make this one more frequent.
+    /// Other failpoints to enable, so that this failpoint is reached more often.
     pub(crate) with: &'static str,
 }
 
-/// Failpoints that make certain events more frequent, or crash only on a key that a test passes as their argument.
+/// Failpoints that are not ordinary crash points. They either make certain events more frequent, or crash only on a key
+/// that a test passes as their argument.
 pub(crate) const KNOBS: [&str; 7] = [
     "apply_put_of_key",
     "exchange_is_unknown",

@@ -4,9 +4,9 @@
 //! file of `tests/corpus/<target>/`, and then mutations of both until its time is up. A failing input is written to a
 //! file, and the panic message says how to reproduce it. Such an input should be added to the corpus permanently.
 //!
-//! No fuzzing crate is used: these bugs are found by structure-aware mutations (fields, lengths, nesting) and by the
-//! checks rather than by coverage guidance, and a crate would add compile time. The file is also part of the unit tests
-//! of the library and of `quoratectl`, whose decoders are private.
+//! This file uses no fuzzing crate. The bugs in question are found by structure-aware mutations (fields, lengths,
+//! nesting) and by the checks, not by coverage guidance, and a crate would add compile time. The file is also compiled
+//! into the unit tests of the library and of `quoratectl`, because their decoders are private.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -103,7 +103,8 @@ pub(crate) fn fuzz(
     while now() < deadline {
         let input = mutator.draw();
         if is_long {
-            // Keeps the last input for failures that do not panic, such as an abort or a stack overflow.
+            // Save the input first, in case the check fails without a panic, for example by an abort or a stack
+            // overflow.
             fs::write(&last, &input).expect("the temporary directory is writable");
         }
         one(&input);

@@ -113,8 +113,8 @@ pub(crate) enum Outcome {
 impl Outcome {
     /// The outcome of a call that failed with a status of `code` and `text`.
     ///
-    /// Only the codes of deterministic refusals are conclusive. A client that knows that the request was never sent
-    /// returns [`Outcome::Unsent`] itself.
+    /// Only the codes of deterministic refusals prove that the call had no effect. If a client knows that the request
+    /// was never sent, it returns [`Outcome::Unsent`] instead of calling this function.
     pub(crate) fn failed(code: tonic::Code, text: &str) -> Outcome {
         use tonic::Code;
         let is_certain = match code {

@@ -1,8 +1,9 @@
 //! Clients that record acknowledged writes, and a check that each of them was applied exactly once.
 //!
-//! A putter writes each of its keys once, so a write that is applied twice has version 2. A counter client increments
-//! shared numbers by compare-and-swap. So it is detected at once if two clients reach the same value, or if a read
-//! misses an acknowledged one. Everything runs on the thread of the test; nothing here is `Send`.
+//! There are two kinds of clients. A putter writes each of its keys once, so a key with version 2 reveals a write that
+//! was applied twice. A counter client increments shared numbers by compare-and-swap. The load detects at once if two
+//! clients reach the same value, or if a read misses an acknowledged increment. Everything runs on the thread of the
+//! test; nothing here is `Send`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,7 +116,7 @@ impl Load {
         }
     }
 
-    /// The longest interval between two successive acknowledgements, of which the second was in `from..to`.
+    /// The longest interval between two successive acknowledgements. Only intervals that end within `from..to` count.
     pub(crate) fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let ledger = self.ledger.borrow();
         let pairs = ledger.acks.windows(2).filter(|pair| pair[1] >= from && pair[1] < to);

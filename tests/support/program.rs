@@ -11,16 +11,16 @@ pub(crate) fn quoratectl() -> &'static Path {
         let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
         let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-        // Remove the variables that cargo has set for this test. The build script of `ring` watches them, so both this
-        // build and the next would compile it and the server again.
+        // Remove the variables that cargo has set for this test. The build script of `ring` reruns when they change, so
+        // both this build and the next would recompile `ring` and the server.
         for (name, _) in env::vars_os() {
             let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_"];
             if name.to_str().is_some_and(|name| prefixes.iter().any(|it| name.starts_with(it))) {
                 cargo.env_remove(name);
             }
         }
-        // Building one of its tests also builds the binary and, unlike `cargo build`, reuses the dependencies compiled
-        // for these tests.
+        // Build one of quoratectl's tests, which also builds the binary. Unlike `cargo build`, this reuses the
+        // dependencies that were compiled for the current tests.
         cargo
             .args(["test", "--locked", "--no-run", "--test", "prompt", "--target-dir"])
             .arg(target);

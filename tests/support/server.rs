@@ -43,12 +43,13 @@ pub(crate) fn program_under_test() -> PathBuf {
     }
 }
 
-/// Whether a member that was stopped by a signal exited correctly: by that signal or, in older releases, with 0.
+/// Whether a member that was stopped by a signal exited correctly. It must have been terminated by that signal or, in
+/// older releases, have exited with status 0.
 pub(crate) fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
-/// The ports for members. Linux uses those from 32768 on for outgoing connections.
+/// The port range for members. Linux uses the ports from 32768 upwards for outgoing connections.
 const PORTS: std::ops::Range<u32> = 10_000..32_768;
 
 /// A URL on the loopback address with a free port that no other test was given.
@@ -95,8 +96,8 @@ pub(crate) struct Launch {
     pub(crate) within: Vec<OsString>,
     /// The name and addresses of this member.
     pub(crate) addresses: MemberAddresses,
-    /// All members of the new cluster, including this one. Empty to start without `--initial-*`, as is possible with
-    /// data.
+    /// All members of the new cluster, including this member. If the list is empty, the member starts without the
+    /// `--initial-*` flags, which works if it already has data.
     pub(crate) all: Vec<MemberAddresses>,
     /// The value of `--data-dir`.
     pub(crate) data_dir: PathBuf,
@@ -159,7 +160,7 @@ impl Launch {
     }
 }
 
-/// A member process. Dropping it kills the process, and removes its data if it owns them.
+/// A member process. Dropping the `Server` kills the process, and removes the data directory if the `Server` owns it.
 #[derive(Debug)]
 pub(crate) struct Server {
     launch: Launch,
@@ -331,7 +332,7 @@ impl Server {
         &self.launch.addresses.client_url
     }
 
-    /// How it was started.
+    /// How the member was started.
     pub(crate) fn launched(&self) -> &Launch {
         &self.launch
     }

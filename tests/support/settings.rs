@@ -8,8 +8,8 @@
 //! | `whole x: 1` | a line of a configuration file without these settings |
 //! | `stop INT` | the signal that stops a ready member; default: `TERM` |
 //!
-//! `$C`, `$P` and `$D` are the member's client URL, its peer URL, and a directory of its own. The output is `serves`
-//! and the signal that stopped the member, or the exit code and the reason.
+//! `$C`, `$P` and `$D` are the member's client URL, its peer URL, and a directory of its own. If the member became
+//! ready, the output is `serves` and the signal that stopped it. Otherwise the output is the exit code and the reason.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -84,7 +84,7 @@ fn path_text(path: &Path) -> &str {
     path.to_str().expect("scratch folders have plain names")
 }
 
-/// Waits until the member is ready, and stops it; or until it has exited by itself.
+/// Waits until the member is ready or has exited by itself. A member that became ready is then stopped with `signal`.
 async fn outcome(mut server: Server, signal: Signal) -> Vec<String> {
     let deadline = clock::now() + TIMEOUT;
     let mut serves = false;

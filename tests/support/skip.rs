@@ -1,7 +1,7 @@
 //! Reports the checks that cannot run on this machine, so that a skipped test is not mistaken for a passed one.
 //!
 //! A skip is printed, and appended to the file that `QUORATE_REPORT` names, in the format of `tests/report.sh`.
-//! `.ci/run` lists these lines at the end. The file is also part of the tests of other crates.
+//! `.ci/run` lists these lines at the end. This source file is also compiled into the tests of other crates.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -179,7 +179,8 @@ impl Step<'_> {
     }
 }
 
-/// The branches taken by a Txn and by those nested in it. All compares use the store before the Txn.
+/// The branches taken by a Txn and by its nested Txns. All compares are evaluated on the store as it was before the
+/// Txn.
 struct Path {
     succeeded: bool,
     nested: Vec<Path>,
@@ -256,7 +257,7 @@ pub(crate) fn select(mut kvs: Vec<KeyValue>, range: &RangeRequest) -> (Vec<KeyVa
     if range.keys_only {
         for kv in &mut kvs {
             kv.value = Bytes::new();
-            // As in etcd: the lease is returned only if the values were needed for sorting.
+            // As in etcd, a keys-only read returns the lease only if the values had to be loaded for sorting.
             kv.lease *= i64::from(range.sort_target == 4);
         }
     }

@@ -23,8 +23,8 @@ pub(crate) struct Watch {
     responses: Responses,
 }
 
-/// The responses, or the wait for their headers: a server may send these only together with the first message, as etcd
-/// does.
+/// The stream of responses, or a future that waits for the stream's headers. A server may hold back the headers until
+/// it sends the first message, as etcd does.
 enum Responses {
     Awaited(BoxFuture<'static, Result<Response<Streaming<WatchResponse>>, Status>>),
     Open(Box<Streaming<WatchResponse>>),
@@ -106,7 +106,7 @@ impl Watch {
         next.expect("a response in time").expect("the stream goes on")
     }
 
-    /// The mod revisions of the following events, until there are `count`.
+    /// Reads until `count` events have arrived, and returns their mod revisions.
     pub(crate) async fn revisions(&mut self, count: usize) -> Vec<i64> {
         let mut revisions = Vec::new();
         while revisions.len() < count {

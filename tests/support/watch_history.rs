@@ -1,8 +1,9 @@
 //! Records what watchers receive, and checks the guarantees: events are ordered, unique, atomic and gapless, watchers
 //! can be resumed, and progress notifications and previous pairs are correct.
 //!
-//! A [`Recorder`] checks the order while it records. All recorders together yield the history of the store, since every
-//! revision changes a key. [`History::check`] replays it and compares each recorder with it.
+//! A [`Recorder`] checks the order of events while it records them. All recorders together yield the history of the
+//! store, because every revision changes a key. [`History::check`] replays this history, and compares each recorder's
+//! events with it.
 
 use std::collections::BTreeMap;
 
@@ -163,7 +164,8 @@ impl History {
                     let before = &prevs[&(*revision, key(seen).to_vec())];
                     match (&seen.prev_kv, before) {
                         (Some(prev), before) => assert_eq!(Some(prev), before.as_ref()),
-                        // A previous pair may be missing only if it was compacted: at the start of a span.
+                        // A previous pair may be missing only if it was compacted, which can only happen at the start
+                        // of a span.
                         (None, Some(_)) if recorder.prev_kv => {
                             assert_eq!(*revision, span.start, "no previous pair at {revision}");
                         }

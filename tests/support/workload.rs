@@ -116,9 +116,10 @@ pub(crate) struct Mix {
     pub(crate) leases: usize,
     /// Clients that compete for the same lock.
     pub(crate) locks: usize,
-    /// Watchers of some keys, in addition to one of all keys at each member.
+    /// The number of watchers of a subset of the keys. Each member also gets one watcher of all keys.
     pub(crate) watchers: usize,
-    /// Whether history is compacted, up to the revision that all watchers of all keys have received.
+    /// Whether the workload compacts the history. It compacts only revisions that every watcher of all keys has
+    /// received.
     pub(crate) compacts: bool,
     /// The longest pause between two calls of a client.
     pub(crate) pause_max: Duration,
@@ -162,7 +163,7 @@ pub(crate) struct Workload {
     history: RefCell<History>,
     /// For unique values and keys.
     next_number: Cell<u64>,
-    /// The revision up to which each watcher of all keys has received everything.
+    /// For each watcher of all keys, the revision up to which it has received every event.
     floors: RefCell<BTreeMap<usize, i64>>,
     /// The newest revision in any response.
     newest: Cell<i64>,
@@ -288,7 +289,7 @@ impl Workload {
         reply
     }
 
-    /// Reads everything at every member, linearizably and serializably, until that succeeds.
+    /// Reads all keys at every member, both linearizably and serializably. Retries until the reads succeed.
     async fn finish<D: ClusterClient>(&self, clients: Vec<Client<'_, D>>) {
         for client in clients {
             for serializable in [false, true] {

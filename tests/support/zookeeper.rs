@@ -27,7 +27,7 @@ pub(crate) struct ZooKeeper {
     stream: TcpStream,
     /// The session as the server has confirmed it.
     pub(crate) session: ConnectResponse,
-    /// The xid and the operation of each request without a reply yet.
+    /// The xid and the operation of each request that is still waiting for its reply.
     sent: VecDeque<(i32, i32)>,
     last_xid: i32,
     /// The highest zxid of a reply.
@@ -160,7 +160,7 @@ impl ZooKeeper {
             let op = request.encode(self.last_xid, &mut out);
             self.sent.push_back((self.last_xid, op));
         }
-        // If the server has closed the connection, reading shows it.
+        // Ignore errors: if the server has closed the connection, the next read reports it.
         drop(self.stream.write_all(&out).await);
         first
     }
@@ -223,7 +223,7 @@ impl ZooKeeper {
         self.try_call(request).await.expect("the connection lives")
     }
 
-    /// The events since the last call, after a `sync` that makes them visible.
+    /// Sends a `sync`, so that all pending events arrive. Returns the events since the previous call of this function.
     pub(crate) async fn take_events(&mut self) -> Vec<(EventKind, String)> {
         self.call(Request::Sync { path: "/" }).await.expect("a sync succeeds");
         std::mem::take(&mut self.events)

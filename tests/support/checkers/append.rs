@@ -1,12 +1,20 @@
-//! Checks transactions that append to several lists: the values they read imply an order of the transactions, which
-//! must be acyclic.
+//! Checks transactions that append to several lists. The values that the transactions read imply dependencies between
+//! them, and these dependencies must not form a cycle.
 //!
-//! A list is the value of a key below `a/`: groups of elements, `1,2;3;4,5`. A Txn writes the whole list with one more
-//! group, guarded by a compare. So each value shows what was there before, which transactions wrote it, and in which
-//! order. As in [`super::linearizable`], revisions are not trusted. The anomalies are named as in Elle (Kingsbury and
-//! Alvaro 2020) after Adya 1999: G0 is a cycle of writes, G1a a read of an aborted write, G1b a read of an intermediate
-//! state, G1c a cycle of writes and reads, G-single a cycle with exactly one read that misses a write, and G2 one with
-//! several. The suffix `-realtime` means that the cycle contains a Txn that had ended before another one began.
+//! A list is the value of a key below `a/`. It consists of groups of elements, such as `1,2;3;4,5`. A Txn writes the
+//! whole list with one more group, guarded by a compare. Each value therefore shows the earlier values of the list,
+//! which transactions wrote them, and in which order. As in [`super::linearizable`], revisions are not trusted.
+//!
+//! The anomalies have the names that Elle (Kingsbury and Alvaro 2020) took from Adya 1999:
+//!
+//! - G0: a cycle of writes.
+//! - G1a: a read of an aborted write.
+//! - G1b: a read of an intermediate state.
+//! - G1c: a cycle of writes and reads.
+//! - G-single: a cycle with exactly one read that misses a write.
+//! - G2: a cycle with several reads that miss a write.
+//!
+//! The suffix `-realtime` means that the cycle contains a Txn that had ended before another Txn began.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -89,7 +97,7 @@ fn last(list: &[u8]) -> &[u8] {
     list.rsplit(|byte| *byte == b';').next().unwrap_or(list)
 }
 
-/// The groups of a list; none of an empty one.
+/// The groups of a list. An empty list has no groups.
 fn groups(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     list.split(|byte| *byte == b';').filter(|group| !group.is_empty())
 }
@@ -218,7 +226,8 @@ struct Order<'h> {
     writers: Vec<Option<usize>>,
 }
 
-/// The order of each list: its longest version, of which all others must be prefixes.
+/// Determines the order of each list from its longest version. All other versions must be prefixes of the longest
+/// version.
 fn orders<'h>(txns: &[Txn<'h>], verdict: &mut Verdict) -> BTreeMap<&'h Bytes, Order<'h>> {
     let mut orders = BTreeMap::<&Bytes, Order<'_>>::new();
     for (key, list) in txns.iter().flat_map(|txn| txn.reads.iter().chain(&txn.writes)) {
@@ -301,13 +310,13 @@ fn fits(order: &Order<'_>, list: &[u8], is_write: bool) -> Result<(), &'static s
 /// Why one Txn precedes another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Edge {
-    /// It wrote a version that the other replaced.
+    /// The earlier Txn wrote a version that the later Txn replaced.
     WriteWrite,
-    /// It wrote a version that the other read.
+    /// The earlier Txn wrote a version that the later Txn read.
     WriteRead,
-    /// It read a version that the other replaced.
+    /// The earlier Txn read a version that the later Txn replaced.
     ReadWrite,
-    /// It had ended when the other began.
+    /// The earlier Txn had ended when the later Txn began.
     RealTime,
 }
 
@@ -357,8 +366,8 @@ impl Graph {
         }
     }
 
-    /// Adds a node for the end of each transaction, in time order. Each node has an edge from its transaction, an edge
-    /// to the next node, and edges to the transactions that began between the two nodes.
+    /// Adds a node for the end of each transaction, in time order. Each such node has an edge from its transaction and
+    /// an edge to the next end node. It also has edges to the transactions that began between these two ends.
     fn add_real_time(&mut self, txns: &[Txn<'_>]) {
         let mut ends: Vec<(Duration, usize)> =
             txns.iter().enumerate().filter_map(|(at, txn)| Some((txn.end?, at))).collect();

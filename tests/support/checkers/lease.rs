@@ -1,9 +1,14 @@
 //! Checks that a lease lives at least as long as its holder was promised, and not much longer.
 //!
-//! Rules: no client observes the end of a lease before its TTL has passed since the request of its last acknowledged
-//! renewal. No client observes the lease long after the last requested renewal. A lease that has ended is not renewed.
-//! `revisions` checks that the end of a lease deletes all its keys at once, and no others. Source: etcd API guarantees
-//! of leases (a lease is never expired before its TTL).
+//! The rules:
+//!
+//! - No client observes the end of a lease before the TTL has elapsed. The TTL counts from when the last acknowledged
+//!   renewal was requested.
+//! - No client observes that the lease still exists long after the last renewal was requested.
+//! - A lease that has ended is not renewed.
+//!
+//! `revisions` checks that the end of a lease deletes all of its keys at once, and no other keys. Source: etcd API
+//! guarantees of leases (a lease is never expired before its TTL).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,8 +53,8 @@ struct Lease<'h> {
 }
 
 impl Lease<'_> {
-    /// The time until which the lease must live according to the renewals requested before `time`, and the call that
-    /// promised it.
+    /// Returns the time until which the lease must live, and the call that promised this time. Only renewals that were
+    /// requested before `time` count.
     fn deadline(&self, time: Duration) -> Option<(Duration, &Call)> {
         let earlier = self.renewals.iter().filter(|(at, _)| *at < time);
         earlier.max_by_key(|(at, _)| *at).map(|(at, call)| (*at + self.ttl, *call))
@@ -121,7 +126,7 @@ fn leases(history: &History) -> BTreeMap<i64, Lease<'_>> {
     leases
 }
 
-/// No client may observe the end of the lease before its deadline.
+/// Checks that no client observes the end of the lease before its deadline.
 fn check_early(
     id: i64,
     lease: &Lease<'_>,
@@ -152,7 +157,7 @@ fn check_early(
     }
 }
 
-/// No response may show the lease alive after another one showed its end.
+/// Checks that no response shows the lease as alive after another response has shown that it ended.
 fn check_revival(id: i64, lease: &Lease<'_>, seen: &Seen, verdict: &mut Verdict) {
     let Some(revision) = lease.expired_at else { return };
     let Some(gone_at) = seen.first(revision) else { return };
@@ -165,7 +170,7 @@ fn check_revival(id: i64, lease: &Lease<'_>, seen: &Seen, verdict: &mut Verdict)
     }
 }
 
-/// No client may see the keys of a lease long after it should have expired.
+/// Checks that no client sees the keys of a lease long after the lease should have expired.
 fn check_late(
     history: &History,
     timeline: &Timeline,
@@ -203,7 +208,8 @@ fn check_late(
     }
 }
 
-/// Whether the header revision of the response is at least the newest revision when the call began.
+/// Whether the revision in the response header is guaranteed to be at least the revision that was current when the call
+/// began.
 fn is_recent(call: &Call) -> bool {
     let is_ordered = matches!(call.op, Op::Range(_) | Op::Put(_) | Op::Txn(_) | Op::Delete(_));
     is_ordered && !call.op.is_serializable() && call.outcome.reply().is_some()

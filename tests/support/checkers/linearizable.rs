@@ -1,14 +1,18 @@
 //! Checks that each key, taken alone, is a linearizable register.
 //!
-//! This checker trusts neither revisions nor watchers, only the values written and read, and the times of the calls. A
-//! history is linearizable if each of its keys is (Herlihy and Wing 1990, locality). The search is Wing and Gong's in
-//! Lowe's breadth-first form ("Testing for linearizability", 2016): process the ends of calls in order, and keep each
-//! possible pair of (calls in flight that have taken effect, value).
+//! This checker trusts neither revisions nor watchers. It uses only the values written and read, and the times of the
+//! calls. A history is linearizable if the history of each key is linearizable (Herlihy and Wing 1990, locality). The
+//! search is Wing and Gong's algorithm in Lowe's breadth-first form ("Testing for linearizability", 2016). It processes
+//! the ends of calls in time order, and keeps the set of possible configurations. A configuration consists of the key's
+//! value and the set of in-flight calls that have already taken effect.
 //!
-//! Most values are written only once, which keeps the search small. A write of unknown outcome whose value was read
-//! took effect before that read. If that write was conditional, the write of the value that it compared took effect
-//! even earlier, and so on. A write of unknown outcome whose value is never needed may be left out, since no response
-//! that is checked here depends on it. Deletes of unknown outcome may take effect at any later time, or never.
+//! Most values are written only once, which keeps the search small. Calls with an unknown outcome are handled as
+//! follows:
+//!
+//! - A write whose value was read took effect before that read. If the write was conditional, the value that it
+//!   compared against was written even earlier, and so on.
+//! - A write whose value is never needed can be left out, because no response that is checked here depends on it.
+//! - A delete may take effect at any time after it began, or never.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -28,10 +32,10 @@ use crate::support::store::inside;
 
 const SOURCE: &str = "Herlihy and Wing 1990: linearizability of each register";
 
-/// Maximum number of possible configurations of one key; beyond it the key is undecided.
+/// Maximum number of possible configurations of one key. A key that exceeds it is reported as undecided.
 const CONFIGURATIONS_MAX: usize = 200_000;
 
-/// Maximum number of concurrent calls on one key; beyond it the key is undecided.
+/// Maximum number of concurrent calls on one key. A key that exceeds it is reported as undecided.
 const SLOTS_MAX: usize = 128;
 
 /// Maximum number of keys in a range read that is split into reads of single keys.
@@ -43,9 +47,9 @@ type Value = Option<Bytes>;
 /// The effect of a call on one key.
 #[derive(Debug, Clone, Default)]
 struct Access {
-    /// The value that it read, if that is known.
+    /// The value that the call read, if it is known.
     found: Option<Value>,
-    /// The value that it left, if it wrote.
+    /// The value that the call left behind, if the call is a write.
     left: Option<Value>,
 }
 
@@ -196,7 +200,7 @@ fn add_unknown_write<'h>(
 ) {
     let begin = call.called_at;
     let end = Duration::MAX;
-    // `condition` is the Txn whose compares hold if the operation is executed.
+    // If the operation is executed only when the compares of a Txn hold, `condition` is that Txn.
     let mut add = |single: Single<'h>, condition: Option<&TxnRequest>| match single {
         Single::Put(put) => {
             let found = condition.and_then(|txn| expected(txn, &put.key));
@@ -346,7 +350,8 @@ impl Parts<'_> {
 impl Register<'_> {
     /// Decides which writes of unknown outcome took effect, and by when.
     ///
-    /// Only a value that a single call writes identifies its write. Other writes may take effect at any time.
+    /// A value identifies its write only if no other call writes the same value. Otherwise the write may take effect at
+    /// any time.
     fn resolve_unknown_writes(&mut self) {
         let mut needed_by = HashMap::<&Bytes, Duration>::new();
         for step in &self.steps {
@@ -360,7 +365,7 @@ impl Register<'_> {
         for value in all.filter_map(|step| step.access.left.as_ref()?.as_ref()) {
             *writers.entry(value).or_default() += 1;
         }
-        // The time by which a write of unknown outcome took effect, if its value was needed.
+        // If the value of a write with an unknown outcome was needed, returns the time by which the write took effect.
         let over_by = |needed_by: &HashMap<&Bytes, Duration>, step: &Step<'_>| {
             let value = step.access.left.as_ref()?.as_ref()?;
             let needed_by = *needed_by.get(value)?;
@@ -394,10 +399,11 @@ enum Failure {
     No(Box<Violation>),
 }
 
-/// The calls in flight that have taken effect, as a bit mask over slots, and the value.
+/// A state of the search: the in-flight calls that have taken effect, as a bit mask over `Slots`, and the key's value.
 type Configuration = (u128, u32);
 
-/// Possible configurations, each with the smallest number of deletes of unknown outcome that leads to it.
+/// The possible configurations. Each maps to the smallest number of deletes with an unknown outcome that is needed to
+/// reach it.
 type Configurations = HashMap<Configuration, usize>;
 
 /// A step with its values encoded as numbers; 0 means "does not exist".
@@ -407,7 +413,7 @@ struct Move {
     left: Option<u32>,
 }
 
-/// Calls in flight, by slot.
+/// The calls in flight. A call's position in this list is its slot.
 type Slots = Vec<Option<(usize, Move)>>;
 
 fn search(register: &Register<'_>, start: Value) -> Result<(), Failure> {
@@ -428,7 +434,7 @@ fn search(register: &Register<'_>, start: Value) -> Result<(), Failure> {
             left: step.access.left.as_ref().map(&mut number),
         })
         .collect();
-    // Starts are ordered before ends at the same time, since such calls overlap.
+    // If a start and an end have the same time, the start is sorted first, because the two calls count as overlapping.
     let begins = register.steps.iter().enumerate().map(|(at, step)| (step.begin, false, at));
     let ends = register.steps.iter().enumerate().filter(|(_, step)| step.end < Duration::MAX);
     let ends = ends.map(|(at, step)| (step.end, true, at));
@@ -472,7 +478,7 @@ fn search(register: &Register<'_>, start: Value) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The configurations in which the call in `slot` had taken effect when it ended.
+/// Processes the end of the call in `slot`. Returns the configurations in which that call has taken effect by then.
 fn end(
     configurations: &Configurations,
     slots: &Slots,
@@ -523,7 +529,7 @@ fn end(
     Ok(after)
 }
 
-/// The reads that can take effect now, as a bit mask over slots. Delaying them is never necessary.
+/// The reads that can take effect now, as a bit mask over slots. The search never needs to postpone such a read.
 fn reads(slots: &Slots, done: u128, value: u32) -> u128 {
     let fits = |step: &Move| step.left.is_none() && step.found == Some(value);
     let slots = slots.iter().enumerate().filter_map(|(at, slot)| Some((at, (*slot)?.1)));

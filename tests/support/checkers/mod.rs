@@ -1,9 +1,10 @@
 //! Checkers: each one reads a client history and reports the violations of one guarantee.
 //!
-//! All are pure functions. The actual history of the store is taken from watchers of all keys ([`timeline`]): every
-//! revision changes a key, so their events are complete. [`revisions`] compares every write with it, [`serializable`]
-//! every read, [`watch`] every watcher and [`lease`] every lease. [`linearizable`] and [`append`] do not trust
-//! revisions: they use only the values that clients wrote and read, and the times.
+//! All checkers are pure functions. [`timeline`] reconstructs the actual history of the store from the watchers of all
+//! keys. Their events are complete, because every revision changes a key. Four checkers compare against this timeline:
+//! [`revisions`] checks every write, [`serializable`] every read, [`watch`] every watcher and [`lease`] every lease.
+//! [`linearizable`] and [`append`] do not trust revisions: they use only the values that clients wrote and read, and
+//! the times of the calls.
 
 use std::fmt;
 
@@ -29,7 +30,7 @@ const CALLS_MAX: usize = 12;
 /// A violated guarantee.
 #[derive(Debug, Clone)]
 pub(crate) struct Violation {
-    /// The checker, and which of its rules.
+    /// The name of the checker and of its violated rule.
     pub(crate) rule: &'static str,
     /// The source of the rule.
     pub(crate) source: &'static str,
@@ -66,7 +67,8 @@ impl fmt::Display for Violation {
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
-    /// What was too complex to check, or was not observed completely. Such a history does not pass.
+    /// The parts of the history that were too complex to check, or were not observed completely. A history with
+    /// undecided parts does not pass.
     pub(crate) undecided: Vec<String>,
     /// Descriptions of what was checked.
     pub(crate) checked: Vec<String>,

@@ -1,12 +1,18 @@
 //! Checks that every write took effect exactly at the revision of its response, and that revisions agree with real
 //! time.
 //!
-//! Rules: an acknowledged write has a revision of its own. At that revision it made exactly the requested changes, and
-//! its response matches the state before them. A write of unknown outcome took effect once or never, a refused one
-//! never. Every other change is the expiry of a lease, which deletes all its keys. A call takes effect after all
-//! revisions that clients knew when it began, and no client observes the effect before the call began. Together with
-//! `serializable`, which compares reads with the same revisions, this is strict serializability of the whole store.
-//! Source: etcd API guarantees (atomicity, durability, strict serializability); Herlihy and Wing 1990.
+//! The rules:
+//!
+//! - An acknowledged write has a revision of its own. At that revision it made exactly the requested changes, and its
+//!   response matches the state before these changes.
+//! - A write with an unknown outcome took effect at most once. A refused write never took effect.
+//! - Every other change is the expiry of a lease, which deletes all keys of that lease.
+//! - A call takes effect after all revisions that clients knew when it began, and no client observes the effect before
+//!   the call began.
+//!
+//! `serializable` compares the reads with the same revisions. Together, the two checkers verify strict serializability
+//! of the whole store. Source: etcd API guarantees (atomicity, durability, strict serializability); Herlihy and Wing
+//! 1990.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -178,7 +184,7 @@ fn txn_touches(txn: &TxnRequest, keys: &mut BTreeSet<Bytes>, ranges: &mut bool) 
 #[derive(Clone, Copy)]
 struct Candidate<'h> {
     call: &'h Call,
-    /// The highest revision known when it was called: it can only take effect after that.
+    /// The highest revision that was known when the call began. The call can only take effect at a later revision.
     known: i64,
 }
 
@@ -232,7 +238,7 @@ struct UnexplainedRevision<'h> {
     violation: Option<(&'static str, &'h Call)>,
 }
 
-/// A cheap test that rules out most calls.
+/// Whether `op` may have caused `event`. This is a cheap filter that rules out most calls.
 fn may_cause(op: &Op, event: &Event) -> bool {
     let kv = event.kv.as_ref().expect("an event has a pair");
     match op {
@@ -425,7 +431,7 @@ impl<'h, 't> Search<'h, 't> {
         Some(("revisions: what was refused is not applied", call))
     }
 
-    /// Assigns a cause to each unexplained revision, first to those that no lease can have caused.
+    /// Assigns a cause to each unexplained revision. Revisions that no lease expiry can explain are handled first.
     fn assign_writers(&mut self) {
         let mut unexplained = std::mem::take(&mut self.unexplained);
         unexplained.sort_by_key(|unexplained_change| {
@@ -477,8 +483,8 @@ impl<'h, 't> Search<'h, 't> {
     }
 }
 
-/// Assigns a call of its own to the unexplained revision `at`, and reassigns other revisions if necessary (bipartite
-/// matching, Kuhn 1955).
+/// Assigns to the unexplained revision `at` a call that no other revision uses. Reassigns the calls of other revisions
+/// if necessary (bipartite matching, Kuhn 1955).
 fn assign(
     unexplained: &[UnexplainedRevision<'_>],
     at: usize,
@@ -504,7 +510,7 @@ fn expired(store: &Store, events: &[Event]) -> Option<i64> {
 /// Checks that each call is ordered after all revisions known when it began, and before all calls that began after it
 /// had returned.
 fn check_real_time(history: &History, writers: &Writers, seen: &Seen, verdict: &mut Verdict) {
-    // For each revision, the call that began last among those that caused this revision or an earlier one.
+    // For each revision, consider the calls that caused it or an earlier revision, and record which of them began last.
     let mut latest: Vec<(i64, &Call)> = Vec::new();
     for (&revision, writer) in writers {
         if let Writer::Call(call) = writer {

@@ -1,4 +1,5 @@
-//! Checks that every read equals the store at its revision: the requested one, or the one in its header.
+//! Checks that every read returns the contents of the store at the read's revision. That is the requested revision if
+//! there is one, and otherwise the revision in the response header.
 //!
 //! That applies to linearizable, serializable and past reads alike; `revisions` checks how recent a linearizable read
 //! is. Reads of compacted revisions must be refused, and reads of other revisions must not. Source: etcd API guarantees
@@ -53,8 +54,8 @@ fn read_at(call: &Call) -> Option<i64> {
     match (&call.op, reply) {
         (Op::Range(range), Reply::Range(_)) if range.revision > 0 => Some(range.revision),
         (Op::Range(_), Reply::Range(_)) => Some(reply.revision()),
-        // A Txn or a delete that changed something is checked as a write by `revisions`, one that changed nothing as a
-        // read.
+        // A Txn or a delete that changed nothing is checked here, as a read. If it changed something, `revisions`
+        // checks it as a write.
         (Op::Txn(_), Reply::Txn(_)) | (Op::Delete(_), Reply::Delete(_)) => {
             (!super::revisions::changed(reply)).then_some(reply.revision())
         }

@@ -92,7 +92,7 @@ impl Model {
         })
     }
 
-    /// Whether the fault is `fault`, and is triggered now.
+    /// Whether `fault` is the fault of this model, and triggers now.
     fn triggers(&self, fault: Fault) -> bool {
         self.fault == fault && self.rng.borrow_mut().u8(..40) == 0
     }
@@ -654,7 +654,7 @@ fn linearizable_registers_are_distinguished() {
     }
 }
 
-/// Too many possible configurations do not count as a pass.
+/// If a history has too many possible configurations to check, it must not count as passed.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn complex_history_is_undecided() {
@@ -708,7 +708,7 @@ fn lists(lines: &[&'static str]) -> History {
 fn cycles_of_txns_are_classified() {
     let table: [(&str, &[&str]); 14] = [
         ("", &["0-1 x:1 y:1", "2-3 x:1;2 y=1", "4-5 x=1;2 y=1"]),
-        // The reads imply another order than that of the lines, which is valid because all calls overlap.
+        // The reads imply an order that differs from the order of the lines. This is valid because all calls overlap.
         ("", &["0-9 x:1", "0-9 x:1;2", "0-9 x=", "0-9 x=1;2"]),
         ("", &["0-1? x:1", "2-3 x=", "4-5 x=1"]),
         ("G0", &["0-9 x:1 y:1;2", "0-9 x:1;2 y:1"]),

@@ -83,7 +83,7 @@ impl Timeline {
         }
     }
 
-    /// Checks that no revision is missing and that each one continues the previous one.
+    /// Checks that no revision is missing, and that each revision is consistent with the state before it.
     fn check(&mut self, verdict: &mut Verdict) {
         // Revisions before the run are not checked.
         self.events = self.events.split_off(&(self.base.revision + 1));

@@ -51,7 +51,8 @@ fn name(stream: &WatchedStream) -> String {
 /// Returns the revision up to which a watcher has received all events once `response` has arrived. The watcher is
 /// resumed at the next revision.
 ///
-/// A compaction that has overtaken the watcher moves it forward.
+/// If `response` reports that the watcher's next revision was compacted, the watcher skips ahead to the compact
+/// revision.
 pub(crate) fn advance(floor: i64, response: &WatchResponse) -> i64 {
     let header = response.header.as_ref().map_or(0, |header| header.revision);
     match response {
@@ -81,7 +82,7 @@ fn prevs(timeline: &Timeline) -> BTreeMap<(i64, Bytes), KeyValue> {
     prevs
 }
 
-/// Revisions for which a compaction was requested: the previous pairs there may be gone.
+/// The revisions at which a compaction was requested. The events of these revisions may have lost their previous pairs.
 fn compacted(history: &History) -> Vec<i64> {
     let compactions = history.calls.iter().filter_map(|call| match &call.op {
         Op::Compact(compact) => Some(compact.revision),

@@ -132,7 +132,7 @@ impl Call {
         }
     }
 
-    /// Puts messages back, to be returned in this order before all others.
+    /// Puts `messages` back, so that the next reads return them in this order, before any other message.
     pub(crate) fn put_back(&mut self, messages: Vec<Bytes>) {
         for message in messages.into_iter().rev() {
             self.put_back.push_front(message);

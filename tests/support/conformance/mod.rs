@@ -15,10 +15,10 @@
 //!   prev /a = "1" create=rev+1 mod=rev+1 version=1
 //! ```
 //!
-//! One server runs all cases, so each case is isolated from the others: a key that begins with `/` is stored below a
-//! prefix that only this case uses, `L1`, `L2`… are leases of its own, and `rev` is the store's revision when the case
-//! started. Values that may differ between two correct servers (ids, terms, sizes, hashes) are checked for plausibility
-//! and printed as constants.
+//! One server runs all cases, so the cases have to be isolated from each other. A key that begins with `/` is stored
+//! below a prefix that only this case uses. `L1`, `L2`… are leases that only this case uses. `rev` is the store's
+//! revision when the case started. Values that may differ between two correct servers (ids, terms, sizes, hashes) are
+//! checked for plausibility and printed as constants.
 //!
 //! # The language
 //!
@@ -50,10 +50,14 @@
 //! each of the users.
 //!
 //! `quiet` before a verb prints only errors. `times=3` repeats a line with `%` replaced by 000, 001, 002.
-//! `meta.NAME=VALUE` adds request metadata. A header line `# needs: fresh store` marks a file that runs only at
-//! revision 1. Each `# needs: method /SERVICE/METHOD` names a method that the file requires; `body=…` after it is a
-//! harmless message for probing it. If the server does not implement the method, the run fails. `--- quorate: reason`
-//! after the recorded response starts a second one: Quorate's, where it differs on purpose.
+//! `meta.NAME=VALUE` adds request metadata.
+//!
+//! A header line `# needs: fresh store` marks a file that runs only at revision 1. Each
+//! `# needs: method /SERVICE/METHOD` names a method that the file requires. It may be followed by `body=…`, a harmless
+//! message with which the runner probes the method. If the server does not implement the method, the run fails.
+//!
+//! If Quorate differs from etcd on purpose, the recorded response is followed by a line `--- quorate: reason`, and then
+//! by Quorate's response.
 //!
 //! # Open calls
 //!
@@ -75,14 +79,19 @@
 //! | `W drop` | cancels the call |
 //! | `await key=/a` `await gone=/a` | waits until a key exists or does not; `renew=L1` keeps a lease alive meanwhile |
 //!
-//! `L1` to `L9` are leases whose ids the case chooses, `N1`… those whose ids the server chose, in the order in which
-//! they were seen. A key that ends in `{L1}` ends in that lease's id in hexadecimal digits. A case ends with a fence:
-//! on each watch stream, a last watcher and a last put prove that no other message was in flight. Messages that arrive
-//! before their responses are printed as `unread`. Then the case's leases are revoked.
+//! `L1` to `L9` are leases whose ids the case chooses. `N1`, `N2`… are leases whose ids the server chose, numbered in
+//! the order in which they were seen. `{L1}` at the end of a key stands for that lease's id in hexadecimal digits.
 //!
-//! The invariants of every watcher are checked, too: `created` comes first, nothing follows `canceled`, revisions
-//! increase, a revision is split only into fragments, and no header revision is lower than that of its events.
-//! Violations are printed in capitals.
+//! A case ends with a fence, which proves that no other message was in flight: on each watch stream, the runner creates
+//! one more watcher and triggers it with a put. Messages that arrive before the responses for this watcher are printed
+//! as `unread`. Then the case's leases are revoked.
+//!
+//! The runner also checks these invariants for every watcher, and prints violations in capitals:
+//!
+//! - `created` comes first, and nothing follows `canceled`.
+//! - Revisions increase.
+//! - The events of one revision are split over several responses only if the responses are marked as fragments.
+//! - The header revision of a response is never lower than the revisions of its events.
 //!
 //! # Files
 //!

@@ -1,7 +1,7 @@
 //! The names that a case uses: its key prefix, its first revision and its leases.
 //!
-//! The same scope parses literals into messages and formats them again, so that a recorded response does not depend on
-//! the state of the server when the case ran.
+//! The same scope is used to parse the literals of requests and to format the responses. A recorded response therefore
+//! does not depend on the state that the server had when the case ran.
 
 use std::cell::{Cell, RefCell};
 
@@ -158,7 +158,7 @@ impl Scope {
         format!("rev{:+}", revision - self.base)
     }
 
-    /// Formats a compact revision. One from before the case is shown as `earlier`.
+    /// Formats a compact revision. A compact revision from before the start of the case is shown as `earlier`.
     pub(crate) fn show_compact_revision(&self, revision: i64) -> String {
         if (1..=self.base).contains(&revision) {
             return "earlier".to_owned();
@@ -166,7 +166,7 @@ impl Scope {
         self.show_revision(revision)
     }
 
-    /// Formats a key below the prefix that ends in the digits of a lease id, as the keys of locks do.
+    /// Formats a key that lies below the case's prefix and ends in the digits of a lease id, as lock keys do.
     fn show_lease_key(&self, key: &[u8]) -> Option<String> {
         let (name, digits) = std::str::from_utf8(key).ok()?.rsplit_once('/')?;
         if digits.len() < LEASE_DIGITS_MIN {
@@ -205,7 +205,8 @@ fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Formats bytes such that [`unescape`] can parse them, unless they are long and not uniform.
+/// Formats bytes so that [`unescape`] can parse them again. The exception is a long value whose bytes are not all
+/// equal: only its length is printed.
 pub(crate) fn show_bytes(bytes: &[u8]) -> String {
     let uniform = bytes.windows(2).all(|pair| pair[0] == pair[1]);
     if bytes.len() > PRINTED_RUN_MAX && uniform {

@@ -49,7 +49,7 @@ pub(crate) struct Deviation {
 }
 
 impl Topic {
-    /// All topics below `folder`, sorted by path, with those that need a fresh store first.
+    /// All topics below `folder`, sorted by path. Topics that need a fresh store are moved to the front.
     pub(crate) fn load_all(folder: &Path) -> Vec<Topic> {
         let mut topics: Vec<Topic> =
             script_paths(folder).iter().map(|path| Topic::load(path)).collect();
@@ -84,7 +84,7 @@ impl Topic {
 
     /// The methods that the cases need, each with a message for probing it.
     ///
-    /// If a server responds to one with Unimplemented, the run fails.
+    /// If the server responds to any of these methods with Unimplemented, the run fails.
     pub(crate) fn needed_methods(&self) -> Vec<(&str, &str)> {
         let needs = self.head.iter().filter_map(|line| line.strip_prefix(NEEDS_METHOD));
         needs.map(|need| need.split_once(" body=").unwrap_or((need, ""))).collect()

@@ -248,8 +248,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Reads until a number of events has arrived, in any number of responses: `NAME events COUNT`, or `NAME answers
-    /// COUNT` to print how many each response has.
+    /// Reads until `COUNT` events have arrived, in any number of responses. `NAME events COUNT` prints the events, and
+    /// `NAME answers COUNT` prints the number of events in each response.
     async fn events(
         &mut self,
         name: &str,
@@ -323,7 +323,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Waits until a key exists, `await key=…`, or does not, `await gone=…`; meanwhile `renew=…` keeps a lease alive.
+    /// Waits until a key exists (`await key=…`) or no longer exists (`await gone=…`). With `renew=…`, keeps a lease
+    /// alive while it waits.
     async fn until_key(&mut self, fields: &mut Fields<'_>) {
         let renewed = fields.take("renew").map(|text| self.scope.number(text));
         let is_wanted = fields.take("gone").map(|text| (self.scope.key(text), 0));
@@ -391,7 +392,8 @@ impl<'a> Session<'a> {
         self.printer.finish()
     }
 
-    /// Prints the unread messages of a watch stream: everything before the event of a final put.
+    /// Prints the unread messages of a watch stream. To find them, it watches and puts the fence key, and collects all
+    /// messages that arrive before the event of that put.
     async fn fence(&mut self, name: &str, call: &mut Call) {
         let key = self.scope.fence_key();
         call.send(request::watch::create_on(&key, FENCE_WATCHER));

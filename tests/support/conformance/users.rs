@@ -18,7 +18,7 @@ use super::scope::Scope;
 /// The users with a name.
 const NAMES: [&str; 5] = ["root", "both", "reader", "writer", "other"];
 
-/// The requests that create them and enable auth.
+/// The requests that create these users and enable auth.
 const CREATE: &str = "\
 adduser name=root password=root
 addrole name=root

@@ -1,10 +1,10 @@
 //! Requests over HTTP/1.1 with a text body, for the JSON gateway and the status pages, and the format of their
 //! responses.
 //!
-//! In a request body, `<…>` is replaced by the base64 encoding of a key (if it begins with `/`) or of other bytes, and
-//! `#…#` by a number such as a lease ID or a revision (see `Scope::number`), as in `{"key":"</a>","lease":"#L1#"}`.
-//! Responses are printed in the same notation, without the spaces that Go inserts at random between the parts of JSON.
-//! `~` marks values that differ between servers.
+//! A request body may contain placeholders, as in `{"key":"</a>","lease":"#L1#"}`. `<…>` is replaced by the base64
+//! encoding of its contents, which are treated as a key if they begin with `/`. `#…#` is replaced by a number such as a
+//! lease ID or a revision (see `Scope::number`). Responses are printed in the same notation, without the spaces that Go
+//! inserts at random between JSON tokens. `~` marks values that differ between servers.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -74,7 +74,7 @@ impl Web {
         web
     }
 
-    /// Sends it to `endpoint` on a new connection.
+    /// Sends the request to `endpoint` on a new connection.
     pub(crate) async fn send(&self, endpoint: &str) -> WebAnswer {
         let address = endpoint.trim_start_matches("http://");
         let stream = TcpStream::connect(address).await.expect("a member listens");
@@ -130,7 +130,7 @@ impl Web {
                 }
             }
         }
-        // Go's protobuf writes some spaces as U+00A0; which ones depends on the build.
+        // Go's protobuf library writes some spaces as U+00A0, and which spaces it picks depends on the build.
         let body = answer.body.replace('\u{a0}', " ");
         let body = body.lines().filter(|line| !line.is_empty());
         if self.is_brief {

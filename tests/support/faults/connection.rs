@@ -1,4 +1,4 @@
-//! Client connections of the workload to real members. Each client has one, and replaces it after a timeout.
+//! The workload's connections to real members. Each client has one connection, and replaces it after a timeout.
 //!
 //! A call is sent once. It is `Refused` only if the member refused it, and `Unsent` if the connection was never
 //! established. After every other failure the outcome is `Unknown`.
@@ -91,7 +91,7 @@ impl ClusterClient for RealClient {
 
     async fn call(&self, op: Op) -> Outcome {
         let channel = self.channel.borrow().clone();
-        // The connection's deadline covers a response only up to its headers; this one covers the whole call.
+        // The connection's deadline applies only until the response headers arrive. This timeout covers the whole call.
         match tokio::time::timeout(DEADLINE * 2, RealClient::send(channel, op)).await {
             Ok(Ok(reply)) => Outcome::Ok(reply),
             Ok(Err(status)) if was_never_sent(&status) => Outcome::Unsent(NO_CONNECTION.to_owned()),

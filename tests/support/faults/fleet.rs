@@ -1,4 +1,4 @@
-//! The members of a fault test, and the exits that are allowed.
+//! The fleet: the member processes of a fault test. Also decides which exits of a member are allowed.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -45,11 +45,11 @@ pub(crate) struct Member {
     pub(crate) server: Server,
     pub(crate) page: Page,
     pub(crate) disk: Option<Disk>,
-    /// It was stopped by the test, or exited for lack of space.
+    /// Whether the member was stopped by the test, or exited for lack of disk space.
     is_down: bool,
-    /// It was started and has not been ready since.
+    /// Whether the member was started and has not become ready yet.
     is_starting: bool,
-    /// Its disk was full at some time since the last start.
+    /// Whether the member's disk has been full at any time since the last start.
     had_full_disk: bool,
 }
 
@@ -134,7 +134,7 @@ impl Fleet {
         self.network.as_mut().expect("this fault is only drawn where there is a network")
     }
 
-    /// The member that most members report as leader; the first one if none responds.
+    /// The member that most members report as the leader. Falls back to the first member if no member responds.
     pub(crate) async fn leader(&self) -> usize {
         let statuses = self.members.iter().map(|member| status(member.server.endpoint()));
         let answers = futures_util::future::join_all(statuses).await;
@@ -175,7 +175,7 @@ impl Fleet {
         if !member.is_down {
             return;
         }
-        // Resume the process and wait for its exit: it may be paused and about to terminate.
+        // The member may have been paused before it could act on SIGTERM. Resume it, and wait for it to exit.
         if member.server.ended().is_none() {
             member.server.signal(Signal::CONT);
             let deadline = clock::now() + STOP_TIMEOUT;
@@ -194,7 +194,7 @@ impl Fleet {
         member.server.restart();
         member.is_down = false;
         member.is_starting = true;
-        // The disk can still be full, if another fault has ended first.
+        // The disk may still be full, if this restart ends another fault while a full-disk fault is active.
         member.had_full_disk = member.disk.as_ref().is_some_and(Disk::is_filled);
     }
 

@@ -1,7 +1,7 @@
 //! Helpers for the host machine: commands, C programs, and cleaning up after killed runs.
 //!
-//! Everything that outlives a process carries the id of the process that created it, so that the next run can recognise
-//! orphans.
+//! Every resource that can outlive a test process is labelled with the id of that process, so that the next run can
+//! recognise orphaned resources.
 
 use std::ffi::OsStr;
 use std::fs;

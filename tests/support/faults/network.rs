@@ -1,7 +1,7 @@
 //! A bridge with a network namespace for each member, and the faults between them.
 //!
-//! All of it uses kernel features: links, routes, neighbours and a token bucket. Only delay, loss,
-//! duplication and reordering come from `wire.c`. The ports are the same in every namespace.
+//! Most faults use kernel features: links, routes, neighbour entries and a token bucket. Only delay, loss, duplication
+//! and reordering come from `wire.c`. The ports are the same in every namespace.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -69,8 +69,8 @@ impl Network {
     pub(crate) fn build(count: usize, wire_program: PathBuf) -> Result<Network, String> {
         let mut problem = String::new();
         for _ in 0..SUBNETS_TRIED_MAX {
-            // Addresses reserved for network tests. The bridge is named after the subnet, so creating it fails if
-            // another run uses the subnet.
+            // Pick a subnet from the address range that is reserved for network tests. The bridge is named after the
+            // subnet, so creating the bridge fails if another run already uses the subnet.
             let subnet = (fastrand::u8(18..20), fastrand::u8(..));
             let network =
                 Network { subnet, count, wire_program: wire_program.clone(), wires: Vec::new() };
@@ -154,7 +154,7 @@ impl Network {
     pub(crate) fn join(&self, from: usize, to: usize) {
         let space = self.space(from);
         let to = self.address(to);
-        // One of these fails, depending on the kind of cut.
+        // One of these two commands fails, depending on the kind of cut.
         run_line(&format!("ip -n {space} neigh del {to} dev eth0")).ok();
         run_line(&format!("ip -n {space} route del blackhole {to}/32")).ok();
     }
@@ -165,7 +165,8 @@ impl Network {
         self.must(&format!("ip link set {} {state}", self.port(member)));
     }
 
-    /// Isolated members reach every address except each other.
+    /// Sets whether the member's bridge port is isolated. Isolated members cannot reach each other, but can reach every
+    /// other address.
     pub(crate) fn isolate(&self, member: usize, is_isolated: bool) {
         let state = if is_isolated { "on" } else { "off" };
         self.must(&format!("bridge link set dev {} isolated {state}", self.port(member)));

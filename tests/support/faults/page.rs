@@ -1,4 +1,5 @@
-//! Controls `interpose.c` in one member through a shared page.
+//! Controls the library `interpose.c` in one member through a page of shared memory. The library shifts the member's
+//! wall clock and delays its flushes.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -20,7 +21,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// A page that changes nothing.
+    /// Creates a page with no clock shift and no flush delay.
     pub(crate) fn new(dir: &Path) -> Page {
         let path = dir.join("page");
         let file = File::create(&path).expect("make a file");
@@ -50,7 +51,7 @@ impl Page {
         self.write(FLUSH_AT, i64::try_from(longer.as_nanos()).expect("not for years"));
     }
 
-    /// How many flushes were delayed so far, including the current ones.
+    /// The number of flushes that have been delayed so far, including flushes that are still in progress.
     pub(crate) fn count_slow_flushes(&self) -> i64 {
         let bytes = std::fs::read(&self.path).expect("read a page");
         let number = bytes[SLOW_FLUSHES_AT as usize..].first_chunk();

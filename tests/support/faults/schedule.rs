@@ -12,7 +12,8 @@ use quorate::clock;
 use super::fleet::Fleet;
 use super::network::{Cut, LinkQuality};
 
-/// A write that is acknowledged at least this long after a fault began was not in flight when it began.
+/// If a write is acknowledged at least this long after the start of a fault, it is assumed to have been sent during the
+/// fault, not before it.
 const NOTICED_AFTER: Duration = Duration::from_millis(500);
 
 /// All kinds of faults.
@@ -32,7 +33,7 @@ pub(crate) enum Kind {
     Split,
     /// As `Split`, but sending fails at once instead of timing out.
     SplitRefused,
-    /// Packets from one member to some others are dropped, but not the reverse direction.
+    /// Packets from one member to some other members are dropped. The reverse direction still works.
     OneWay,
     /// Two members cannot reach each other; both reach the rest.
     Partial,
@@ -62,7 +63,7 @@ impl Kind {
         process.into_iter().chain(rest.iter().copied()).collect()
     }
 
-    /// Whether a majority of healthy members remains that reach each other and their clients.
+    /// Whether this fault leaves a majority of healthy members that can reach each other and their clients.
     pub(crate) fn leaves_majority(self) -> bool {
         self != Kind::KillAll
     }
@@ -95,7 +96,7 @@ impl fmt::Display for Kind {
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
-    /// The start, relative to that of the phase.
+    /// When the fault starts, relative to the start of the phase.
     at: Duration,
     /// The duration.
     lasts: Duration,
@@ -116,7 +117,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Draws the faults of one phase: each of `kinds` within `span`.
+/// Draws the faults of one phase, so that each of `kinds` occurs within `span`.
 pub(crate) fn plan(rng: &mut Rng, members: usize, kinds: &[Kind], span: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     for &kind in kinds {
@@ -187,8 +188,8 @@ impl Nemesis {
 
     /// Injects the faults of `plan`, each at its time, and undoes each after its duration.
     ///
-    /// `goes_on` returns whether a write was acknowledged after a given time. If it is set, a fault is undone only
-    /// after a write has succeeded during it. Panics if that takes longer than `outage_max`.
+    /// `goes_on` returns whether a write was acknowledged after a given time. If `goes_on` is given, a fault is undone
+    /// only after a write has succeeded while the fault was active. Panics if no write succeeds within `outage_max`.
     pub(crate) async fn run(
         &mut self,
         fleet: &mut Fleet,
@@ -244,7 +245,7 @@ impl Nemesis {
             | Kind::Restarts
             | Kind::Pause => begin_process(fleet, &fault, at).await,
             Kind::ClockJump => {
-                // Mostly minutes, sometimes years, in both directions.
+                // The clock usually jumps by minutes and sometimes by years, either forwards or backwards.
                 let range = if fault.severity < 0.8 { 3_600_000.0 } else { 1e11 };
                 let sign = if self.rng.bool() { 1.0 } else { -1.0 };
                 fleet.members[at].page.shift_clock((sign * range * self.rng.f64()) as i64);

@@ -1,8 +1,8 @@
 //! A model of a disk: which changes are durable, and which ones may or may not survive a power loss.
 //!
-//! It guarantees no more than POSIX: the bytes and the size of a file are durable after a sync of the file, its name
-//! after a sync of the directory, and changes are ordered only by a sync between them. Real file systems guarantee
-//! more. A program that relies on that fails here.
+//! The model guarantees no more than POSIX does. The bytes and the size of a file are durable after a sync of the file.
+//! The name of a file is durable after a sync of its directory. Two changes are ordered only if there is a sync between
+//! them. Real file systems guarantee more, and a program that relies on those extra guarantees fails here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -25,7 +25,7 @@ pub(crate) enum Loss {
     Nothing,
     /// The changes up to some point in time survive, in order.
     Tail,
-    /// Any subset survives, and of a write any subset of its sectors.
+    /// Any subset of the changes survives. A write may be torn, so that any subset of its sectors survives.
     Any,
 }
 
@@ -50,7 +50,7 @@ enum Node {
     File(FileId),
 }
 
-/// A change of a file's contents that is not durable yet; it is stored with the number of its record.
+/// A change of a file's contents that is not durable yet. It is stored with the number of its journal record.
 #[derive(Clone, Debug)]
 enum Bytes {
     Size(u64),
@@ -63,7 +63,7 @@ struct File {
     pending: Vec<(usize, Bytes)>,
 }
 
-/// A change of names that is not durable yet.
+/// A change of directory entries that is not durable yet.
 #[derive(Clone, Debug)]
 enum Name {
     Set(PathBuf, Node),
@@ -204,7 +204,8 @@ impl Disk {
         self.pending.push((self.next, change));
     }
 
-    /// A sync has returned: all changes made before it began are durable.
+    /// Handles the return of a sync: the changes to its file or directory that were made before the sync began become
+    /// durable.
     fn synced(&mut self, number: u64) {
         let Some((begun, what)) = self.syncs.remove(&number) else { return };
         match what {
@@ -257,8 +258,8 @@ impl Disk {
         image
     }
 
-    /// Panics unless the files below `root` match this model; otherwise the file layer has missed a change. The last
-    /// change may have been recorded but not made, or only made in part.
+    /// Panics unless the files below `root` match this model. A mismatch means that `file_layer.c` has missed a change.
+    /// The last recorded change is exempt, because it may have been made only in part, or not at all.
     pub(crate) fn assert_complete(&self, root: &Path, last: Option<&Record>) {
         let expected = self.cut(Loss::Nothing, &mut Rng::with_seed(0));
         let found = read_image(root);
@@ -329,7 +330,8 @@ fn apply_name(names: &mut Names, change: &Name) {
             names.remove(path);
         }
         Name::Rename(from, to, node) => {
-            // If the change that gave the file its old name was lost, another file may still have that name.
+            // Remove the old name only if it refers to this file. If the change that gave the file that name was lost,
+            // the name may still belong to another file.
             if names.get(from) == Some(node) {
                 names.remove(from);
             }

@@ -55,14 +55,14 @@ pub(crate) enum Record {
     Unlink(PathBuf),
     /// Removed an empty directory.
     RemoveDir(PathBuf),
-    /// The change in the previous record failed, or was a write of only `bytes` bytes.
+    /// The change in the previous record failed, or was a short write of only `bytes` bytes.
     Failed {
         /// The number of bytes that were written.
         bytes: u64,
     },
 }
 
-/// All complete records of `journal`. It may end with a partial record, whose change was never made.
+/// Parses all complete records of `journal`. The journal may end with a partial record, whose change was never made.
 ///
 /// Panics if the program made a call that the layer does not support.
 pub(crate) fn parse(mut journal: &[u8]) -> Vec<Record> {

@@ -57,7 +57,7 @@ impl Member {
         Member { launch, disk, server: None }
     }
 
-    /// Starts it, without waiting until it is ready.
+    /// Starts the member, without waiting until it is ready.
     pub(crate) fn start(&mut self) {
         self.server = Some(Server::launch(self.launch.clone()));
     }
@@ -116,7 +116,7 @@ impl Cluster {
         endpoints
     }
 
-    /// Kills all running members at once. Panics if one has refused to start or has exited.
+    /// Kills all running members at once. Panics if any member has refused to start or has already exited.
     pub(crate) async fn kill(&mut self) {
         let mut running: Vec<&mut Server> =
             self.members.iter_mut().filter_map(|member| member.server.as_mut()).collect();
@@ -215,7 +215,7 @@ impl Churn {
         }
     }
 
-    /// Stops it after the current request.
+    /// Stops the load after the current request.
     pub(crate) fn stop(&self) {
         self.stopped.set(true);
     }

@@ -6,13 +6,13 @@
 //!  kill -9:   Disk::of(files before) + journal  ──cut──►  files after
 //! ```
 //!
-//! The test compiles `file_layer.c` with the compiler that also links Rust programs, and loads it with `LD_PRELOAD`. It
-//! records all writes, renames, removals and syncs. From these records [`disk::Disk`] determines what was durable when
-//! the process died, and chooses at random which other changes survive. A sync never reaches the real disk: it only
-//! takes a random time.
+//! The test compiles `file_layer.c` with the compiler that also links Rust programs, and loads the resulting library
+//! with `LD_PRELOAD`. This file layer records all writes, renames, removals and syncs. From these records
+//! [`disk::Disk`] determines which changes were durable when the process died, and chooses at random which other
+//! changes survive. A sync never reaches the real disk: the layer only sleeps for a random time.
 //!
-//! After each run the model without any loss must match the real files byte for byte. So a call that the layer does not
-//! intercept fails the test.
+//! After each run, the model with all recorded changes applied must match the real files byte for byte. The test
+//! therefore fails if the program changes a file through a call that the layer does not intercept.
 //!
 //! A test needs one [`SimulatedDisk`] per program.
 
@@ -39,7 +39,7 @@ pub(crate) struct SimulatedDisk {
     journal: PathBuf,
     sync_us: u32,
     disk: Disk,
-    /// The files at the last start of the program and at the one before, kept for analysing a failure.
+    /// The files as they were at the last two starts of the program, kept for analysing a failure.
     started_on: [Image; 2],
     /// Syncs of files whose path contains this text are ignored.
     lie: Option<&'static str>,
@@ -80,7 +80,7 @@ impl SimulatedDisk {
         self.disk.assert_complete(&self.root, records.last());
     }
 
-    /// Possible contents of the disk if the power was lost when the program exited.
+    /// Draws one possible state of the disk, assuming that the power was lost at the moment when the program exited.
     pub(crate) fn draw(&self, loss: Loss, rng: &mut Rng) -> Image {
         self.disk.cut(loss, rng)
     }
@@ -111,7 +111,7 @@ impl SimulatedDisk {
 }
 
 impl Drop for SimulatedDisk {
-    /// After a failure keeps the files on which the program was last started.
+    /// If the test has failed, preserves the files on which the program was last started.
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (image, name) in self.started_on.iter().zip(["started-on", "started-on-before"]) {

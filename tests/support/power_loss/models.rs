@@ -1,4 +1,4 @@
-//! A load through ZooKeeper and DynamoDB, whose records are stored in files of their own.
+//! A write load through the ZooKeeper and DynamoDB APIs, whose records the member stores in separate files.
 //!
 //! Both clients overwrite a few large values in turn, so that these files are constantly created, merged and deleted.
 
@@ -28,7 +28,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Those of `member`, which must be ready.
+    /// The addresses of `member`, which must be ready.
     pub(crate) async fn of(member: &Server) -> Addresses {
         let zookeeper = zookeeper::address(member).await;
         Addresses { zookeeper, dynamodb: dynamodb::address(member).await }
@@ -110,7 +110,8 @@ impl ModelChurn {
         }
     }
 
-    /// Panics unless the member has the last acknowledged write of each key, or a later one. Its state must be current.
+    /// Panics unless the member has, for each key, the last acknowledged write or a later write. The member's state
+    /// must be up to date.
     pub(crate) async fn check(&self, at: &Addresses) {
         if self.znodes.keys().next().is_some() {
             let mut client = ZooKeeper::open(&at.zookeeper).await;

@@ -1,8 +1,9 @@
 //! A real disk that loses written data: a thin volume whose backing store is full.
 //!
-//! The kernel notices the full store only when it writes back pages: one flush fails. It then marks the pages as clean,
-//! so every later flush succeeds, and readers see data that never reached the disk. This cannot be simulated above the
-//! kernel, so it requires root. The disk is an ext4 file system in an image file on a small tmpfs.
+//! The kernel notices that the backing store is full only when it writes back pages, and then one flush fails. The
+//! kernel marks the pages as clean anyway. Every later flush therefore succeeds, and readers see data that never
+//! reached the disk. This behaviour cannot be simulated in user space, so the volume requires root. The disk is an ext4
+//! file system in an image file on a small tmpfs.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -33,7 +34,8 @@ impl ThinVolume {
         let mut file = OpenOptions::new().write(true).open(&image).expect("open a file");
         file.set_len(VOLUME_BYTES).expect("a file with a hole");
         run_line(&format!("mkfs.ext4 -q -b 4096 -m 0 -N 1024 {}", image.display()))?;
-        // Allocates the blocks of the file system's metadata, so that the journal never fails.
+        // Rewrite the image to allocate backing space for the file system's metadata, so that journal writes never
+        // fail.
         let bytes = fs::read(&image).expect("read a file");
         file.write_all(&bytes).expect("there is memory");
         volume.plug_in()?;
@@ -57,20 +59,20 @@ impl ThinVolume {
 
     /// Writes everything back, and then leaves room for `room_kib` KiB.
     pub(crate) fn limit(&self, room_kib: u64) -> Result<(), String> {
-        // Unlike a sync, this also moves metadata from the journal to its final blocks.
+        // Unlike a sync, `lose_power` also moves metadata from the journal to its final blocks.
         self.lose_power()?;
         self.give(room_kib)
     }
 
-    /// Mounts the file system again if it has become read-only. ext4 aborts its journal if it cannot write a block of
-    /// metadata that it has allocated after `mkfs`, such as a directory or a list of extents.
+    /// Mounts the file system again if it has become read-only. That happens when ext4 aborts its journal because it
+    /// cannot write a metadata block that was allocated after `mkfs`, such as a directory or a list of extents.
     pub(crate) fn repair(&self) -> Result<(), String> {
         let probe =
             fs::File::create(self.mount_point.join("probe")).and_then(|file| file.sync_all());
         probe.or_else(|_| self.lose_power())
     }
 
-    /// Drops the kernel's page cache after it has written back the dirty pages. No file may be open.
+    /// Writes back the dirty pages, and then drops the kernel's page cache for the volume. No file may be open.
     pub(crate) fn lose_power(&self) -> Result<(), String> {
         run(&["umount".as_ref(), self.mount_point.as_os_str()])?;
         self.plug_in()

@@ -14,7 +14,8 @@ use crate::support::history::{Op, Reply};
 const LIST_BYTES_MAX: usize = 200;
 
 impl Workload {
-    /// Reads some lists. If none has changed since, one Txn then appends to some of them and reads the rest.
+    /// Reads some lists. Then sends one Txn that appends to some of these lists and reads the rest, provided that no
+    /// list has changed in between.
     pub(super) async fn appends<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
             let keys = self.draw_lists(&mut rng);

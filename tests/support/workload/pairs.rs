@@ -141,7 +141,8 @@ impl Workload {
         }
     }
 
-    /// Compacts from time to time, up to the revision that all watchers of all keys have received.
+    /// Compacts the history from time to time. Only revisions that every watcher of all keys has received are
+    /// compacted.
     pub(super) async fn compacts<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
             client.connection.sleep(self.mix.pause_max * rng.u32(50..500)).await;

@@ -56,17 +56,17 @@ pub(crate) fn txn(
     }
 }
 
-/// The key was last changed at `revision`; 0 if it must not exist.
+/// A compare that holds if the key was last changed at `revision`. With 0, it holds if the key does not exist.
 pub(crate) fn if_changed_at(key: impl Into<Bytes>, revision: i64) -> Compare {
     equal(key.into(), CompareTarget::Mod, TargetUnion::ModRevision(revision))
 }
 
-/// The key was created at `revision`; 0 if it must not exist.
+/// A compare that holds if the key was created at `revision`. With 0, it holds if the key does not exist.
 pub(crate) fn if_created_at(key: impl Into<Bytes>, revision: i64) -> Compare {
     equal(key.into(), CompareTarget::Create, TargetUnion::CreateRevision(revision))
 }
 
-/// The key has this value.
+/// A compare that holds if the key has this value.
 pub(crate) fn if_value(key: impl Into<Bytes>, value: Bytes) -> Compare {
     equal(key.into(), CompareTarget::Value, TargetUnion::Value(value))
 }

@@ -119,7 +119,7 @@ impl Workload {
     /// Records a response; returns the revision from which the watcher would be resumed, 0 for "now".
     fn take(&self, watcher: &Watcher, start: i64, now: Duration, response: WatchResponse) -> i64 {
         let floor = match (start, &response) {
-            // A watcher without a start revision begins after the revision at its creation.
+            // A watcher without a start revision begins just after the revision that was current when it was created.
             (0, WatchResponse { created: true, canceled: false, header: Some(header), .. }) => {
                 header.revision
             }

@@ -10,7 +10,7 @@ use super::super::request::Shape;
 use super::{Printer, decode};
 
 impl Printer<'_> {
-    /// Prints a response that only the Auth service returns; false for any other.
+    /// Prints `message` if it is a response of the Auth service, and returns whether it was printed.
     pub(super) fn auth(&mut self, shape: Shape, message: &Bytes) -> bool {
         match shape {
             Shape::AuthChange => {

@@ -12,7 +12,8 @@ use quorate::pb::v3lockpb::{LockResponse, UnlockResponse};
 use super::super::request::Shape;
 use super::{Printer, decode};
 
-/// The remaining time of a lease is printed as `full` if at most this much has passed since it was granted or renewed.
+/// The remaining time of a lease is printed as `full` if at most this many seconds have passed since the lease was
+/// granted or renewed.
 const PASSED_SECONDS_MAX: i64 = 20;
 
 impl Printer<'_> {
@@ -93,7 +94,7 @@ impl Printer<'_> {
         let Some(leader) = &response.leader else {
             return self.line(0, format!("campaign {head} NO-LEADER-KEY"));
         };
-        // Formatting the key gives a name to the lease id that it contains, so the key comes first.
+        // Format the key first, because that assigns a name to the lease id inside the key.
         let key = self.scope.show_key(&leader.key);
         let name = self.scope.show_key(&leader.name);
         let revision = self.scope.show_revision(leader.rev);

@@ -29,7 +29,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Compares the header of a response with those before it, and returns a complaint if they disagree.
+    /// Compares the header of a response with the headers of earlier responses, and returns a complaint if they
+    /// disagree.
     fn check(&mut self, header: &ResponseHeader) -> Option<&'static str> {
         let known = *self;
         *self = Identity {
@@ -63,7 +64,7 @@ impl<'a> Printer<'a> {
         Printer { scope, identity, hashes: Vec::new(), lines: Vec::new() }
     }
 
-    /// The lines, with each run of equal lines reduced to one and its count.
+    /// Returns the lines. Each run of equal lines is folded into a single line with a count.
     pub(crate) fn finish(self) -> Vec<String> {
         let mut folded: Vec<(String, usize)> = Vec::new();
         for (index, line) in self.lines.iter().enumerate() {
@@ -105,7 +106,7 @@ impl<'a> Printer<'a> {
 
     /// Prints a status that is not OK.
     fn error(&mut self, status: &Status) {
-        // Go's protobuf writes some spaces as U+00A0; which ones depends on the build.
+        // Go's protobuf library writes some spaces as U+00A0, and which spaces it picks depends on the build.
         let message = status.message().replace('\u{a0}', " ");
         self.line(0, format!("error {}: {message}", code_name(status.code())));
     }
@@ -270,8 +271,8 @@ impl<'a> Printer<'a> {
         self.line(depth, line);
     }
 
-    /// Prints the merged chunks of a RangeStream. The server may split them anywhere, but header, count and more are
-    /// set only in the last one.
+    /// Prints the merged chunks of a RangeStream. The server may split the result into chunks anywhere, but it sets
+    /// `header`, `count` and `more` only in the last chunk.
     fn stream(&mut self, chunks: &[Bytes]) {
         let mut merged = RangeResponse::default();
         let mut early = false;
@@ -332,7 +333,8 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Replaces a hash with the order in which it was first seen in this case: only the equality of hashes matters.
+    /// Numbers the distinct hashes of this case in order of first appearance, and returns the number of `hash`. The
+    /// cases only care whether two hashes are equal.
     fn hash_number(&mut self, hash: u32) -> usize {
         let known = self.hashes.iter().position(|known| *known == hash);
         1 + known.unwrap_or_else(|| {

@@ -9,7 +9,7 @@ use super::super::request::Shape;
 use super::{Printer, decode};
 
 impl Printer<'_> {
-    /// Prints `message` if it is the response to an administrative request, and returns whether it is one.
+    /// Prints `message` if it is the response to an administrative request, and returns whether it was printed.
     pub(super) fn operate(&mut self, shape: Shape, message: &Bytes) -> bool {
         match shape {
             Shape::MemberAdd => {

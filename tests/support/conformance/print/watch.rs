@@ -1,7 +1,7 @@
 //! Prints the responses of a watch stream, and checks the invariants of every watcher.
 //!
-//! How the responses of several watchers interleave is up to the server. So they are grouped by watcher, and those of
-//! one watcher are printed in order.
+//! The server may interleave the responses of different watchers in any order. The responses are therefore grouped by
+//! watcher, and each watcher's responses are printed in the order of arrival.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ impl WatchLog {
         self.check(&decode(message));
     }
 
-    /// Compares a response with those before it, and returns the complaints.
+    /// Checks a response against the earlier responses, and returns the violated invariants.
     fn check(&mut self, response: &WatchResponse) -> Vec<&'static str> {
         let mut complaints = Vec::new();
         let id = response.watch_id;
@@ -87,8 +87,8 @@ impl Printer<'_> {
         }
     }
 
-    /// Prints only the events. How they are split into responses, and thus the revisions of the headers, is up to the
-    /// server here.
+    /// Prints only the events. Use this where the server is free to split the events into responses as it likes, which
+    /// also affects the header revisions.
     pub(crate) fn watch_events(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
         let mut watchers: BTreeMap<i64, (bool, Vec<Event>)> = BTreeMap::new();
         for message in messages {
