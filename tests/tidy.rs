@@ -1,7 +1,7 @@
 //! Checks the rules of `CONTRIBUTING.md` that a program can check: layers, pure crates, sizes, words and file headers.
 //!
-//! Reads the sources as text, so it needs neither the crates nor a build of them. Each rule takes a path and a text and
-//! returns findings. The tests beside it prove that it finds a planted violation.
+//! The checks read the sources as text, so they neither depend on the crates nor need them to be built. Each rule takes
+//! a path and a text and returns findings. The tests next to each rule prove that it finds a planted violation.
 
 #[path = "tidy/cycles.rs"]
 mod cycles;
@@ -88,7 +88,7 @@ fn patches_apply_to_the_tree() {
     for patch in ["tests/mutants.patch", "tests/next-level.patch"] {
         let git =
             Command::new("git").args(["apply", "--check", patch]).current_dir(root()).output();
-        // Without git, the tree is an unchanged download.
+        // Skip the check if git is not installed: the tree is then an unchanged download.
         let Ok(output) = git else { return };
         let errors = String::from_utf8(output.stderr).expect("git writes UTF-8");
         assert!(
@@ -98,7 +98,7 @@ fn patches_apply_to_the_tree() {
     }
 }
 
-/// The rules apply to a new crate without an entry anywhere.
+/// The rules apply to a new crate automatically, without the crate being listed anywhere.
 #[test]
 fn rules_reach_every_crate() {
     let packages = packages();

@@ -43,8 +43,8 @@ fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module
     imports
 }
 
-/// The re-exported names with their targets, and the other paths with the modules that use them. A re-export is no
-/// import: a user of `pub use a::B` depends on `a`.
+/// Collects the re-exported names with their targets, and all other paths with the modules that use them. A re-export
+/// does not count as an import: a module that uses `B` through `pub use a::B` depends directly on `a`.
 fn paths_within(
     modules: &BTreeMap<Module, String>,
 ) -> (BTreeMap<Module, Module>, Vec<(Module, Module)>) {

@@ -1,4 +1,5 @@
-//! What an application gets with `quorate-client`: none of the server's crates, and no features meant for tests.
+//! Checks that an application that depends on `quorate-client` pulls in none of the server's crates, and no features
+//! that are meant for tests.
 
 use std::collections::BTreeMap;
 

@@ -54,7 +54,8 @@ const TONIC: &[&str] = &[
     "crates/proto/",
 ];
 
-/// Crates that only some directories may name, so that a change of their interface stays there.
+/// External crates that only some directories may use, so that a change of such a crate's interface affects only those
+/// directories.
 const CRATES: &[(&str, &[&str])] = &[
     ("openraft", &["src/raft/"]),
     ("openraft_macros", &["src/raft/"]),
@@ -87,7 +88,8 @@ fn check_imports(path: &str, code: &str) -> Vec<Finding> {
     findings
 }
 
-/// Front ends do not depend on each other, only on `grpc` and `shutdown`; and only the member locks the state.
+/// Checks that the front ends do not depend on each other, only on `grpc` and `shutdown`. Also checks that only the
+/// member locks the state.
 fn check_front_ends(path: &str, code: &str) -> Vec<Finding> {
     let Some(own) = path.strip_prefix("src/api/").and_then(|rest| rest.split('/').next()) else {
         return Vec::new();
@@ -130,7 +132,7 @@ fn forbidden(own: &str, other: &str) -> Option<String> {
     let allowed = match LAYERS.iter().find(|(layer, _)| *layer == own) {
         _ if LEAVES.contains(&other) => true,
         Some((_, right)) => right.contains(&other) || HELPERS.contains(&other),
-        // A leaf uses leaves only, a helper also other helpers.
+        // A leaf may use only leaves. A helper may also use other helpers.
         None => HELPERS.contains(&own) && HELPERS.contains(&other),
     };
     (!allowed).then(|| format!("`{own}` must not import `{other}`: imports point right only"))

@@ -1,4 +1,5 @@
-//! What code may not use if every member has to compute the same result from the log.
+//! Checks that pure crates use nothing nondeterministic. A crate is pure if every member has to compute the same result
+//! with it from the log.
 
 use crate::Finding;
 use crate::source::{paths_in, words};
@@ -18,8 +19,8 @@ const IMPURE_PACKAGES: &[&str] = &[
     "crates/wal/",     // threads and files
 ];
 
-/// Words that pure crates may not use: time, randomness, hash order, tasks and log lines differ between members, and
-/// floating point may differ between machines.
+/// Words that pure crates may not use. Time, randomness, hash order, tasks and log lines differ between members, and
+/// floating point results may differ between machines.
 pub(crate) const IMPURE: &[&str] = &[
     "async",
     "await",
@@ -35,15 +36,16 @@ pub(crate) const IMPURE: &[&str] = &[
     "tracing",
 ];
 
-/// Exceptions in pure crates: where, which words, and why they cannot make members differ.
+/// Exceptions in pure crates: a path, and the words that are allowed there. Each comment says why these words cannot
+/// make members diverge.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     // Redis scores are floating point. Their functions come from `libm`, which is the same on every machine.
     ("crates/redis/src/", &["f32", "f64"]),
-    // Numbers in the JSON of requests. Those in the log are decimals.
+    // Floating point is used only for numbers in the JSON of requests. Numbers in the log are decimals.
     ("crates/dynamodb/src/tape.rs", &["f64"]),
     // Fractions in flags are floating point, as in Go. The state does not use this crate.
     ("crates/go-duration/src/", &["f64"]),
-    // Looked up by key, and never iterated in a way that reaches a result.
+    // These maps and sets are used for lookups. Their iteration order never affects a result.
     ("crates/redis/src/spec.rs", &["HashMap"]),
     ("crates/redis/src/commands/combine.rs", &["HashMap", "HashSet"]),
     ("crates/redis/src/commands/sets.rs", &["HashSet"]),

@@ -1,4 +1,5 @@
-//! Commands in pages, comments and scripts run the tests that they are meant to run, and tests report their skips.
+//! Checks that the commands in pages, comments and scripts run the tests that they are meant to run, and that tests
+//! report their skips.
 //!
 //! `cargo test` succeeds if its filter matches no test, and silently leaves out the tests that are marked as slow.
 
@@ -6,7 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::Finding;
 
-/// The page whose table has the files of tests in its first column, and commands that run them in its last one.
+/// The page with the table of tests. The first column lists test files, and the last column has the commands that run
+/// them.
 const TABLE: &str = "docs/testing.md";
 
 /// Whether and why a test is ignored.
@@ -21,7 +23,7 @@ enum Mark {
 
 struct Test<'f> {
     path: &'f str,
-    /// The name with its modules, except for inline ones.
+    /// The name of the test with its module path. Inline modules are left out of the path.
     name: String,
     package: String,
     /// The name of its test program; `None` for a unit test.
@@ -84,7 +86,8 @@ impl<'t> Selection<'t> {
             }
     }
 
-    /// What is wrong with the selection, which is meant to run tests of each of `files`.
+    /// Describes what is wrong with the selection, if anything. The selection is meant to run tests from each of
+    /// `files`.
     fn problem(&self, tests: &[Test<'_>], files: &[&str]) -> Option<String> {
         let run: Vec<&Test<'_>> = tests.iter().filter(|test| self.runs(test)).collect();
         if run.is_empty() {

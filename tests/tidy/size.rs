@@ -9,7 +9,8 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 pub(crate) fn check(path: &str, code: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // `code` has blank lines in place of test modules. They are at the end, and do not count.
+    // In `code`, test modules have been replaced by blank lines. Test modules are at the end of a file, so trimming
+    // excludes them from the count.
     let lines = code.trim_end().lines().count();
     if lines > FILE_LINES_MAX {
         let rule = format!("{lines} lines of {FILE_LINES_MAX}: split the file by topic");

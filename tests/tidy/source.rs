@@ -160,7 +160,7 @@ pub(crate) fn paths_in(code: &str) -> Vec<(usize, Vec<String>)> {
             skip_to = end;
             continue;
         }
-        // Skip later segments: the whole path was recorded at its first one.
+        // Skip the later segments of a path, because the whole path was recorded at its first segment.
         if code[..at].trim_end().ends_with("::") {
             continue;
         }
@@ -247,7 +247,8 @@ pub(crate) fn functions(code: &str) -> Vec<Function> {
     functions
 }
 
-/// Where the body of the function with its name at `from` begins; `None` for a declaration without one.
+/// Finds where the body of a function begins, given the offset `from` of its name. Returns `None` for a declaration
+/// without a body.
 fn body_start(code: &str, from: usize) -> Option<usize> {
     let mut depth = 0i32;
     for (at, c) in code[from..].char_indices() {

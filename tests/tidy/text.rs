@@ -1,4 +1,5 @@
-//! How files begin, and what does not belong in a repository: unfinished work, paths of one machine, registry hosts.
+//! Checks how files begin, and finds text that does not belong in a repository: markers of unfinished work, paths that
+//! are specific to one machine, and hosts of package registries.
 
 use crate::Finding;
 use crate::source::is_word;
@@ -54,7 +55,7 @@ fn check_script_header(path: &str, text: &str) -> Vec<Finding> {
 }
 
 fn check_unfinished(path: &str, text: &str) -> Vec<Finding> {
-    // Concatenated, so that this file does not contain them.
+    // The words are built with `concat!`, so that this file does not trigger its own check.
     let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("dbg", "!")];
     let mut findings = Vec::new();
     for (number, line) in text.lines().enumerate() {
