@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use crate::state::Caller;
 
-/// How long clients with the same permissions share a result. Every open console requests one every two seconds.
+/// How long a result is cached for clients with the same permissions. Every open console polls every two seconds.
 const SHARED_FOR: Duration = Duration::from_secs(2);
-/// The maximum number of shared results, one for each user. Beyond it, the oldest is dropped.
+/// The maximum number of cached results. Each user has at most one. When the cache is full, the oldest is dropped.
 const SHARED_MAX: usize = 16;
 
 /// A lease in the console.
@@ -20,7 +20,7 @@ pub struct LeaseOverview {
     pub ttl_seconds: i64,
     /// The time until it expires unless it is renewed. A follower may report up to a second less than the leader.
     pub remaining_ms: u64,
-    /// Its first keys.
+    /// The first few keys that are attached to the lease.
     pub keys: Vec<Vec<u8>>,
     /// The number of its keys.
     pub key_count: usize,
@@ -29,7 +29,7 @@ pub struct LeaseOverview {
 /// A key in the queue for a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contender {
-    /// The queue's order: the oldest key holds the lock.
+    /// The key's create revision, which orders the queue. The oldest key holds the lock.
     pub create_revision: i64,
     /// The lease of the key. When the lease expires or is revoked, the key leaves the queue.
     pub lease_id: i64,
@@ -37,12 +37,12 @@ pub struct Contender {
     pub key: Vec<u8>,
 }
 
-/// Leases, and the queues that are made of keys with leases.
+/// Leases, and the queues of locks and elections. Such a queue consists of keys that are attached to leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coordination {
-    /// The number of searched leases that the client may see.
+    /// How many of the searched leases the client may see.
     pub lease_count: usize,
-    /// The ones that expire first, up to a limit.
+    /// The leases that expire first, up to a limit.
     pub leases: Vec<LeaseOverview>,
     /// Locks and elections by name; the first contender of each is the holder.
     pub queues: BTreeMap<Vec<u8>, Vec<Contender>>,
@@ -50,7 +50,7 @@ pub struct Coordination {
     pub is_complete: bool,
 }
 
-/// The latest results, so that the work does not grow with the number of open consoles.
+/// A cache of the latest search results, so that the work does not grow with the number of open consoles.
 #[derive(Debug, Default)]
 pub(super) struct SharedCoordination(Vec<SharedResult>);
 
@@ -64,7 +64,7 @@ pub(super) struct SharedResult {
 }
 
 impl SharedCoordination {
-    /// The result for `caller`, unless it is too old or permissions have changed since.
+    /// The cached result for `caller`, unless it is too old or permissions have changed since it was computed.
     pub(super) fn find(
         &mut self,
         caller: &Caller,

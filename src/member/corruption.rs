@@ -29,10 +29,11 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The members whose data differs from the rest, according to the checksums in `replies`. The first reply is from the
 /// member that runs the check.
 ///
-/// The majority is correct. Without a majority, the member that runs the check is considered correct.
+/// The checksum of the majority is considered correct. If there is no majority, the member that runs the check is
+/// considered correct.
 fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
     let Some((_, own)) = replies.first() else { return BTreeSet::new() };
-    // Only compare members with the same compact revision and feature level, which determine the checksum.
+    // Only compare members with the same compact revision and feature level, because the checksum depends on both.
     let basis = |it: &HashReply| (it.compact_revision, it.level);
     let comparable = replies.iter().filter(|(_, it)| basis(it) == basis(own));
     let count = |hash: u32| comparable.clone().filter(|(_, it)| it.hash == hash).count();
@@ -41,8 +42,8 @@ fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u
     comparable.filter(|(_, it)| it.hash != correct).map(|(id, _)| *id).collect()
 }
 
-/// Like [`differing_members`], for a data model. Compares the newest checksum that all members with checksums have in
-/// common.
+/// Like [`differing_members`], for a data model. Members keep checksums for several points in time. This compares the
+/// newest point that they all have, ignoring members that have no checksums at all.
 fn differing_in_model(
     replies: &[(u64, HashReply)],
     members: usize,
@@ -80,7 +81,7 @@ fn is_suspect(replies: &[(u64, HashReply)]) -> bool {
 }
 
 impl Member {
-    /// Runs the periodic checks and those after compactions while this member leads.
+    /// While this member is the leader, runs the corruption checks: periodically, and after compactions.
     pub(super) async fn compare_members(self: Arc<Self>, client: Client) {
         let checks = self.options.corruption_checks;
         let often = async {
@@ -103,8 +104,8 @@ impl Member {
         join(often, after_compaction).await;
     }
 
-    /// Compares all members at `revision`, and raises an alarm for each one that differs. False if the check was not
-    /// possible.
+    /// Compares all members at `revision`, and raises an alarm for each member that differs. Returns false if the check
+    /// could not be performed.
     async fn compare_at(self: &Arc<Self>, revision: i64, client: &Client) -> bool {
         if !self.node.is_leader() {
             return false;
@@ -133,7 +134,8 @@ impl Member {
         replies.len() > 1 || members == 1
     }
 
-    /// Writes a no-op to each data model in use: the checksum for a point in time is saved only by the next entry.
+    /// Writes a no-op to each data model in use. This is needed because a model saves its checksum for a point in time
+    /// only when it applies the next entry.
     async fn complete_model_sums(&self, client: &Client) {
         let mut used = ModelKind::ALL.to_vec();
         {
@@ -146,7 +148,7 @@ impl Member {
         );
     }
 
-    /// The checksums of all members that respond, starting with this one, and the number of members.
+    /// Returns the checksums of all members that respond, with this member's first, and the size of the cluster.
     async fn hashes(self: &Arc<Self>, revision: i64) -> (Vec<(u64, HashReply)>, usize) {
         let own = self.identity.member_id.0;
         let Some(mine) = Arc::clone(self).hash_at(revision).await else { return (Vec::new(), 0) };
@@ -160,7 +162,8 @@ impl Member {
         ([(own, mine)].into_iter().chain(replies).collect(), members.len())
     }
 
-    /// This member's checksum at `revision`, waiting for a limited time until that is applied. `None` if there is none.
+    /// Computes this member's checksum at `revision`. Waits up to `HASH_APPLY_TIMEOUT` for that revision to be applied.
+    /// Returns `None` if the checksum cannot be computed.
     pub(super) async fn hash_at(self: Arc<Self>, revision: i64) -> Option<HashReply> {
         let deadline = clock::now() + HASH_APPLY_TIMEOUT;
         loop {
@@ -195,7 +198,7 @@ impl Member {
         }
     }
 
-    /// Exits the process if this member's data differs from that of the others. Called before the member is ready.
+    /// Exits the process if this member's data differs from the other members' data. Called before the member is ready.
     pub async fn compare_at_start(self: &Arc<Self>) {
         if !self.options.corruption_checks.at_start {
             return;
@@ -244,8 +247,8 @@ mod tests {
         let all = [(10, 7), (20, 8), (30, 9)];
         assert_eq!(differing(&[&all, &all[..2], &all[1..]]), [0_u64; 0]);
         assert_eq!(differing(&[&all, &[(10, 7), (20, 5)], &all[1..]]), [2]);
-        // A member that was just started has no checksums, and another may only have those of other times. Neither can
-        // be compared.
+        // A member that has just started has no checksums. Another member may only have checksums for other points in
+        // time. Neither member can be compared.
         assert_eq!(differing(&[&all, &[], &all]), [0_u64; 0]);
         assert_eq!(differing(&[&all, &[(40, 1)], &all]), [0_u64; 0]);
     }

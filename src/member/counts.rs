@@ -36,9 +36,9 @@ pub struct OperationCounts {
     pub read_indexes_failed: AtomicU64,
     /// Rounds of requests to the leader for a read index.
     pub read_rounds: AtomicU64,
-    /// Retries within these rounds.
+    /// Read index requests that were retried within a round.
     pub slow_read_rounds: AtomicU64,
-    /// Reads that shared these rounds.
+    /// Reads that were served by read rounds.
     pub reads_in_rounds: AtomicU64,
     /// Histograms of durations.
     pub histograms: Histograms,
@@ -50,7 +50,7 @@ pub struct OperationCounts {
 pub(super) struct PendingProposal<'a>(pub(super) &'a OperationCounts);
 
 impl PendingProposal<'_> {
-    /// The proposal has a response.
+    /// Marks the proposal as answered, so that it is not counted as failed.
     pub(super) fn complete(self) {
         std::mem::forget(self);
     }
@@ -62,7 +62,7 @@ impl Drop for PendingProposal<'_> {
     }
 }
 
-/// Operations within some results.
+/// The number of operations of each kind in a set of results.
 #[derive(Default)]
 struct OperationSum {
     ranges: u64,

@@ -1,4 +1,4 @@
-//! Whether a defragmentation waits for a compaction.
+//! Tracks the defragmentation that is waiting for a compaction to finish, if any.
 
 use parking_lot::Mutex;
 
@@ -12,8 +12,8 @@ impl PendingDefragmentation {
         self.0.lock().is_some()
     }
 
-    /// Requests a defragmentation after the compaction at `revision`. Returns whether the caller has to start it; if
-    /// not, it runs after the pending one.
+    /// Requests a defragmentation after the compaction at `revision`. Returns true if the caller has to start it.
+    /// Returns false if another defragmentation is already pending, in which case the new one runs afterwards.
     pub(super) fn request(&self, revision: i64) -> bool {
         let mut pending = self.0.lock();
         let is_first = pending.is_none();
@@ -21,8 +21,8 @@ impl PendingDefragmentation {
         is_first
     }
 
-    /// Records that the defragmentation after the compaction at `revision` has finished. Returns the revision for the
-    /// next one.
+    /// Records that the defragmentation after the compaction at `revision` has finished. If another defragmentation was
+    /// requested meanwhile, returns the revision of its compaction.
     pub(super) fn finish(&self, revision: i64) -> Option<i64> {
         let mut pending = self.0.lock();
         *pending = pending.filter(|requested| *requested > revision);
@@ -34,8 +34,8 @@ impl PendingDefragmentation {
 mod tests {
     use super::*;
 
-    /// Regression: the space of a compaction was not returned if a defragmentation was already waiting for an earlier
-    /// one, so that the quota could raise an alarm.
+    /// Regression: the space freed by a compaction was not reclaimed if a defragmentation was already waiting for an
+    /// earlier compaction. The unreclaimed space could trigger the quota alarm.
     #[test]
     fn defragmentation_is_repeated_for_a_later_compaction() {
         let defragmentation = PendingDefragmentation::default();

@@ -1,4 +1,4 @@
-//! Failures of an attempt. The request itself may be fine.
+//! The errors with which an attempt to execute a request can fail. The request itself may be valid.
 
 use crate::memory::OutOfMemory;
 use crate::pb::quorate::peer::ChangeRefusal;
@@ -60,7 +60,7 @@ pub enum Error {
     /// A limit of this member was reached. The request can be retried later.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
-    /// Applying the write would block all members for too long. It was not executed.
+    /// Applying the write would block all members for too long, so the write was not executed.
     #[error(
         "the transaction scans the same large range too often; use fewer ranges, or a transaction that only reads"
     )]
@@ -76,7 +76,7 @@ pub enum Error {
     Storage(#[from] StorageError),
 }
 
-/// Why a linearizable read could not get a read index. Each read of the round gets a copy.
+/// Why a linearizable read could not get a read index. All reads that share a read round get a copy of the error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadIndexError {
     Timeout,

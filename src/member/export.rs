@@ -1,9 +1,9 @@
 //! Snapshots for clients: a file in etcd's format, created from the current state while the member keeps running.
 //!
-//! Two buckets may be large: etcd's history and the other data models. The positions of their pages depend on the
-//! lengths of all records. The lengths come from the index, or from a first pass over the records if the index lacks
-//! some lengths or has too many entries. Another pass then reads the records. Nothing is written to disk, and only a
-//! few leaves are in memory at a time.
+//! Two buckets may be large: one holds etcd's history, and the other holds the remaining data models. Their pages can
+//! only be laid out once the lengths of all records are known. The lengths normally come from the index. If the index
+//! lacks some lengths or has too many entries, a first pass over the records collects them instead. Another pass then
+//! reads the records. Nothing is written to disk, and only a few leaf pages are in memory at a time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,10 +27,10 @@ use crate::storage::StorageError;
 /// The approximate size of a message with a part of a snapshot file.
 const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 
-/// The number of records that are read at a time for such a part, while the state is locked.
+/// The number of records that are read for a part of the snapshot file each time the state is locked.
 const SNAPSHOT_STEP_RECORDS: usize = 100;
 
-/// Version of the file's schema. etcd 3.7 accepts it and upgrades the file; etcd 3.6 refuses newer ones.
+/// Version of the file's schema. etcd 3.7 accepts this version and upgrades the file. etcd 3.6 refuses newer versions.
 const STORAGE_VERSION: &str = "3.6.0";
 
 /// `leasepb.Lease`.
@@ -144,8 +144,8 @@ impl Member {
         run_blocking(move || SnapshotFile::plan(member)).await
     }
 
-    /// The small buckets. The one for leases is still empty: there may be many leases, so they are encoded after the
-    /// state is unlocked.
+    /// Creates the small buckets. The lease bucket is left empty here: there may be many leases, so they are encoded
+    /// after the state is unlocked.
     fn small_buckets(&self, state: &Store) -> Vec<(&'static str, Vec<Pair>)> {
         let applied = state.applied().unwrap_or_default();
         let number = |number: u64| number.to_be_bytes().to_vec();
@@ -263,8 +263,8 @@ impl Sources {
 
 impl SnapshotFile {
     fn plan(member: Arc<Member>) -> Result<SnapshotFile, Error> {
-        // Lock once for all parts, so that no entry is applied between them. Locking twice could also deadlock
-        // with a writer that waits for the first lock.
+        // Read all parts under a single lock, so that no entry is applied in between. Locking twice could also deadlock
+        // with a writer that is waiting for the first lock to be released.
         let (mut small, leases, stamps, history, models) = {
             let state = member.state();
             let leases: Vec<LeaseInfo> = state.leases().collect();
@@ -304,7 +304,7 @@ impl SnapshotFile {
         self.file.bytes()
     }
 
-    /// Returns the next part of the file, or `None` at the end. The last part is the SHA-256 of all others.
+    /// Returns the next part of the file, or `None` at the end. The last part is the SHA-256 of all preceding parts.
     ///
     /// # Errors
     /// If the storage fails, or a snapshot from the leader has replaced this state.
@@ -343,7 +343,7 @@ impl SnapshotFile {
         Ok(self.ready.split_to(self.ready.len().min(SNAPSHOT_PART_BYTES)))
     }
 
-    /// Creates some leaves of a large bucket, or the branches after its last one.
+    /// Creates the next few leaf pages of a large bucket. After the last leaf, creates the bucket's branch pages.
     fn leaves(&mut self, bucket: usize, mut number: usize) -> Result<Vec<u8>, Error> {
         let names = self.sources.names();
         let mut part = Vec::new();

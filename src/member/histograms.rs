@@ -15,7 +15,7 @@ static TTL_BOUNDS: [u64; 24] = doubling(1);
 static COMPACTION_BOUNDS: [u64; 14] = doubling(100);
 static PAUSE_BOUNDS: [u64; 13] = doubling(1);
 
-/// Operation labels of etcd's metrics. Commands without a label of their own count as the last one.
+/// Operation labels of etcd's metrics. Commands without a label of their own are counted under the last label.
 const OPERATIONS: [&str; 9] = [
     "Put",
     "DeleteRange",
@@ -67,7 +67,7 @@ impl Default for Histograms {
 }
 
 impl Histograms {
-    /// Records that the commands of one entry were applied in `took`, which is divided equally among them.
+    /// Records that applying one entry took `took`. The time is divided equally among the entry's commands.
     pub(super) fn applied(&self, proposal: &Proposal, applied: &[Applied], took: Duration) {
         let count = applied.len().max(1) as u64;
         let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / count;

@@ -1,4 +1,5 @@
-//! Information about the state, other than its keys, for APIs. It is here because APIs must not lock the state.
+//! Gives the APIs information about the state, other than its keys. These accessors exist because APIs must not lock
+//! the state themselves.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub struct Size {
 /// The position of a key in a queue of keys, which is ordered by create revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueuePosition {
-    /// The first key, as of this revision.
+    /// The key is the first in the queue, as of this revision.
     First(i64),
     /// There are older keys.
     Behind {
@@ -85,7 +86,7 @@ impl Member {
         .await
     }
 
-    /// The etcd version that a downgrade targets, if any. The downgrade holds back the cluster's feature level.
+    /// The etcd version that a downgrade targets, if any. A downgrade keeps the cluster's feature level from rising.
     pub fn downgrade_target(&self) -> Option<String> {
         self.node.replica().state.summarize(
             |known| known.downgrade_target.clone(),
@@ -112,7 +113,8 @@ impl Member {
         }
     }
 
-    /// The checksum of the history up to `revision`; 0 means the current one. It is the same on all members.
+    /// The checksum of the history up to `revision`, where 0 means the current revision. The checksum is the same on
+    /// all members.
     ///
     /// # Errors
     /// The same as for reads at that revision.

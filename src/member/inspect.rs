@@ -1,5 +1,5 @@
-//! What the console shows of a member besides its keys: the latency of a read, the leases that expire next, and the
-//! holders and waiters of locks.
+//! Information about a member for the console: the latency of a read, the leases that expire next, and the holders and
+//! waiters of locks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::raft::Store;
 use crate::state::{Access, Caller, KeyRange, Lease};
 use crate::{clock, tasks};
 
-/// The maximum number of leases in the list, which contains those that expire first.
+/// The maximum number of listed leases. The leases that expire first are listed.
 const LEASES_LISTED_MAX: usize = 200;
 /// The maximum number of keys that are listed for a lease.
 const LEASE_KEYS_LISTED_MAX: usize = 5;
@@ -85,7 +85,8 @@ impl Member {
         }
         let mut found = search.found;
         for lease in &mut found.leases {
-            // Prefer the leader's table: only it has the unreplicated renewals, which add at most a second.
+            // Prefer the leader's lease table, because only that table includes renewals that were not replicated. Such
+            // renewals add at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }
@@ -145,7 +146,7 @@ impl Search<'_> {
     }
 }
 
-/// A copy of `name`. A long one is cut off, and ends with its checksum so that different names stay different.
+/// Copies `name`. A long name is truncated and gets its checksum appended, so that different names stay different.
 fn shortened(name: &[u8]) -> Vec<u8> {
     if name.len() <= NAME_BYTES_MAX {
         return name.to_vec();

@@ -37,8 +37,8 @@ impl Member {
 
     /// Accepts keep-alives. The leader renews the leases, no matter which member received the request.
     ///
-    /// `client` must be permitted to write the keys of each lease. At the first lease without this permission, the call
-    /// ends with an error. The keep-alives before it take effect.
+    /// `client` must be permitted to write the keys of each lease. The call stops with an error at the first lease for
+    /// which the client lacks this permission. The keep-alives for the preceding leases still take effect.
     pub async fn keep_alive(
         &self,
         client: &Client,
@@ -57,8 +57,8 @@ impl Member {
         (self.lessor.keep_alive(permitted, Some(client.worker().id), &self.node), error)
     }
 
-    /// The position of the first lease that `client` may not renew, and the reason. While the state is held up, the
-    /// result of the last check is used if there is one.
+    /// The position of the first lease that `client` may not renew, and the reason. While expensive work is blocking
+    /// the state, the result of the previous permission check is reused if there is one.
     async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<(usize, Error)> {
         let renewers = self.lessor.renewers();
         let is_held_up = self.node.replica().state.is_held_up();
@@ -133,7 +133,7 @@ impl Member {
             let keys = if request.keys { lease.shared_keys() } else { Vec::new() };
             (remaining_ms, lease.ttl_seconds(), keys)
         };
-        // Cap at the TTL: a new leader extends all leases a little, which clients must not see.
+        // Cap the result at the TTL. A new leader extends all leases a little, and clients must not see that extension.
         let remaining_seconds = i64::try_from(remaining_ms / 1000).unwrap_or(i64::MAX);
         let remaining_seconds = remaining_seconds.min(granted_seconds);
         // There may be many keys, so they are copied after the state is unlocked.
@@ -143,7 +143,7 @@ impl Member {
         })
     }
 
-    /// Like [`Member::lease_time_to_live`], for another member; `None` if this one is not the leader.
+    /// Like [`Member::lease_time_to_live`], on behalf of another member; `None` if this member is not the leader.
     pub(super) async fn time_to_live_for_peer(
         &self,
         request: LeaseTimeToLiveRequest,
@@ -158,7 +158,7 @@ impl Member {
         self.local_time_to_live(&request).await
     }
 
-    /// Renews leases for another member; `None` if this one is not the leader.
+    /// Renews leases on behalf of another member; `None` if this member is not the leader.
     pub(super) async fn renew_for_peer(&self, ids: Vec<i64>) -> Option<Vec<i64>> {
         if !self.lessor.is_primary() {
             return None;

@@ -16,7 +16,7 @@ use crate::pb::quorate::command::auth_change::Change;
 use crate::pb::quorate::command::command::Body;
 use crate::state::{Access, Applied, Auth, AuthError, Caller, Credential};
 
-/// The maximum length of a user name in the log after a failed login.
+/// The maximum length of the user name that is logged after a failed login.
 const LOGGED_NAME_MAX: usize = 128;
 
 /// Maximum number of user names in a log message.
@@ -52,7 +52,7 @@ impl Member {
     /// Determines the caller from a `token`, or from the Common Name of a client certificate.
     ///
     /// # Errors
-    /// If the token is invalid, even with a valid certificate.
+    /// If the token is invalid, even if the client also has a valid certificate.
     pub async fn caller(
         &self,
         client: &Client,
@@ -78,9 +78,9 @@ impl Member {
         caller.ok_or_else(|| refusal(AuthError::InvalidToken))
     }
 
-    /// From now on, this member refuses `token`. Other members accept it until it expires.
+    /// Revokes `token` on this member. Other members still accept the token until it expires.
     pub async fn log_out(&self, client: &Client, token: &[u8]) {
-        // Remember only valid tokens, so that invalid ones cannot evict them.
+        // Record only valid tokens as revoked. Otherwise invalid tokens could evict valid ones from the list.
         if let Ok(Caller::User { .. }) = self.caller(client, Some(token), None).await {
             self.authenticator.logouts.add(token.strip_prefix(b"Bearer ").unwrap_or(token));
         }
@@ -163,7 +163,7 @@ impl Member {
 
     /// Checks a password.
     ///
-    /// Empty passwords are always wrong, although release 0.2.0 and etcd store hashes of them for some users.
+    /// An empty password is always rejected, even though release 0.2.0 and etcd store its hash for some users.
     async fn check_password(
         &self,
         client: &Client,
@@ -232,7 +232,7 @@ impl Member {
         self.propose(client, Body::Auth(AuthChange { change: Some(change) })).await
     }
 
-    /// Logs which users have an empty password. Release 0.2.0 allowed them to log in with it, as etcd does.
+    /// Logs which users have an empty password. Release 0.2.0 allowed these users to log in, as etcd does.
     pub async fn report_empty_passwords(&self) {
         let users: Vec<(String, Bytes)> = {
             let state = self.node.replica().state.read_async().await;
@@ -294,7 +294,7 @@ impl Member {
     /// Checks whether `client` currently has the permission for `access`.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the client lacks the permission.
     pub fn permits(&self, client: &Client, access: Access<'_>) -> Result<(), Error> {
         if !self.is_auth_enabled() {
             return Ok(());

@@ -20,10 +20,10 @@ const AUTO_COMPACTION_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The interval of automatic compactions by revision, as in etcd.
 const AUTO_COMPACTION_POLL: Duration = Duration::from_secs(300);
 
-/// How long a defragmentation waits for a running compaction: less than etcdctl waits for the response.
+/// How long a defragmentation waits for a running compaction. This is shorter than etcdctl's timeout for the response.
 const COMPACTION_WAIT: Duration = Duration::from_secs(2);
 
-/// The pause between batches of expired keys or outdated records, in which other commands can be written.
+/// The pause between batches of expired keys or outdated records. It lets other commands be written.
 const MAINTENANCE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The maximum pause, which applies while the storage has a large backlog.
@@ -91,7 +91,8 @@ impl Member {
         Ok(())
     }
 
-    /// Pauses between two batches to let client writes through, and until the storage has written most of its backlog.
+    /// Pauses between two batches to let client writes through. The pause lasts until the storage has written most of
+    /// its backlog, up to `MAINTENANCE_PAUSE_MAX`.
     pub(super) async fn pause_maintenance(&self) {
         let until = clock::now() + MAINTENANCE_PAUSE_MAX;
         loop {
@@ -114,8 +115,9 @@ impl Member {
         }
     }
 
-    /// As in etcd, the first compaction happens after one period. The others follow once per period, or every hour if
-    /// the period is longer. Followers record revisions as well, so that a new leader can continue.
+    /// Compacts revisions that are older than `period`. As in etcd, the first compaction happens after one period.
+    /// Later compactions follow once per period, or every hour if the period is longer. Followers also record past
+    /// revisions, so that a new leader can keep to the schedule.
     async fn compact_by_age(&self, client: &Client, period: Duration) {
         let interval = period.min(AUTO_COMPACTION_INTERVAL_MAX);
         let check_interval = interval / 10;
@@ -153,7 +155,7 @@ impl Member {
         }
     }
 
-    /// Compacts history up to `revision`; true if it is compacted now.
+    /// Compacts the history up to `revision`. Returns whether the history is compacted up to there afterwards.
     async fn compact_to(&self, client: &Client, revision: i64) -> bool {
         let request = CompactionRequest { revision, physical: false };
         match self.propose(client, Body::Compact(request)).await.map(|applied| applied.outcome) {

@@ -1,4 +1,4 @@
-//! Cluster membership for APIs: the list of members, and changes to it. Any member accepts them.
+//! Cluster membership for APIs: listing the members and changing them. Any member accepts these requests.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply};
 use crate::raft::list_members;
 
-/// How long a new single-member cluster watches for requests of other members, which would show that it is not new.
+/// How long a new single-member cluster watches for requests from other members. Such a request would show that the
+/// cluster is not really new.
 const NEW_CLUSTER_WATCH_TIME: Duration = Duration::from_secs(60);
 
 impl Member {
@@ -24,12 +25,13 @@ impl Member {
         self.node.peers().removed_members().wait_removed().await;
     }
 
-    /// Detects that this member has lost its data and formed a new cluster by mistake. Returns the id of another member
-    /// that knows this one from the old cluster. If the first request of such a member arrives after
-    /// `NEW_CLUSTER_WATCH_TIME`, that member is considered outdated instead.
+    /// Detects that this member has lost its data and formed a new cluster by mistake. The sign is a request from
+    /// another member that knows this member from the old cluster. Returns the id of that other member. If its first
+    /// request arrives after `NEW_CLUSTER_WATCH_TIME`, the other member is considered outdated instead.
     ///
-    /// The flags of a cluster's first member may name only that member. If that member starts without its data, it
-    /// contacts no other member and leads a new cluster under the old ids, alongside its original cluster.
+    /// The mistake is possible because the flags of a cluster's first member may list no other members. If that member
+    /// starts without its data, it contacts no other member. It then leads a new cluster under the old ids, while the
+    /// original cluster keeps running.
     ///
     /// The log is marked as stale, so that a supervisor that restarts the member does not bring the new cluster back.
     pub async fn wait_lost_cluster(&self) -> u64 {
@@ -51,8 +53,8 @@ impl Member {
         }
     }
 
-    /// Waits until this member votes or is known to be a learner. A rolling replacement must wait for this after each
-    /// new member. Otherwise it removes the next old member before the new one votes.
+    /// Waits until this member is a voter or is known to be a learner. A rolling replacement must wait for this after
+    /// adding each new member. Otherwise it would remove the next old member before the new member can vote.
     pub async fn wait_joined(&self) {
         let mut leadership = self.node.watch_leadership();
         if leadership.borrow().is_joining {
@@ -65,7 +67,7 @@ impl Member {
     /// Makes `change` through the leader.
     ///
     /// # Errors
-    /// If the change was refused, or on a timeout, after which it may still take effect.
+    /// If the change was refused or timed out. After a timeout, the change may still take effect.
     pub async fn change_members(&self, change: Change) -> Result<ChangeReply, Error> {
         let begun = clock::now();
         let deadline = begun + self.options.request_timeout;
@@ -116,7 +118,7 @@ impl Member {
     }
 }
 
-/// Who made a change that was refused because it had already taken effect.
+/// Which request made a change that was refused because it had already taken effect.
 #[derive(Debug, PartialEq, Eq)]
 enum ChangeOrigin {
     /// An earlier attempt of the same request, which may have added a member.

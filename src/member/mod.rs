@@ -1,4 +1,5 @@
-//! The member: what every API uses to write, read and watch data, and to manage leases, users and members.
+//! The member: the interface through which every API writes, reads and watches data, and manages leases, users and
+//! cluster membership.
 //!
 //! APIs translate requests and responses; everything that makes a request consistent happens here.
 //! [`Member::propose`] writes a command through the log and returns the result that the state machine computed.
@@ -147,8 +148,8 @@ const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a stopping member checks whether its writes have outcomes.
 const STOP_POLL: Duration = Duration::from_millis(2);
 
-/// The delay before a starting member retries publishing its name and URLs, until it sees the entry applied. The delay
-/// doubles each time, up to the request timeout.
+/// How long a starting member waits to see its name and URLs applied before it publishes them again. The wait doubles
+/// with each attempt, up to the request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// Options of a member. Most are etcd's flags.
@@ -255,11 +256,11 @@ impl Member {
         }
     }
 
-    /// Locks the state that is applied on this member, on a thread that may block. Never hold the lock across an await.
+    /// Locks this member's applied state for reading. Call this only on a thread that may block, and never hold the
+    /// lock across an await.
     ///
-    /// A function that is not async may use this on a worker thread if its callers have waited for
-    /// [`Member::wait_apply_idle`] immediately before. Async functions use `Member::read_state`, which does that wait
-    /// itself.
+    /// As an exception, a synchronous function may call this on a worker thread if its caller has just awaited
+    /// [`Member::wait_apply_idle`]. Async functions use `Member::read_state` instead, which includes that wait.
     pub fn state(&self) -> RwLockReadGuard<'_, Store> {
         self.node.replica().state.read()
     }
@@ -279,8 +280,8 @@ impl Member {
 
     /// Writes `command` to the log and returns the outcome that this member computed.
     ///
-    /// The command may be queued before the future is polled. Dropping the future does not cancel it; its outcome is then
-    /// unknown.
+    /// The command may be queued before the future is polled. Dropping the future does not cancel the command, and
+    /// leaves its outcome unknown.
     ///
     /// # Errors
     /// See [`Error`]. If the state machine refuses the command, the error is in the [`Applied`].
@@ -309,8 +310,8 @@ impl Member {
         result
     }
 
-    /// Like [`Member::read_barrier`], for reads that etcd sends through the log. Without a leader they fail like
-    /// writes.
+    /// Like [`Member::read_barrier`], for reads that etcd sends through the log. Without a leader, these reads fail
+    /// with the same error as writes.
     ///
     /// # Errors
     /// Also [`Error::TimeoutNoLeader`].
@@ -350,8 +351,8 @@ impl Member {
                     // Sleep, or an immediate error would make this a busy loop.
                     tokio::time::sleep(PUBLISH_RETRY).await;
                 }
-                // Retry with a longer timeout; publishing the same data again is safe. The entry may have been applied
-                // as part of a snapshot, which has no outcomes.
+                // Retry with a longer timeout. The outcome may never arrive: the entry may have been applied as part of
+                // a snapshot, which has no outcomes. Publishing the same data again is safe.
                 Err(_) => attempt_timeout *= 2,
             }
         }
@@ -363,7 +364,8 @@ impl Member {
     /// [`Error::NotLeader`], [`Error::BadLeaderTransferee`], or [`Error::TimeoutLeaderTransfer`] after the request
     /// timeout. In the last case the target or another member may still become the leader.
     pub async fn move_leader(&self, target: u64) -> Result<(), Error> {
-        // A leader that has lost contact with the majority refuses too, because in etcd it would have stepped down.
+        // Also refuse if this leader has lost contact with the majority, because an etcd leader would have stepped
+        // down.
         if !self.node.is_leader() || !self.node.has_leader() {
             return Err(Error::NotLeader);
         }
@@ -391,8 +393,8 @@ impl Member {
         self.node.stop().await;
     }
 
-    /// Waits until no client waits for the outcome of a write. Gives up without a leader, because there may be no
-    /// majority.
+    /// Waits until no client is waiting for the outcome of a write. Gives up if there is no leader, because the cluster
+    /// may have lost its majority.
     async fn finish_writes(&self) {
         let mut led_at = clock::now();
         let deadline = led_at + self.options.request_timeout;
@@ -421,8 +423,9 @@ impl Member {
             if self.node.replica().state.is_held_up() {
                 busy_at = Some(now);
             }
-            // Keep waiting for outcomes while the state is busy and shortly after. A script may outlast the request
-            // timeout; its outcome, and those of the requests queued behind it, arrive when it ends.
+            // Keep waiting for outcomes while the state is busy, and for a short time afterwards. A script may run for
+            // longer than the request timeout. Its outcome, and the outcomes of the requests queued behind it, arrive
+            // only when it ends.
             let awaits_outcomes = busy_at.is_some_and(|at| now < at + OUTCOMES_TIMEOUT);
             let before = std::mem::replace(&mut leader, leadership.borrow().leader);
             if leader.is_some() && leader != before {
@@ -438,7 +441,7 @@ impl Member {
         }
     }
 
-    /// Why a write has timed out. `elected_at` is the time of the last election.
+    /// Chooses the error for a write that has timed out. `elected_at` is the time of the last election.
     fn timeout_error(
         &self,
         timed_out: &TimedOut,
@@ -448,8 +451,8 @@ impl Member {
         if timed_out.is_not_appended && !has_leader {
             return Error::TimeoutNoLeader;
         }
-        // As in etcd: a new leader was elected within two election timeouts of the request's start, so the previous one
-        // probably failed.
+        // As in etcd: if a new leader was elected within two election timeouts of the request's start, the previous
+        // leader has probably failed.
         let began = timed_out.deadline - self.options.request_timeout;
         let election_end = began + 2 * self.options.election_timeout;
         if elected_at.is_some_and(|at| began < at && at < election_end) {

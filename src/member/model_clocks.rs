@@ -1,4 +1,4 @@
-//! The clocks that a leader sets in the data models, with the first commands of each model that it writes.
+//! Sets the clocks of the data models. A leader does this along with the first commands that it writes for each model.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,7 +9,7 @@ use super::zookeeper::{TermStart, ZooKeeperTerm};
 use crate::pb::quorate::command::Proposal;
 use crate::raft::Node;
 
-/// What this member, as the leader, has set in the data models.
+/// Tracks which clocks of the data models this member has set as the leader.
 #[derive(Debug, Default)]
 pub(crate) struct ModelClocks {
     redis: Arc<RedisClock>,
@@ -18,7 +18,7 @@ pub(crate) struct ModelClocks {
     asked_term: AtomicU64,
 }
 
-/// What [`ModelClocks::before_write`] has added to a proposal.
+/// The clock updates that [`ModelClocks::before_write`] has added to a proposal.
 pub(super) struct ClockUpdates {
     redis: Option<ClockUpdate>,
     zookeeper: Option<TermStart>,
@@ -41,9 +41,10 @@ impl ModelClocks {
         self.zookeeper.majority_lost();
     }
 
-    /// Asks the other members for their time if `proposal` needs it. Returns whether it has waited for them.
+    /// Asks the other members for their time of day if `proposal` needs it. Returns whether it had to wait for
+    /// responses.
     pub(super) async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
-        // Only a member that leads right after its start does not know the time of day yet.
+        // The time of day is only unknown here if this member became the leader right after it started.
         let term = || node.leadership().term;
         let lacks_time =
             !node.replica().time_of_day.is_agreed() && self.asked_term.load(Relaxed) != term();
@@ -54,13 +55,14 @@ impl ModelClocks {
         self.redis.prepare(node, proposal).await || lacks_time
     }
 
-    /// Adds the updates that are due to `proposal`, which must have its timestamp.
+    /// Adds any clock updates that are due to `proposal`. The proposal's timestamp must already be set.
     pub(super) fn before_write(&self, node: &Node, proposal: &mut Proposal) -> ClockUpdates {
         let redis = self.redis.set_clocks_in(node, proposal);
         ClockUpdates { redis, zookeeper: self.zookeeper.start_in(node, proposal) }
     }
 
-    /// Records `updates` if they were written. If not, removes them from `proposal`, which may be written again later.
+    /// Records `updates` if they were written. Otherwise removes them from `proposal`, because the proposal may be
+    /// retried later.
     pub(super) fn after_write(
         &self,
         updates: ClockUpdates,

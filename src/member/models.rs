@@ -1,5 +1,5 @@
-//! What the member needs to know about each API and data model, apart from their commands. All matches are exhaustive,
-//! so that a new model does not compile until it is handled here.
+//! The properties of each API and data model that the member needs, apart from their commands. All matches are
+//! exhaustive, so that a new model does not compile until it is handled here.
 
 use crate::limits;
 use crate::pb::quorate::command::RedisCommands;
@@ -18,7 +18,7 @@ pub(super) fn request_bytes_max(api: Api, etcd_bytes_max: usize) -> usize {
     }
 }
 
-/// Whether `--quota-backend-bytes` applies to the data of `api`. The others have limits of their own.
+/// Whether `--quota-backend-bytes` applies to the data of `api`. APIs to which it does not apply have their own limits.
 pub(super) fn counts_for_quota(api: Api) -> bool {
     match api {
         Api::Etcd => true,
@@ -26,7 +26,8 @@ pub(super) fn counts_for_quota(api: Api) -> bool {
     }
 }
 
-/// Whether a connection of `api` submits commands concurrently, so that waiting in admission could reorder them.
+/// Whether the commands of `api` must be admitted in order. That is the case if a connection submits commands
+/// concurrently, because waiting for admission could then reorder them.
 pub(super) fn admits_in_order(api: Api) -> bool {
     match api {
         Api::ZooKeeper => true,
@@ -34,7 +35,7 @@ pub(super) fn admits_in_order(api: Api) -> bool {
     }
 }
 
-/// A command that uses the data model without changing what clients see.
+/// A command that is applied to the data model but changes nothing that clients can see.
 pub(super) fn no_op(kind: ModelKind) -> Body {
     match kind {
         ModelKind::DynamoDb => Body::Dynamodb(quorate_dynamodb::Command::work().encode().into()),

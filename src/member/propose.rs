@@ -1,10 +1,12 @@
 //! Proposes writes: queues them, groups them into log entries, and returns their outcomes.
 //!
-//! The requests of all worker threads are queued together. A task on the raft thread takes everything that is queued
-//! and writes it as one group: here if this member leads, otherwise through the leader. [`Batching`] decides when.
-//! Every member applies every entry, and so computes every outcome. The member whose clients are waiting recognises
-//! its group by origin, epoch and sequence number, and sends the outcomes to its worker threads. So clients of a
-//! follower get their results from the follower's own state.
+//! The requests of all worker threads are queued together. A task on the raft thread takes all queued commands and
+//! writes them as one *group*. A leader writes the group to its own log, and a follower forwards it to the leader.
+//! [`Batching`] decides when to write.
+//!
+//! Every member applies every entry, and so computes every outcome. The member whose clients are waiting recognises its
+//! group by origin, epoch and sequence number, and sends the outcomes to its worker threads. So clients of a follower
+//! get their results from the follower's own state.
 //!
 //! | file | contents |
 //! |---|---|
@@ -15,8 +17,8 @@
 //! | `revocations` | revocations of leases in flight |
 //!
 //! **Invariant:** a command is only proposed again if the previous attempt was certainly not appended to any log, or if
-//! its entry was certainly lost with its leader; see [`SentWrite`]. In case of doubt it is left to be applied or to
-//! time out, so nothing is ever applied twice.
+//! its entry was certainly lost when its leader failed; see [`SentWrite`]. In case of doubt, the command is left to be
+//! applied or to time out. So no command is ever applied twice.
 
 mod entry;
 mod queue;
@@ -53,17 +55,17 @@ pub(crate) use revocations::Revocations;
 use separate::Waiting;
 use share::Share;
 
-/// The interval at which an attempt checks whether it only waits for an expensive entry.
+/// The interval at which a write attempt checks whether an expensive entry is holding it up.
 const BUSY_POLL: Duration = Duration::from_millis(25);
 
-/// Attempts up to this size do not count as in flight while they wait for an expensive entry. Otherwise further writes
-/// would stay in the queue, and then end up behind the next expensive entry.
+/// Write attempts up to this size do not count as in flight while they wait for an expensive entry. If they did,
+/// further writes would stay in the queue and then end up behind the next expensive entry.
 const SMALL_ATTEMPT_BYTES: usize = 64 * 1024;
 
 /// Queues writes, and returns their outcomes to the waiting requests.
 pub(crate) struct Proposer {
     member_id: u64,
-    /// Random for each start, so that outcomes for an earlier run of this member are ignored.
+    /// Chosen at random on each start, so that outcomes meant for an earlier run of this member are ignored.
     epoch: u64,
     request_bytes_max: usize,
     request_timeout: Duration,
@@ -82,7 +84,7 @@ pub(crate) struct Proposer {
 struct PendingGroup {
     slots: Vec<ReplySlot>,
     deadline: Instant,
-    /// The last attempt was certainly not appended to any log, and the next one has not started.
+    /// Whether the last attempt was certainly not appended to any log, and the next attempt has not started.
     is_not_appended: bool,
     /// Notified when this member has applied the group.
     applied: Arc<Notify>,
@@ -196,8 +198,8 @@ impl Proposer {
         Ok(receiver)
     }
 
-    /// Queues a group of a follower, to be written in `term`. The receiver gets a result once the group is applied
-    /// here, or certainly will not be.
+    /// Queues a follower's group, to be written in `term`. The receiver gets a result once the group is applied on this
+    /// member, or once it is certain that the group will not be applied.
     pub(crate) fn submit_forwarded(
         &self,
         group: Group,
@@ -205,7 +207,8 @@ impl Proposer {
     ) -> oneshot::Receiver<Result<(), WriteError>> {
         let (done, receiver) = oneshot::channel();
         let bytes = group.encoded_len();
-        // Take the share of the first command: from release 0.4.0 on, a follower does not mix shares in such a group.
+        // The first command determines the share of the group. From release 0.4.0 on, a follower never mixes shares in
+        // a group of expensive commands.
         let share = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
         let forwarded = ForwardedGroup { group, term, bytes, done };
         if let Some(share) = share.filter(|share| share.is_separate()) {
@@ -222,8 +225,8 @@ impl Proposer {
         receiver
     }
 
-    /// Wakes the raft thread only if there is something to write. If not, the thread wakes when an attempt ends or the
-    /// timer of [`Proposer::wait_due`] fires.
+    /// Wakes the raft thread, but only if `is_due` says that there is something to write. Otherwise the thread wakes
+    /// when an attempt ends or when the timer of [`Proposer::wait_due`] fires.
     fn notify_if(&self, is_due: bool) {
         if is_due {
             self.queued.notify_one();
@@ -325,8 +328,8 @@ impl Proposer {
         }
     }
 
-    /// Builds an entry for `term` from the ordinary commands; `None` if they are not due. Their time is estimated with
-    /// `state`, unless that is busy.
+    /// Builds an entry for `term` from the queued ordinary commands; `None` if they are not due. `state` is used to
+    /// estimate how long the commands take to apply. It is `None` while the state is busy.
     fn next_attempt(&self, term: u64, state: Option<&Store>) -> Option<Attempt> {
         let mut queue = self.queue.lock();
         if !queue.is_due(clock::now()) {
@@ -341,7 +344,7 @@ impl Proposer {
         if !is_forwarded_first {
             queue.fill_with_forwarded(&mut entry);
         }
-        // Alternate, so that neither side starves the other.
+        // Alternate between local commands and forwarded groups, so that neither starves the other.
         queue.forwarded_first = !is_forwarded_first && !queue.forwarded.is_empty();
         let attempt = self.begin_attempt(&mut queue, entry, state)?;
         if queue.next().is_some() || !queue.forwarded.is_empty() {
@@ -365,14 +368,14 @@ impl Proposer {
             let shares = queue.separate.fill(&mut entry, leadership.is_leader, now)?;
             match self.begin_attempt(&mut queue, entry, state) {
                 Some(attempt) => return Some((attempt, shares)),
-                // The entry is empty: none of its groups may be written any more.
+                // The entry is empty, because all of its groups were abandoned or belong to another term.
                 None => queue.separate.finished(&shares, false, now),
             }
         }
     }
 
-    /// Returns the commands that exceed the budget of `entry` to the queue, and turns the others into this member's
-    /// group. `None` if the entry is empty.
+    /// Puts the commands that exceed the budget of `entry` back into the queue, and turns the remaining commands into
+    /// this member's group. Returns `None` if the entry is empty.
     fn begin_attempt(
         &self,
         queue: &mut Queue,
@@ -448,8 +451,8 @@ impl Proposer {
     }
 
     /// Fails all commands that have reached their deadline, with the result of `error`. Called several times per
-    /// second. With `awaits_outcomes`, an expensive entry is being applied, and commands that may be in the log are
-    /// left alone.
+    /// second. `awaits_outcomes` means that an expensive entry is being applied. In that case, commands that may
+    /// already be in the log keep waiting.
     pub(crate) fn fail_timed_out(
         &self,
         now: Instant,
@@ -459,8 +462,8 @@ impl Proposer {
         let mut expired: Vec<(ReplySlot, TimedOut)> = Vec::new();
         {
             let mut pending = self.pending.lock();
-            // Scan the whole map: it is not ordered by deadline, as requeued commands have an early deadline but are in
-            // a later group.
+            // Scan the whole map, because it is not ordered by deadline: a requeued command keeps its early deadline
+            // but joins a later group.
             let is_expired = |_: &u64, group: &mut PendingGroup| {
                 group.deadline <= now && (group.is_not_appended || !awaits_outcomes)
             };
@@ -477,7 +480,7 @@ impl Proposer {
         self.deliver(expired.into_iter().map(|(slot, timed_out)| (slot, Err(error(timed_out)))));
     }
 
-    /// Refuses new commands. Those in flight may still complete.
+    /// Refuses new commands. Commands in flight may still complete.
     pub(crate) fn close(&self) {
         self.queue.lock().closed = true;
     }
@@ -494,7 +497,7 @@ impl Proposer {
     }
 }
 
-/// Completes when a check finds that an expensive entry is being applied.
+/// Polls until an expensive entry is being applied.
 async fn wait_busy(node: &Node) {
     loop {
         tokio::time::sleep(BUSY_POLL).await;

@@ -1,4 +1,4 @@
-//! Whether this member exceeds `--quota-backend-bytes`, as far as it knows; `quota_alarm` acts on it.
+//! Whether this member exceeded `--quota-backend-bytes` at the last check. The `quota_alarm` module acts on the result.
 
 use std::sync::atomic::AtomicBool;
 

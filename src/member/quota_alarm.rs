@@ -1,9 +1,9 @@
 //! `--quota-backend-bytes` and the NOSPACE alarm.
 //!
-//! The size of the storage is an estimate, which may include records that were removed. The alarm does not clear
-//! itself, so it is raised only after an exact measurement. Writes wait for the result.
+//! The size of the storage is an estimate, which may include records that were removed. Because the alarm does not
+//! clear itself, it is raised only after an exact measurement. Writes wait for the result of that measurement.
 //!
-//! **Invariant:** a client that is refused for the quota finds the alarm raised.
+//! **Invariant:** by the time a write is refused because of the quota, the alarm has been raised.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,13 +21,13 @@ const QUOTA_POLL: Duration = Duration::from_millis(500);
 /// An upper bound for the rate at which clients can fill the disk.
 const DISK_BYTES_PER_MICROSECOND: u64 = 100;
 
-/// Compacted space is reclaimed once less than `quota / MARGIN_PART` of the quota is left. Until that is done, the
-/// quota may be exceeded by the same amount.
+/// Defines a margin of `quota / MARGIN_PART` bytes. Compacted space is reclaimed once the free part of the quota falls
+/// below this margin. Until the space is reclaimed, the quota may be exceeded by the same margin.
 const MARGIN_PART: u64 = 8;
 
 impl Member {
-    /// Checks the quota for a command that adds data. If the estimate exceeds the quota, waits until an exact
-    /// measurement either disproves it or raises the alarm.
+    /// Checks the quota for a command that adds data. If the estimated size exceeds the quota, waits for an exact
+    /// measurement, which either shows that there is room or raises the alarm.
     ///
     /// # Errors
     /// [`RequestError::NoSpace`], or [`Error::Timeout`] if there is no result in time.
@@ -81,8 +81,8 @@ impl Member {
                     state.alarms().contains(&AlarmMember { member_id, alarm }),
                 )
             };
-            // Reclaim before the quota is reached: the storage frees the space of compacted revisions lazily, and its
-            // reported size lags even further.
+            // Reclaim space before the quota is reached. The storage frees the space of compacted revisions lazily, and
+            // the size that it reports lags even further behind.
             let is_near = state.size_bytes() > quota - quota / MARGIN_PART;
             if is_near && compact_revision > reclaimed_revision {
                 reclaimed_revision = compact_revision;

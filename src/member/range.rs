@@ -1,8 +1,8 @@
-//! Reads keys for all APIs: from memory immediately, from disk on a blocking thread.
+//! Reads keys for all APIs. Values in memory are read immediately, and values on disk are read on a blocking thread.
 //!
-//! A read is planned while the state is locked, in bounded steps, and fetches values without the lock
-//! ([`crate::state::range`]), so a slow disk does not delay applying. If a snapshot replaces the state meanwhile, the
-//! read starts again.
+//! A read has two phases ([`crate::state::range`]). First it is planned in bounded steps while the state is locked.
+//! Then it fetches the values without the lock, so that a slow disk does not delay applying entries. If a snapshot
+//! replaces the state meanwhile, the read starts again.
 //!
 //! A read reserves memory as its response grows. If a reservation fails, the read drops what it has collected, waits
 //! for memory, and starts again.
@@ -21,7 +21,8 @@ use crate::state::{
 use crate::storage::Backend;
 use crate::tasks;
 
-/// The memory of a response, as a multiple of its pairs: they are collected, and then copied into the message.
+/// The memory that a response needs, as a multiple of the size of its key-value pairs. The pairs exist twice, because
+/// they are first collected and then copied into the message.
 const RESPONSE_COPIES: usize = 2;
 
 /// Why a read has to start again.
@@ -57,7 +58,7 @@ enum InMemory {
 
 impl Member {
     /// Executes `request` and returns the result with its revision. The read is linearizable unless the request is
-    /// serializable. `memory` reserves the response.
+    /// serializable. The memory for the response is reserved in `memory`.
     ///
     /// # Errors
     /// If the request is refused, or a linearizable read cannot get a read index.
@@ -101,8 +102,8 @@ impl Member {
         }
     }
 
-    /// The oldest pair of `keys` by create revision, as the result of a Range for its key, and the revision of the
-    /// read. `None` if there are no keys.
+    /// Finds the key in `keys` with the lowest create revision. Returns the result of a Range for that key, and the
+    /// revision of the read. Returns `None` if there are no keys.
     ///
     /// # Errors
     /// If the client lacks the permission, or the storage fails.
@@ -296,8 +297,8 @@ fn range_in_memory(
     Ok((found, state.revision()))
 }
 
-/// Like [`run_blocking`], for work that takes `memory`. The memory stays charged until the work finishes, even if the
-/// caller is canceled.
+/// Like [`run_blocking`], for work whose allocations are charged to `memory`. The memory stays charged until the work
+/// finishes, even if the caller is canceled.
 pub(super) async fn run_blocking_with<T: Send + 'static>(
     memory: &mut Charge,
     work: impl FnOnce(&mut Charge) -> Result<T, Error> + Send + 'static,

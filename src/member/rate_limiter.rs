@@ -44,7 +44,7 @@ impl RateLimiter {
         self.has_limits.store(!limits.is_empty(), Relaxed);
     }
 
-    /// Counts `writes` of `caller`; false if they exceed its limit.
+    /// Takes one token per write from the bucket of `caller`. Returns false if the caller is over its rate limit.
     pub(super) fn take(&self, caller: &Caller, writes: usize, now: impl Fn() -> Instant) -> bool {
         let Caller::User { name, .. } = caller else { return true };
         if !self.has_limits.load(Relaxed) {

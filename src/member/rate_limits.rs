@@ -25,9 +25,9 @@ impl Member {
         Ok(self.read_state().await.rate_limits().to_vec())
     }
 
-    /// Adopts changes of the limits. Called several times per second.
+    /// Loads changes of the replicated limits into the rate limiter. Called several times per second.
     pub(super) fn update_rate_limits(&self) {
-        // Skipped while the state is locked; the next call is soon.
+        // Skip the update if the state is locked. The next call follows soon.
         if let Some(state) = self.node.replica().state.try_read() {
             self.rate_limiter.update(state.rate_limits(), clock::now());
         }

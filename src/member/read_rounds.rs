@@ -1,10 +1,11 @@
 //! Read rounds: make linearizable reads wait until this member's state is current.
 //!
-//! A round requests the leader's commit index, as of a time after the round began (Raft dissertation, section 6.4).
-//! Once this member has applied that index, its state is current for all reads that joined before the round.
+//! A round asks the leader for its commit index as of some moment after the round began (Raft dissertation, section
+//! 6.4). Once this member has applied that index, its state is current for all reads that arrived before the round
+//! began.
 //!
-//! Each member has one round in flight. Reads that arrive meanwhile share the next one, which begins as soon as the
-//! current one has ended. A round serves the reads of all worker threads, so a thousand reads cost as much as one.
+//! Each member has one round in flight. Reads that arrive meanwhile share the next round, which begins as soon as the
+//! current round has ended. A round serves the reads of all worker threads, so a thousand reads cost as much as one.
 
 use std::mem;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::tasks;
 /// The delay before a failed request for a read index is repeated.
 const READ_RETRY: Duration = Duration::from_millis(50);
 
-/// The time after which a request for a read index is repeated although it may still succeed, as in etcd.
+/// If a request for a read index has no response after this time, it is repeated even though it may still succeed. etcd
+/// does the same.
 const READ_ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads that wait for the next round.
@@ -92,7 +94,7 @@ impl ReadRounds {
             waiting.push(sender);
             waiting.len() == 1
         };
-        // A round takes all waiting reads, so only the first one has to wake the task.
+        // A round takes all waiting reads, so only the first read has to wake the task.
         if is_first {
             self.queued.notify_one();
         }
@@ -150,8 +152,8 @@ impl ReadRounds {
         });
     }
 
-    /// Requests an index from the leader until `deadline`. Unlike writes, these requests are always safe to repeat. If
-    /// one takes long, others are sent in parallel, and the first index to arrive is used.
+    /// Requests a read index from the leader, retrying until `deadline`. Unlike writes, these requests are always safe
+    /// to repeat. If a request is slow, further requests are sent in parallel, and the first index to arrive is used.
     async fn request_index(&self, node: &Node, deadline: Instant) -> Option<u64> {
         let attempt_timeout = deadline.saturating_duration_since(clock::now()) / 3;
         let mut earlier = FuturesUnordered::new();
@@ -192,7 +194,7 @@ impl ReadRounds {
     }
 }
 
-/// The first index of `attempts`. Waits forever if they all fail.
+/// Returns the first index that any of `attempts` yields. Waits forever if they all fail.
 async fn first_of(attempts: &mut (impl Stream<Item = Option<u64>> + Unpin)) -> u64 {
     while let Some(index) = attempts.next().await {
         if let Some(index) = index {

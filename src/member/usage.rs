@@ -1,6 +1,6 @@
 //! Writes by API and by user: their number, their size, and the time that they took to apply.
 //!
-//! They are counted when they are applied, so each member reports those of the whole cluster.
+//! Writes are counted when they are applied, so each member reports the writes of the whole cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::metrics::Writes;
 use crate::pb::quorate::command::Proposal;
 use crate::state::{Api, requests_in};
 
-/// The number of users that are counted separately for each API: the first ones that write.
+/// The number of users that are counted separately for each API. The first users to write get their own counters.
 const USERS_MAX: usize = 100;
 
-/// Longer names are cut off, in bytes.
+/// User names are truncated to this many bytes.
 const NAME_BYTES_MAX: usize = 64;
 
 /// The name under which further users are counted.
@@ -36,8 +36,9 @@ struct Totals {
 pub struct Usage(Mutex<BTreeMap<Api, BTreeMap<String, Totals>>>);
 
 impl Usage {
-    /// Records that an entry was applied in `took`, which is divided equally among its commands. That is accurate
-    /// enough, because expensive commands of different users do not share slow entries for long.
+    /// Records that applying an entry took `took`. The time is divided equally among the entry's commands. That is
+    /// accurate enough, because once entries become slow, expensive commands of different users are put into separate
+    /// entries.
     pub(super) fn applied(&self, proposal: &Proposal, took: Duration) {
         let count: usize = proposal.groups.iter().map(|group| group.commands.len()).sum();
         let Some(each) = took.checked_div(u32::try_from(count).unwrap_or(u32::MAX)) else { return };
@@ -47,7 +48,8 @@ impl Usage {
                 (Api::of(one), one.is_own, &one.user) == (Api::of(next), next.is_own, &next.user)
             });
             for run in runs {
-                // Epoch 0 marks a member's own groups; those of clients have another epoch.
+                // Epoch 0 marks the groups that a member writes on its own behalf. Groups of clients have a nonzero
+                // epoch.
                 let is_own = run[0].is_own || group.epoch == 0;
                 let user = if is_own { MEMBERS } else { &run[0].user };
                 let totals = totals_of(by_api.entry(Api::of(&run[0])).or_default(), user);

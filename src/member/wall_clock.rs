@@ -1,5 +1,5 @@
-//! The time of day on which the majority of the members' wall clocks agree, so that one wrong clock expires no data
-//! and misdates no revision.
+//! The time of day on which the majority of the members' wall clocks agree. With this time, a single wrong clock cannot
+//! expire data or give a revision the wrong date.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a member retries a failed comparison, and checks its own clock for a jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A change of the wall clock by more than this, compared with monotonic time, is a jump.
+/// The wall clock has jumped if it changes by more than this relative to monotonic time.
 const JUMP_MS_MIN: u64 = 100;
 
 /// The wall clock of the majority.
@@ -49,7 +49,7 @@ impl WallClock {
     }
 }
 
-/// Keeps the time of day of `node` at that of the majority, until the member stops.
+/// Keeps the time of day of `node` in sync with the majority's, until the member stops.
 pub(super) async fn follow_majority(node: Arc<Node>) {
     let mut agreed = None;
     loop {
@@ -84,7 +84,7 @@ fn agreed_ahead_ms(node: &Node) -> i64 {
     node.replica().time_of_day.unix_ms().wrapping_sub(clock::unix_ms()).cast_signed()
 }
 
-/// Polls the other `members`. Returns, for each that responds, how far its wall clock is ahead of this member's.
+/// Polls the other `members`. For each member that responds, returns how far its wall clock is ahead of this member's.
 async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
     let others = node.peers().responsive(members);
     let ahead_ms = others.into_iter().map(|id| async move {
@@ -98,7 +98,8 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
 }
 
 /// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
-/// `agreed` offset is added as a tie-breaker. Without one, the offset of the state's time of day is used.
+/// `agreed` offset is added as a tie-breaker. If `agreed` is `None`, the offset of the state's time of day breaks the
+/// tie.
 async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>, agreed: Option<i64>) -> i64 {
     ahead_ms.push(0);
     if ahead_ms.len().is_multiple_of(2) {
@@ -122,7 +123,7 @@ pub(super) async fn applied_unix_ms(node: &Node) -> u64 {
     unix_ms_in(&*node.replica().state.read_async().await, node)
 }
 
-/// The time of day in `state`, which the Redis keys keep.
+/// The time of day according to `state`. It is stored with the Redis keys.
 pub(super) fn unix_ms_in(state: &Store, node: &Node) -> u64 {
     state.redis(0, node.clock_ms(), 0).unix_ms()
 }

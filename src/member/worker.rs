@@ -1,8 +1,8 @@
 //! A worker thread, as seen by the rest of the member. Results are returned to it in batches.
 //!
-//! Waking a task on another thread costs as much as the rest of a small request. So the apply loop never does that.
-//! Instead it sends each worker thread one batch of results. A task on that thread completes the waiting requests,
-//! which only wakes tasks on the same thread.
+//! Waking a task on another thread costs as much as the rest of a small request. So the apply loop does not wake each
+//! request. Instead it sends each worker thread one batch of results. A task on that thread then completes the waiting
+//! requests, which only wakes tasks on the same thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +41,7 @@ pub(crate) enum WorkerMessage {
     Reads(Vec<ReadSender>, ReadResult),
     /// An update for the thread's watchers.
     Watch(FeedUpdate),
-    /// A request for confirmation that the thread has reached this message.
+    /// Asks the thread to confirm that it has reached this message.
     Barrier(oneshot::Sender<()>),
 }
 
@@ -73,8 +73,8 @@ impl Worker {
         self.inbox.send(message).ok();
     }
 
-    /// A receiver that completes once the thread has finished the task that it is running now. `None` if the thread has
-    /// not started, as while the log is replayed.
+    /// Returns a receiver that completes once the thread has finished the task that it is running now. Returns `None`
+    /// if the thread has not started yet, for example while the log is being replayed.
     pub(crate) fn barrier(&self) -> Option<oneshot::Receiver<()>> {
         self.is_running.load(Ordering::Acquire).then(|| {
             let (reached, barrier) = oneshot::channel();

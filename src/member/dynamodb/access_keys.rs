@@ -8,7 +8,7 @@ use super::super::audit::Note;
 use super::super::{Client, Error, Member};
 use super::DynamoDbError;
 
-/// The first letters of an id. AWS uses others, such as `AKIA`.
+/// The prefix of an access key id. AWS uses different prefixes, such as `AKIA`.
 const ID_PREFIX: &str = "QK";
 /// The length of an id, as at AWS.
 const ID_LEN: usize = 20;
@@ -33,7 +33,7 @@ impl Member {
     /// Creates an access key for `user`. Returns its id and its secret.
     ///
     /// # Errors
-    /// If there is no such user, or it has two access keys already.
+    /// If the user does not exist or already has two access keys.
     pub async fn create_access_key(
         &self,
         client: &Client,
@@ -52,7 +52,7 @@ impl Member {
     /// Deletes an access key.
     ///
     /// # Errors
-    /// If there is none with this id.
+    /// If there is no access key with this id.
     pub async fn delete_access_key(&self, client: &Client, id: &str) -> Result<(), DynamoDbError> {
         let user = self.access_key(client, id).await?.map(|key| key.user).unwrap_or_default();
         let client = &client.with_note(Note::access_key_deleted(id, &user));

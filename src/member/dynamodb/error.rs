@@ -7,7 +7,7 @@ use super::super::Error;
 /// Why a request has no result.
 #[derive(Debug)]
 pub enum DynamoDbError {
-    /// It was refused with AWS's error, and has changed nothing.
+    /// The request was refused with the error that AWS would return, and has changed nothing.
     Refused(Box<Refusal>),
     /// The attempt failed. Some of these errors leave the result of a write unknown; see [`Error`].
     Failed(Error),

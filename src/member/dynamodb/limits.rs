@@ -1,4 +1,5 @@
-//! The limits of DynamoDB tables and streams. From feature level 3 on, commands carry them and `apply` enforces them.
+//! The size limits of DynamoDB tables and streams. From feature level 3 on, each command carries the limits in an
+//! *envelope* (the proposing member's limits and wall clock), and `apply` enforces them.
 
 use quorate_dynamodb::{Envelope, Error as Refusal, Write};
 
@@ -6,24 +7,25 @@ use super::super::Member;
 use super::DynamoDbError;
 use crate::level::V0_4;
 
-/// A shortage of disk space never trims streams below this size, since that would free next to nothing.
+/// Streams are never trimmed below this size for lack of disk space, because that would free almost nothing.
 const STREAM_BYTES_KEPT: u64 = 4 << 20;
 
-/// The size limit for streams that now take `stream_bytes`, on a disk with `free_bytes`. At the limit, the free space
-/// equals the size of the streams. That leaves room for the log, for merging the streams' files, and for the other
-/// APIs.
+/// Computes the size limit for streams, given their current size and the disk's `free_bytes`. The limit is the size at
+/// which the streams would take as much space as remains free. That leaves room for the log, for merging the streams'
+/// files, and for the other APIs.
 fn stream_bytes_for_disk(stream_bytes: u64, free_bytes: u64) -> u64 {
     stream_bytes.midpoint(free_bytes).max(STREAM_BYTES_KEPT)
 }
 
 impl Member {
-    /// This member's limit for all streams: its flag, or less if its disk is small. Updated several times per second.
+    /// This member's limit for the total size of all streams: `--quorate-dynamodb-stream-bytes`, or less if disk space
+    /// is short. Updated several times per second.
     pub fn dynamodb_stream_bytes_max(&self) -> u64 {
         let known = *self.dynamodb.stream_bytes_max.lock();
         known.unwrap_or_else(|| self.update_stream_bytes_max(self.dynamodb_totals().stream_bytes))
     }
 
-    /// Computes the limit for streams that have `stream_bytes` now.
+    /// Recomputes and returns the limit for streams. `stream_bytes` is their current size.
     pub(super) fn update_stream_bytes_max(&self, stream_bytes: u64) -> u64 {
         let replica = self.node.replica();
         let for_disk = if replica.space_low() {
@@ -54,8 +56,8 @@ impl Member {
         })
     }
 
-    /// Refuses a request that may add data if the memory is full. Item writes with an envelope are not checked here,
-    /// because `apply` refuses those that make items larger.
+    /// Refuses a request that may add data if the tables have reached their memory limit. Item writes with an envelope
+    /// are not checked here, because `apply` refuses such a write if it makes an item larger.
     pub(super) fn check_dynamodb_room(
         &self,
         write: &Write,

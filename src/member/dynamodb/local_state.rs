@@ -1,18 +1,18 @@
-//! This member's data for DynamoDB besides the tables.
+//! The DynamoDB state that is local to this member, as opposed to the replicated tables.
 
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use parking_lot::Mutex;
 use quorate_dynamodb::Totals;
 
-/// This member's data for DynamoDB besides the tables. It is not replicated.
+/// The DynamoDB state that is local to this member. Unlike the tables, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalDynamoDbState {
     /// Statistics as of the last check.
     pub(super) totals: Mutex<Totals>,
-    /// The limit for streams as of the last check; `None` until it is needed.
+    /// The size limit for streams as of the last check; `None` until the limit is first needed.
     pub(super) stream_bytes_max: Mutex<Option<u64>>,
-    /// Whether a task removes expired items or continues unfinished work.
+    /// Whether the maintenance task is running. It removes expired items and continues unfinished work.
     pub(super) is_maintaining: AtomicBool,
     /// The number of checks that ran while at least one item had a TTL.
     pub(super) checks: AtomicU32,

@@ -1,12 +1,14 @@
 //! DynamoDB on this member: requests, access keys, and table maintenance on the leader.
 //!
-//! This member's state may be a few milliseconds old and lack a new table, item or permission. So a refusal is returned
-//! only after a read barrier.
+//! This member's state may be a few milliseconds behind and lack a new table, item or permission. So before a request
+//! is refused, the member catches up with a read barrier and checks again.
 //!
-//! - `access_keys`: the keys that sign requests. `upkeep`: removes expired items, and continues work that is too large
-//!   for one log entry.
-//! - `limits`: the memory of tables and the size of streams.
-//! - `local_state`: what is not replicated. `error`: why a request has no result. This file: requests.
+//! - `access_keys`: the keys that sign requests.
+//! - `upkeep`: removes expired items, and continues work that is too large for one log entry.
+//! - `limits`: the limits for the memory of tables and the size of streams.
+//! - `local_state`: the state that is not replicated.
+//! - `error`: the errors of requests.
+//! - This file: executes requests.
 
 mod access_keys;
 mod error;
@@ -32,8 +34,8 @@ use crate::raft::Store;
 use crate::state::{self, Response};
 use crate::storage::StorageError;
 
-/// If more bytes than this are searched or written for a response, it is encoded on a blocking thread. Otherwise, other
-/// clients of the worker thread would wait for longer than a millisecond.
+/// A response is encoded on a blocking thread if it requires searching or writing more than this many bytes. On the
+/// worker thread, it would delay other clients for longer than a millisecond.
 const BLOCKING_WORK_MIN: usize = 256 * 1024;
 
 /// A response has at most this many bytes of items, however many bytes were scanned.
@@ -82,8 +84,8 @@ impl Member {
         *self.dynamodb.totals.lock()
     }
 
-    /// Reads the tables with `read`. A consistent read sees all writes that were acknowledged before. Other reads are
-    /// answered from this member's state while there is a leader.
+    /// Reads the tables with `read`. A consistent read sees all previously acknowledged writes. An eventually
+    /// consistent read is answered from this member's state, as long as there is a leader.
     async fn read_tables<T>(
         &self,
         client: &Client,
@@ -136,8 +138,8 @@ impl Member {
         Ok(run_blocking_with(memory, move |_| Ok(read.body(page))).await??)
     }
 
-    /// Reads changes of a stream. Clients poll streams, so the response may come from this member's state even if that
-    /// is not current.
+    /// Reads change records from a stream. The response may come from this member's state even if that state is stale,
+    /// because clients poll streams anyway.
     async fn read_changes(
         &self,
         client: &Client,
@@ -162,7 +164,7 @@ impl Member {
         Ok(run_blocking(body).await??)
     }
 
-    /// Creates the command for a request. It refers to tables by their ids.
+    /// Creates the command for a request. The command refers to tables by id, not by name.
     async fn prepare(&self, call: &WriteCall<'_>) -> Result<(Command, Responder), DynamoDbError> {
         let prepare = |state: &Store| call.write.prepare(state.dynamodb());
         let (command, responder) =
@@ -184,7 +186,7 @@ impl Member {
                 Err(DynamoDbError::Refused(it)) if it.kind == ErrorKind::ResourceNotFound => it,
                 result => return result,
             };
-            // The name may refer to a new table by now. If so, retry the command on that table.
+            // The table name may refer to a newly created table by now. If so, retry the command on the new table.
             let (current, _) = self.prepare(call).await?;
             if current == command {
                 return Err(DynamoDbError::Refused(refusal));

@@ -1,6 +1,7 @@
 //! Maintenance on the leader: removes expired items, and continues work that is too large for one log entry.
 //!
-//! Any member trims streams that exceed its own limit, because its disk may be the only one that is short of space.
+//! Streams are the exception: any member, not just the leader, trims them when they exceed that member's own limit. Its
+//! disk may be the only one that is short of space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,15 +11,15 @@ use quorate_dynamodb::{Command, Tables, Totals};
 use super::super::{Client, Member};
 use crate::tasks;
 
-/// While items have a time to live, the leader compares its clock with those of the other members once per this many
-/// checks, which is every ten seconds.
+/// The number of checks between two comparisons of the leader's clock with the other members' clocks. This amounts to
+/// ten seconds. Clocks are only compared while some item has a time to live.
 const CHECKS_PER_POLL: u32 = 40;
 
-/// After this many steps, maintenance stops, and the next check resumes it with the current time. Deleting a large
-/// table can take minutes, and items of other tables expire meanwhile.
+/// Maintenance stops after this many steps, and the next check resumes it with a fresh reading of the clock. This
+/// matters because deleting a large table can take minutes, during which items of other tables expire.
 const STEPS_MAX: usize = 100;
 
-/// The next command of the leader, if there is something to do.
+/// The next maintenance command for the leader to propose; `None` if there is nothing to do.
 fn next_command(tables: &Tables, unix_seconds: u64, clock_ms: u64) -> Option<Command> {
     if tables.next_expiry(unix_seconds).is_some_and(|at| at <= unix_seconds) {
         return Some(Command::expire(unix_seconds));
@@ -27,7 +28,7 @@ fn next_command(tables: &Tables, unix_seconds: u64, clock_ms: u64) -> Option<Com
 }
 
 impl Member {
-    /// Whether this member has to trim streams, whether it leads or not.
+    /// Whether this member has to trim streams. This applies to followers as well as to the leader.
     fn must_trim_streams(&self, tables: &Tables) -> bool {
         let bytes = tables.stream_bytes();
         bytes > 0 && bytes > self.dynamodb_stream_bytes_max() && self.uses_envelopes()
@@ -38,7 +39,7 @@ impl Member {
     pub(in crate::member) fn maintain_dynamodb(self: &Arc<Self>, client: &Client) {
         let unix_seconds = self.wall_clock.unix_ms() / 1000;
         let (is_due, has_expiry, must_trim, totals) = {
-            // Skipped while the state is locked; the next call is soon.
+            // Skip this check if the state is locked. The next check follows soon.
             let Some(state) = self.node.replica().state.try_read() else { return };
             let tables = state.dynamodb();
             (

@@ -1,11 +1,11 @@
 //! Expires leases: a task on the leader proposes the removal of leases whose time to live is over.
 //!
-//! A lease may exist for longer than its TTL:
-//! - After a change of leaders every lease is extended by [`limits::LEASE_SLACK`], see `table`, and by the age of the
-//!   last timestamp in the log, see [`Lessor::write_timestamps`].
+//! A lease may outlive its TTL for these reasons:
+//! - After a leader change, every lease is extended by [`limits::LEASE_SLACK`] (see `table`). It is also extended by
+//!   the age of the last timestamp in the log (see [`Lessor::write_timestamps`]).
 //! - Leases expire in batches, with a pause of `LEASE_EXPIRE_PAUSE` in between.
-//! - The cluster clock excludes time in which leases cannot be renewed.
-//! - Nothing expires without a leader, or before a new one has applied an entry with its own timestamp.
+//! - The cluster clock does not count time in which leases cannot be renewed.
+//! - No lease expires while there is no leader, or before a new leader has applied an entry with its own timestamp.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::raft::Node;
 use crate::{clock, limits};
 
 /// The maximum number of leases and keys that one entry expires. A lease with more keys is still expired completely.
-/// Small, because writes wait while the entry is applied.
+/// The limit is small because writes have to wait while the entry is applied.
 const LEASE_EXPIRE_BATCH: usize = 128;
 
-/// The pause between entries of expired leases, in which other commands can be written.
+/// The pause between two entries that expire leases. It lets other commands be written.
 const LEASE_EXPIRE_PAUSE: Duration = Duration::from_millis(5);
 
 /// The maximum time until the leases are checked again, because timers that run for years are impractical.
@@ -49,15 +49,15 @@ impl Lessor {
         }
     }
 
-    /// When the next lease must be checked. `None` unless the table belongs to the current term: another leader may
-    /// have extended leases since an older table was created.
+    /// When the next lease must be checked. Returns `None` if the lease table is from an earlier term, because another
+    /// leader may have extended leases since then.
     fn next_check_ms(&self, node: &Node) -> Option<u64> {
         let inner = self.inner.lock();
         let is_current = inner.term == node.leadership().term;
         inner.table.as_ref().filter(|_| is_current)?.next_check_ms()
     }
 
-    /// Expires a batch of leases; false if there are none.
+    /// Expires a batch of leases. Returns false if no lease is due to expire.
     async fn expire_batch(&self, node: &Node) -> bool {
         let expired = self.take_expired(node).await;
         if expired.is_empty() {

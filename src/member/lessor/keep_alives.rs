@@ -1,4 +1,5 @@
-//! Keep-alives that wait for a renewal in the log, and returning their results to the worker threads.
+//! Keep-alives that wait for their renewal to be written to the log, and the delivery of their results to the worker
+//! threads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,7 +30,8 @@ impl KeepAliveResults {
     pub(super) fn add(&mut self, keep_alive: QueuedKeepAlive, renewal: Renewal) {
         match keep_alive.worker {
             Some(worker) => self.by_worker[worker].push((keep_alive.sender, renewal)),
-            // A request of another member is handled on this thread. The receiver is gone if that member gave up.
+            // Requests from other members are handled on this thread, so send the result directly. The receiver is gone
+            // if the other member gave up.
             None => drop(keep_alive.sender.send(renewal)),
         }
     }

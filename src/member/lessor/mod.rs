@@ -1,11 +1,11 @@
-//! The lessor: renews leases on keep-alives and expires them. Only the leader's lessor, which etcd calls the *primary*,
-//! does either.
+//! The lessor renews leases on keep-alives and expires them. Both happen only on the leader, whose lessor etcd calls
+//! the *primary*.
 //!
 //! The log contains the time of each lease's grant and last renewal. If the last renewal is at most one second old, the
-//! leader answers a keep-alive from memory. Otherwise it writes the renewal to the log, together with all others that
-//! are waiting, and answers once that entry is applied; see `renewal` for when that takes long. One such entry is in
-//! flight at a time. No acknowledged renewal is lost when the leader fails, because its successor extends every lease by
-//! that one second.
+//! leader answers a keep-alive from memory. Otherwise it writes all waiting renewals to the log as one entry, and
+//! answers once that entry is applied (`renewal` covers the case where applying is slow). Only one such entry is in
+//! flight at a time. No acknowledged renewal is lost when the leader fails, because the next leader extends every lease
+//! by one second.
 //!
 //! ```text
 //!   keep-alive ─► renewed recently? ─────► response           (worker thread)
@@ -54,7 +54,7 @@ use keep_alives::{KeepAliveResults, QueuedKeepAlive};
 use renewers::Renewers;
 use table::{KeepAliveOutcome, LeaseTable};
 
-/// Under load, renewals of leases are collected for this time into a single entry.
+/// Under high load, lease renewals are collected for this long and then written as a single entry.
 const LEASE_RENEW_DELAY: Duration = Duration::from_millis(4);
 
 /// The load is high if an entry has at least this many renewals. At lower load, renewals are written as soon as the
@@ -67,7 +67,7 @@ const LEASE_RENEW_FULL: usize = 64;
 /// The maximum number of leases in an entry of renewals, and in a request to the leader.
 const LEASE_RENEWALS_MAX: usize = 10_000;
 
-/// The maximum number of queued keep-alives. Others are refused with `too many requests`.
+/// The maximum number of queued keep-alives. Further keep-alives are refused with `too many requests`.
 const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
 
 /// The number of leases that are looked up under one lock, so that keep-alives and the raft thread wait only briefly.
@@ -76,7 +76,7 @@ const SORTED_PER_LOCK: usize = 1000;
 /// The TTL reported to other members for a lease that may be about to be removed. Those members retry.
 const TTL_EXPIRING: i64 = -1;
 
-/// The epoch of the lessor's groups. Proposers never use it, so they ignore the outcomes of these groups.
+/// The epoch in the lessor's groups. No proposer uses this epoch, so proposers ignore the outcomes of these groups.
 const EPOCH: u64 = 0;
 
 /// An accepted keep-alive.
@@ -114,7 +114,7 @@ pub(crate) struct Lessor {
     keep_alives_queued: Notify,
     /// Notified when enough keep-alives are queued for an entry.
     batch_full: Notify,
-    /// Notified when the next lease to check may be a different one.
+    /// Notified when the next lease to check for expiry may have changed.
     expiry_changed: Notify,
     workers: Vec<Arc<Worker>>,
     counts: LeaseCounts,
@@ -132,7 +132,7 @@ struct Inner {
     last_renewal: LastRenewal,
 }
 
-/// Keep-alives of expiring leases.
+/// Keep-alives that are put on hold because their leases are expiring.
 #[derive(Default)]
 struct Deferred {
     keep_alives: Vec<QueuedKeepAlive>,
@@ -243,7 +243,7 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let waited = inner.waiting.len();
         let now_ms = node.clock_ms();
-        // Read `now_ms` before this check: if the clock is set back in between, it is no longer confirmed.
+        // `now_ms` must be read first: if the clock is then set back, this check finds the clock unconfirmed.
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
@@ -277,8 +277,8 @@ impl Lessor {
         self.inner.lock().table.as_ref()?.remaining_ms(id, now_ms)
     }
 
-    /// Sorts `ids` by the expiry of their leases if this is the leader. Other members do not know of keep-alives that
-    /// were answered from memory, and leave the order unchanged.
+    /// On the leader, sorts `ids` by the expiry times of their leases. Followers leave the order unchanged, because
+    /// they do not know about keep-alives that were answered from memory.
     pub(crate) fn sort_by_expiry(&self, ids: Vec<i64>) -> Vec<i64> {
         let mut ordered = Vec::with_capacity(ids.len());
         for chunk in ids.chunks(SORTED_PER_LOCK) {
@@ -331,7 +331,7 @@ impl Lessor {
         if table.grant(lease) {
             self.expiry_changed.notify_one();
         }
-        // Extend the lease: an expensive entry may have delayed the grant, and the client could not renew until now.
+        // Extend the lease. An expensive entry may have delayed the grant, and the client could not renew earlier.
         let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clock_ms());
         table.extend(lease.id, now_ms.saturating_sub(table::SLACK_MS));
     }
@@ -354,7 +354,7 @@ impl Lessor {
         }
     }
 
-    /// Keeps a table while this member leads with a confirmed clock.
+    /// Maintains a lease table for as long as this member is the leader and its cluster clock is confirmed.
     async fn follow_leadership(self: Arc<Self>, node: Arc<Node>) {
         let mut leadership = node.watch_leadership();
         let mut applied = node.replica().applied();
@@ -384,15 +384,15 @@ impl Lessor {
         }
     }
 
-    /// Writes an entry with our timestamp. Returns after a pause if that fails.
+    /// Writes an entry with this leader's timestamp. If the write fails, sleeps briefly before returning.
     async fn write_timestamp(&self, node: &Node) {
         if self.propose(node, Vec::new()).await.is_err() {
             tokio::time::sleep(limits::LEASE_ENDING_POLL).await;
         }
     }
 
-    /// Writes a timestamp periodically if there are no other entries. A successor's clock starts at our last timestamp,
-    /// so a failover extends every lease by the age of that timestamp.
+    /// Writes a timestamp periodically if there are no other entries. The next leader's clock starts at the last
+    /// timestamp in the log, so a failover extends every lease by the age of that timestamp.
     async fn write_timestamps(&self, node: &Node) {
         loop {
             tokio::time::sleep(LEASE_STAMP_INTERVAL).await;
@@ -407,7 +407,8 @@ impl Lessor {
         }
     }
 
-    /// Creates the table of a new leader. Returns false until an entry that it timestamped in this term is applied.
+    /// Creates the lease table of a new leader. Returns false until the leader has applied an entry that it timestamped
+    /// in this term.
     async fn promote(&self, node: &Node, leadership: Leadership) -> bool {
         // This runs on the raft thread, which also starts applying entries. So no entry is applied between reading the
         // state and setting the table.
@@ -477,19 +478,19 @@ impl Lessor {
         }
     }
 
-    /// After a large batch, waits until enough keep-alives are queued, at most until `LEASE_RENEW_DELAY` after
-    /// `started_at`.
+    /// Called after a large batch. Waits until enough keep-alives are queued, but no longer than `LEASE_RENEW_DELAY`
+    /// after `started_at`.
     async fn wait_for_batch(&self, started_at: Instant) {
         let end = (started_at + LEASE_RENEW_DELAY).into();
         while self.inner.lock().waiting.len() < LEASE_RENEW_FULL {
-            // Check the length again after a notification, which may be older than the last batch.
+            // Check the length again after a notification, because the notification may predate the last batch.
             if tokio::time::timeout_at(end, self.batch_full.notified()).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Takes the keep-alives that can be renewed now, and defers those of expiring leases.
+    /// Takes the keep-alives that can be renewed now, and defers the keep-alives of expiring leases.
     fn take_batch(&self, now: Instant, now_ms: u64) -> Vec<QueuedKeepAlive> {
         let mut inner = self.inner.lock();
         inner.requeue_deferred(now);
@@ -514,7 +515,7 @@ impl Lessor {
         batch
     }
 
-    /// Writes an entry with commands of the lessor, never through another member.
+    /// Writes an entry with the lessor's commands to the local log. The entry is never forwarded to another member.
     async fn write(&self, node: &Node, commands: Vec<Command>) -> Result<(), WriteError> {
         self.propose(node, vec![self.group(commands)]).await
     }

@@ -1,11 +1,13 @@
 //! Writes renewals to the log, and decides when their keep-alives may be answered.
 //!
-//! Usually that is when the entry has been applied. Keep-alives do not wait for a state or a disk that is stuck:
+//! Usually a keep-alive is answered once its entry has been applied. If the state or the disk is stuck, keep-alives are
+//! answered earlier in two cases:
 //!
-//! - A **committed** renewal is applied by every later leader, and proves that this member still led. So its
-//!   keep-alives are answered from the table, unless an earlier entry may remove the lease.
-//! - The **only member** of a cluster cannot be deposed. While its disk is stuck, it responds with the time that the
-//!   lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not expire.
+//! - The renewal is **committed**. Every later leader will apply it, and the commit proves that this member was still
+//!   the leader. So the keep-alives are answered from the lease table, unless an earlier entry may remove the lease.
+//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, it responds with the
+//!   time that the lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not
+//!   expire.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, LeaseRenew, Proposal};
 use crate::raft::Node;
 
-/// How long to wait for a renewal to be applied. After that, keep-alives are answered once it is committed.
+/// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
 
 /// The minimum time that a single-member cluster waits for its disk.
@@ -30,8 +32,8 @@ enum Stage {
 }
 
 impl Lessor {
-    /// Renews the leases of a batch, here or through the leader. Returns ids and TTLs, ordered by id and without leases
-    /// that do not exist; `None` if the renewal failed.
+    /// Renews the leases of a batch, locally or through the leader. Returns their ids and TTLs, ordered by id. Leases
+    /// that do not exist are omitted. Returns `None` if the renewal failed.
     pub(super) async fn renew_batch(
         &self,
         node: &Node,

@@ -1,7 +1,8 @@
-//! Who was last permitted to renew each lease on this member.
+//! A cache of the last caller that was permitted to renew each lease on this member.
 //!
 //! The permission depends on the lease's keys, which cannot be read while an expensive entry is being applied.
-//! Keep-alives must not wait for that, so they reuse the last result if users and roles have not changed since.
+//! Keep-alives must not wait for such an entry. So they reuse the last result, provided that users and roles have not
+//! changed since.
 
 use std::collections::HashMap;
 

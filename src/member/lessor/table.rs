@@ -1,8 +1,8 @@
-//! The leader's table of leases: when each one expires. It has no access to clocks or the log.
+//! The leader's lease table, which records when each lease expires. The table has no access to clocks or the log.
 //!
-//! A lease expires at its replicated expiry time, or one TTL after the last keep-alive that was answered from memory,
-//! which is up to [`crate::limits::LEASE_SLACK`] later. A new leader does not know of such keep-alives, and therefore
-//! extends every lease by the slack.
+//! A lease expires at its replicated expiry time, unless a later keep-alive was answered from memory. In that case it
+//! expires one TTL after that keep-alive, which is at most [`crate::limits::LEASE_SLACK`] after the replicated time. A
+//! new leader does not know about such keep-alives, so it extends every lease by `LEASE_SLACK`.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,9 +16,10 @@ pub(super) const SLACK_MS: u64 = LEASE_SLACK.as_millis() as u64;
 #[derive(Debug, Default)]
 pub(super) struct LeaseTable {
     leases: HashMap<i64, Lease>,
-    /// When to check which lease. Renewals do not update this, so a lease may be checked too early once.
+    /// When to check each lease for expiry. Renewals do not update this set, so a renewed lease may get one early
+    /// check.
     checks: BTreeSet<(u64, i64)>,
-    /// Number of times that an expiry was set.
+    /// How many times an expiry time was set. Each lease stores the value at that moment in `order`.
     expiries_set: u64,
 }
 
@@ -32,8 +33,8 @@ struct Lease {
     actual_expiry_ms: u64,
     /// When to check the lease; `None` while its expiry is being proposed.
     check_at_ms: Option<u64>,
-    /// The value of `expiries_set` when the expiry was set; 0 if an earlier leader did that. It determines the order of
-    /// leases that expire in the same millisecond.
+    /// The value of `expiries_set` when the expiry time was set; 0 if an earlier leader set it. This breaks ties
+    /// between leases that expire in the same millisecond.
     order: u64,
 }
 
@@ -42,7 +43,7 @@ struct Lease {
 pub(super) enum KeepAliveOutcome {
     /// The lease was renewed; this is its TTL in seconds.
     Renewed(i64),
-    /// The lease has expired. The keep-alive must wait until it is removed.
+    /// The lease has expired. The keep-alive must wait until the lease is removed.
     Expired,
     /// The renewal must be written to the log, which also shows whether the lease exists.
     NeedsEntry,
@@ -67,7 +68,7 @@ impl LeaseTable {
         self.leases.is_empty()
     }
 
-    /// Adds a new lease; true if it is the next one to check.
+    /// Adds a new lease. Returns true if it is now the next lease to check.
     pub(super) fn grant(&mut self, granted: &LeaseInfo) -> bool {
         let &LeaseInfo { id, ttl_seconds, expires_at_ms } = granted;
         let check_at_ms = Some(expires_at_ms);
@@ -112,7 +113,8 @@ impl LeaseTable {
 
     /// Renews a lease from memory if its last renewal in the log is recent enough.
     pub(super) fn keep_alive(&mut self, id: i64, now_ms: u64) -> KeepAliveOutcome {
-        // An unknown lease needs an entry: it may have been granted by a leader whose entries are not applied here yet.
+        // An unknown lease needs a log entry. It may have been granted by a leader whose entries this member has not
+        // applied yet.
         let Some(lease) = self.leases.get_mut(&id) else { return KeepAliveOutcome::NeedsEntry };
         if lease.check_at_ms.is_none() || lease.actual_expiry_ms <= now_ms {
             return KeepAliveOutcome::Expired;
@@ -130,7 +132,8 @@ impl LeaseTable {
         KeepAliveOutcome::Renewed(lease.ttl_seconds)
     }
 
-    /// Extends a lease to `from_ms` plus its TTL. This needs no log entry, because no client receives an acknowledgement.
+    /// Extends a lease to `from_ms` plus its TTL. This needs no log entry, because no client receives an
+    /// acknowledgement.
     pub(super) fn extend(&mut self, id: i64, from_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             let ttl_ms = lease.ttl_seconds.unsigned_abs().saturating_mul(1000);
@@ -138,7 +141,7 @@ impl LeaseTable {
         }
     }
 
-    /// Extends a lease whose keep-alive has arrived in time but has to wait.
+    /// Extends a lease, unless it has expired. Used when a keep-alive has arrived in time but cannot be answered yet.
     pub(super) fn extend_unless_expired(&mut self, id: i64, now_ms: u64) {
         if !self.is_expired(id, now_ms) {
             self.extend(id, now_ms);

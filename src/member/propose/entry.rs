@@ -10,11 +10,13 @@ use crate::limits;
 use crate::pb::quorate::command::{Command, Group};
 use crate::raft::{Store, WriteError};
 
-/// The maximum spread of the deadlines within a group, whose commands all time out at the latest deadline. Deadlines
-/// usually differ by milliseconds, but after a leader change by up to the request timeout.
+/// The maximum difference between the deadlines of the commands in a group. It is limited because all commands of a
+/// group time out together, at the latest deadline. Deadlines usually differ by milliseconds, but after a leader change
+/// they can differ by up to the request timeout.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of ordinary commands in a group whose time cannot be estimated, because the state is busy.
+/// The maximum number of ordinary commands in a group while the state is busy, when their apply time cannot be
+/// estimated.
 const UNESTIMATED_COMMANDS_MAX: usize = 64;
 
 /// A command of this member's clients.
@@ -42,7 +44,7 @@ pub(super) struct EntryBuilder {
     pub(super) bytes: usize,
     /// Commands of this member's clients.
     pub(super) commands: Vec<QueuedCommand>,
-    /// Groups of followers. `forwarded` has the requests that wait for them.
+    /// Groups forwarded by followers. The requests that wait for these groups are in `forwarded`.
     pub(super) groups: Vec<Group>,
     pub(super) forwarded: Vec<oneshot::Sender<Result<(), WriteError>>>,
 }
@@ -85,7 +87,7 @@ impl EntryBuilder {
     }
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without
-    /// `state`, there is no estimate.
+    /// `state`, the apply time cannot be estimated, and a fixed limit is used instead.
     pub(super) fn split_off_excess(&mut self, state: Option<&Store>) -> Vec<QueuedCommand> {
         let affordable = match state {
             _ if self.commands.len() <= 1 => return Vec::new(),

@@ -12,24 +12,26 @@ use crate::limits;
 use crate::pb::quorate::command::Command;
 use crate::state::requests_in;
 
-/// While the queue is full, a share may still queue this many commands, so that no client locks out the others.
+/// Even when the queue is full, each share (one API, user and kind of command) may have this many commands queued, so
+/// that no client can lock out other clients.
 const RESERVED_COMMANDS: usize = 256;
 
-/// The maximum size of such a command.
+/// The maximum size of a command that may use the `RESERVED_COMMANDS` allowance.
 const RESERVED_COMMAND_BYTES: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Queue {
     /// Ordinary commands of this member's clients. Within a share they are ordered by deadline.
     local: Turns<QueuedCommand>,
-    /// Commands that are written before all others, no matter how long those have waited.
+    /// Urgent commands. They are written first, no matter how long other commands have waited.
     urgent: VecDeque<QueuedCommand>,
     local_bytes: usize,
     pub(super) forwarded: VecDeque<ForwardedGroup>,
     /// Number of commands in the groups of `forwarded`.
     forwarded_commands: usize,
     pub(super) forwarded_bytes: usize,
-    /// The last entry had no space for some groups of followers, so the next one starts with them.
+    /// Whether the next entry starts with the groups of followers, because the last entry had no space for some of
+    /// them.
     pub(super) forwarded_first: bool,
     /// Total weight of `local` and `forwarded`.
     pub(super) weight: usize,
@@ -48,9 +50,11 @@ impl Queue {
         self.urgent.front().or_else(|| self.local.front())
     }
 
-    /// Whether queued commands should be written at `now`. The caller must read the clock while it holds the queue's
-    /// lock. Otherwise a thread that is delayed between reading the clock and locking could use a time from before the
-    /// raft thread's last timer fired. It would consider the commands not yet due, with no timer left to write them.
+    /// Whether queued commands should be written at `now`.
+    ///
+    /// The caller must read the clock while it holds the queue's lock. Otherwise the caller could be delayed between
+    /// reading the clock and locking, and the raft thread's timer could fire in between. With its stale `now`, the
+    /// caller would consider the commands not yet due, and no timer would be left to write them.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         let fills_entry = self.local_bytes + self.forwarded_bytes >= limits::PROPOSAL_BYTES_MAX;
         !self.urgent.is_empty()
@@ -75,7 +79,8 @@ impl Queue {
         self.answered = Some((sequence, self.waiting()));
     }
 
-    /// Describes a completed attempt to write `commands`. `local_sequence` is the number of this member's group in it.
+    /// Summarizes a completed write attempt. `commands` is the number of commands in it, and `local_sequence` is the
+    /// sequence number of this member's group.
     pub(super) fn finished_attempt(
         &self,
         commands: usize,
@@ -90,7 +95,7 @@ impl Queue {
         FinishedAttempt { commands, waiting, early, took }
     }
 
-    /// Whether there is room for a command of `share` with `bytes`.
+    /// Whether there is room for a command of `share` whose size is `bytes`.
     pub(super) fn has_room(&self, share: Share, bytes: usize) -> bool {
         if share.lane == Lane::Urgent {
             return self.urgent.len() < limits::PROPOSALS_QUEUED_MAX;
@@ -135,8 +140,9 @@ impl Queue {
         Some(next)
     }
 
-    /// Removes groups whose followers have given up, and returns the commands whose deadline has passed at `now`. With
-    /// `is_busy`, expensive commands keep waiting for their turn as long as their clients do.
+    /// Removes groups whose followers have given up, and returns the commands whose deadline has passed at `now`. If
+    /// `is_busy` is set, expensive commands stay queued past their deadline for as long as their clients are still
+    /// waiting.
     pub(super) fn take_timed_out(&mut self, now: Instant, is_busy: bool) -> Vec<QueuedCommand> {
         for _ in 0..self.forwarded.len() {
             if let Some(next) = self.take_forwarded().filter(|next| !next.done.is_closed()) {
@@ -153,7 +159,7 @@ impl Queue {
         timed_out
     }
 
-    /// Queues commands again, before all that were submitted later.
+    /// Puts commands back into the queue, ahead of all commands that were submitted later.
     pub(super) fn put_back(&mut self, commands: impl DoubleEndedIterator<Item = QueuedCommand>) {
         for queued in commands.rev() {
             let deadline = queued.deadline;

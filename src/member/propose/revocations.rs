@@ -1,7 +1,7 @@
 //! The leases whose revocation this leader has appended to the log, but not applied yet.
 //!
-//! A faster follower may have acknowledged such a revocation already. So the lessor does not answer keep-alives of these
-//! leases before it has applied them.
+//! A follower that applies entries faster may already have acknowledged such a revocation to a client. So the lessor
+//! does not answer keep-alives for these leases until the leader has applied the revocation too.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use crate::pb::quorate::command::command::Body;
 #[derive(Debug, Default)]
 pub(crate) struct Revocations(Mutex<HashMap<i64, usize>>);
 
-/// Counts the revocations of one entry until it is dropped.
+/// A guard that counts the revocations of one entry as in flight until it is dropped.
 pub(super) struct Revoking<'r> {
     revocations: &'r Revocations,
     ids: Vec<i64>,
@@ -26,7 +26,7 @@ impl Revocations {
         self.0.lock().contains_key(&id)
     }
 
-    /// Must be called before `proposal` is appended.
+    /// Marks the revocations in `proposal` as in flight. Must be called before `proposal` is appended.
     pub(super) fn begin(&self, proposal: &Proposal) -> Revoking<'_> {
         let mut ids = Vec::new();
         for command in proposal.groups.iter().flat_map(|group| &group.commands) {

@@ -1,8 +1,9 @@
-//! The queue of commands that do not share entries with ordinary ones: renewals, and expensive commands.
+//! The queue for renewals and expensive commands, which are never put into the same entry as ordinary commands.
 //!
 //! The leader has one expensive entry in flight at a time. Ordinary entries overtake queued expensive commands, so an
-//! ordinary write waits for one expensive entry at most. While expensive entries apply quickly, each takes all queued
-//! expensive commands. After a slow one, shares take turns with one entry each.
+//! ordinary write waits for at most one expensive entry. As long as expensive entries apply quickly, all queued
+//! expensive commands are batched into the next entry. After a slow entry, the queue switches to round-robin: each
+//! entry holds the commands of only one share (one API, user and kind of command).
 //!
 //! A follower sends one group for each share, and leaves the scheduling to the leader.
 
@@ -12,12 +13,13 @@ use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::share::{Lane, Share};
 use super::turns::Turns;
 
-/// An entry that takes this long to apply is slow. Less than the budget of an entry, so that an entry is slow if it had
-/// to return some of its scripts.
+/// An entry counts as slow if it takes this long to apply. This is less than the time budget of an entry, so an entry
+/// that ran out of budget and had to defer some of its scripts always counts as slow.
 const SLOW: Duration = Duration::from_millis(10);
 
-/// After an entry that took at least this long, the next expensive one waits for a quarter of that time, but at most for
-/// this long. Requests that waited for the state reach the log meanwhile.
+/// The maximum pause between expensive entries, and also the apply time that triggers a pause. After an entry that took
+/// at least this long, the next expensive entry is delayed by a quarter of that entry's apply time, up to this maximum.
+/// The pause lets requests that were waiting for the state reach the log.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The maximum number of groups of expensive commands that a follower has in flight.
@@ -37,7 +39,7 @@ pub(super) struct SeparateQueue {
     pub(super) local_bytes: usize,
     /// The shares with expensive commands in flight.
     in_flight: Vec<Share>,
-    /// The longest time that an entry took to apply since the last expensive one was started.
+    /// The longest apply time of any entry since the last expensive entry was started.
     longest_apply: Duration,
     paused_until: Option<Instant>,
 }
@@ -100,8 +102,9 @@ impl SeparateQueue {
         self.paused_until
     }
 
-    /// Fills `entry` with what is due, and returns the shares of its expensive commands. The caller must pass them to
-    /// [`SeparateQueue::finished`]. `None` if nothing is due.
+    /// Fills `entry` with the renewals or expensive commands that are due. Returns the shares of the expensive commands
+    /// that were added, which the caller must later pass to [`SeparateQueue::finished`]. Returns `None` if nothing is
+    /// due.
     pub(super) fn fill(
         &mut self,
         entry: &mut EntryBuilder,
@@ -146,8 +149,9 @@ impl SeparateQueue {
         }
     }
 
-    /// Takes either the first group of `share` or the local commands queued before it, never both. Within an entry,
-    /// local commands precede the groups, and could use up the budget every time.
+    /// Takes either the first forwarded group of `share` or the local commands queued before that group, never both.
+    /// Local commands precede forwarded groups within an entry. If the two were mixed, the local commands could use up
+    /// the entry's budget every time.
     fn fill_with_share(&mut self, entry: &mut EntryBuilder, share: Share) {
         let is_local =
             |queue: &Self| matches!(queue.expensive.front_of(share), Some(Waiting::Local(_)));
@@ -181,7 +185,7 @@ impl SeparateQueue {
         }
     }
 
-    /// The attempt to write commands of `shares` is over.
+    /// Records that the attempt to write the commands of `shares` has finished.
     pub(super) fn finished(&mut self, shares: &[Share], is_leader: bool, now: Instant) {
         self.in_flight.retain(|share| !shares.contains(share));
         for share in shares {

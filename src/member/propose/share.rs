@@ -1,6 +1,8 @@
-//! How commands are scheduled. A *lane* is a priority class. A *share* is the unit of round-robin scheduling.
+//! How commands are scheduled. A *lane* is a priority class. A *share* is the unit of round-robin scheduling: the
+//! commands of one API, user and kind.
 //!
-//! Both follow from the command alone, so the leader can schedule the groups of followers in the same way.
+//! Lane and share are derived from the command alone, so the leader can schedule the groups that followers forward in
+//! the same way as its own commands.
 
 use quorate_redis::cost::Cost;
 
@@ -10,8 +12,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, RedisCommands};
 use crate::state::Api;
 
-/// Larger commands are expensive, because replicating them delays the entries behind them. etcd's largest request by
-/// default is smaller.
+/// Commands above this size are expensive, because replicating them delays the entries behind them. etcd's default
+/// request size limit is below this size.
 const EXPENSIVE_BYTES: usize = 2 * 1024 * 1024;
 
 /// Larger ZooKeeper commands are expensive, because they can have thousands of operations.
@@ -20,7 +22,8 @@ const EXPENSIVE_ZOOKEEPER_BYTES: usize = 256 * 1024;
 /// Redis commands whose duration is known from their arguments are expensive if they take longer than this.
 const EXPENSIVE_MICROS: u64 = 1000;
 
-/// Larger commands have a share of their own, so that the same user's small writes do not wait for a queue of them.
+/// Commands above this size get a separate share, so that a user's small writes do not queue behind the same user's
+/// large writes.
 const LARGE_BYTES: usize = 16 * 1024;
 
 /// Where a command waits for its log entry.
@@ -28,30 +31,31 @@ const LARGE_BYTES: usize = 16 * 1024;
 pub(super) enum Lane {
     /// Renewals of leases and sessions. They get a separate entry at once.
     Renewal,
-    /// Precedes the ordinary commands. As in etcd, lease revocations are urgent, so that an overloaded member can
-    /// reduce its number of leases.
+    /// Commands that are written before ordinary commands. As in etcd, lease revocations are urgent, so that an
+    /// overloaded member can reduce its number of leases.
     Urgent,
-    /// Takes time proportional to its size.
+    /// Commands whose apply time is proportional to their size.
     Ordinary,
-    /// May take long, depending on the state. Only one entry of such commands is in flight.
+    /// Commands that may take long to apply, depending on the state. Only one entry of them is in flight at a time.
     Expensive,
-    /// Like `Expensive`, but its time cannot be estimated.
+    /// Like `Expensive`, but the apply time cannot be estimated.
     Script,
 }
 
-/// Commands that take turns together: those of one API, user and kind.
+/// The unit of round-robin scheduling: the commands of one API, user and kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Share {
     pub(super) lane: Lane,
     api: Api,
     /// A hash of the user's name. A collision only makes two users share their turns.
     user: u32,
-    /// A hash of the script or of the expensive command's name, or whether the command is large.
+    /// The kind of command: a hash of the script or of the expensive command's name, combined with whether the command
+    /// is large.
     kind: u32,
 }
 
 impl Share {
-    /// The share of `command`, whose encoding has `bytes`.
+    /// The share of `command`, whose encoded size is `bytes`.
     pub(super) fn of(command: &Command, bytes: usize) -> Share {
         let (lane, name) = command.body.as_ref().map_or((Lane::Ordinary, &[][..]), lane_of);
         let is_huge = lane == Lane::Ordinary && bytes > EXPENSIVE_BYTES;
@@ -63,7 +67,7 @@ impl Share {
         }
     }
 
-    /// Whether its commands are written in entries without ordinary commands.
+    /// Whether the share's commands are written in separate entries, without ordinary commands.
     pub(super) fn is_separate(self) -> bool {
         !matches!(self.lane, Lane::Urgent | Lane::Ordinary)
     }

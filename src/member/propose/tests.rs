@@ -35,7 +35,7 @@ fn next_origins(proposer: &Proposer) -> Vec<u64> {
     attempt.proposal.groups.iter().map(|group| group.origin).collect()
 }
 
-/// Clients that wrote values of more than half a MiB at the leader used to starve all writes through followers.
+/// Regression: clients that wrote values of more than half a MiB at the leader starved all writes through followers.
 #[test]
 fn large_values_at_the_leader_do_not_starve_followers() {
     let proposer = proposer();
@@ -84,7 +84,7 @@ fn abandoned_group_is_not_proposed() {
     assert_eq!(proposer.queue.lock().forwarded_bytes, 0);
 }
 
-/// Large values used to be written one at a time, each after the round trip of the previous one.
+/// Regression: large values were written one at a time, each after the round trip of the previous value.
 #[test]
 fn full_entry_does_not_wait_for_the_previous_one() {
     let proposer = proposer();
@@ -110,9 +110,9 @@ fn outcome_of_a_long_script_is_awaited() {
     assert!(receiver.try_recv().is_err(), "the worker thread delivers the reply");
 }
 
-/// Regression: if a single client sent its next command before the member had noticed that the previous entry was
-/// complete, the member mistook it for a second client's command and waited for more. This delayed each write by 2 ms
-/// at the follower, and again at the leader.
+/// Regression: a single client could send its next command before the member had noticed that the previous entry was
+/// complete. The member mistook that command for a second client's, and waited for more commands. This delayed each
+/// write by 2 ms at the follower, and again at the leader.
 #[test]
 fn single_client_does_not_wait_for_others() {
     const TOOK: Duration = Duration::from_millis(2);
@@ -172,7 +172,7 @@ fn commands_that_were_queued_again_are_ordered_by_deadline() {
     assert_eq!(proposer.queue.lock().waiting(), 1);
 }
 
-/// Regression: a command that had waited for a leader timed out together with the newest one in its group.
+/// Regression: a command that had waited for a leader did not time out until the newest command in its group did.
 #[test]
 fn commands_with_distant_deadlines_are_not_grouped() {
     let mut proposer = proposer();

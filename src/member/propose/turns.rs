@@ -1,4 +1,5 @@
-//! A queue in which shares take turns, so that a share with a long backlog delays another one by one item at most.
+//! A round-robin queue over shares. A *share* consists of the commands of one API, user and kind. A share with a long
+//! backlog delays any other share by at most one item.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +9,7 @@ use super::share::Share;
 pub(super) struct Turns<T> {
     /// The shares with items. The first one has the next turn.
     order: VecDeque<Share>,
-    /// No queue is empty.
+    /// The items of each share. Empty queues are removed.
     queues: BTreeMap<Share, VecDeque<T>>,
     len: usize,
 }
@@ -44,7 +45,7 @@ impl<T> Turns<T> {
         self.len += 1;
     }
 
-    /// Returns an item to the queue of `share`, behind those at its front for which `is_earlier` holds.
+    /// Puts an item back into the queue of `share`, behind the leading items for which `is_earlier` returns true.
     pub(super) fn put_back(&mut self, share: Share, item: T, is_earlier: impl FnMut(&T) -> bool) {
         let queue = self.queues.entry(share).or_default();
         if queue.is_empty() {
@@ -82,7 +83,7 @@ impl<T> Turns<T> {
         Some(item)
     }
 
-    /// Moves `share` behind all others.
+    /// Moves `share` to the end of the round-robin order.
     pub(super) fn end_turn(&mut self, share: Share) {
         if let Some(at) = self.order.iter().position(|other| *other == share) {
             self.order.remove(at);

@@ -1,4 +1,4 @@
-//! Writes an entry to the log, here or through the leader, and repeats it while that is certainly safe.
+//! Writes an entry to the log, locally or through the leader. A write is only retried if that is certainly safe.
 
 use std::time::Instant;
 
@@ -91,7 +91,7 @@ impl Proposer {
         attempt.proposal.time_of_day_ms = node.time_of_day_ms();
         let updates = self.clocks.before_write(node, &mut attempt.proposal);
         let revoking = self.revocations.begin(&attempt.proposal);
-        // Updates of the clocks change the groups. That is rare.
+        // Discard the encoded groups if clock updates have changed them. That is rare.
         let encoded = encoded.filter(|_| updates.is_empty());
         let written = node.write_encoded(leader, &attempt.proposal, encoded).await;
         drop(revoking);
@@ -99,8 +99,8 @@ impl Proposer {
         written
     }
 
-    /// Waits until our group is either applied or certainly lost, and queues its commands again if it is lost. So a
-    /// failure of the leader only delays the clients' requests.
+    /// Waits until our group is either applied or certainly lost, and queues its commands again if it is lost. This
+    /// way, a leader failure only delays the clients' requests instead of failing them.
     pub(super) async fn settle(&self, node: &Node, unsettled: UnsettledGroup) {
         let UnsettledGroup { group, sent, deadline } = unsettled;
         if !node.wait_settled(sent, deadline).await {
@@ -109,7 +109,8 @@ impl Proposer {
         self.queue_again(group);
     }
 
-    /// Queues the commands of a lost group again. Groups that were applied are no longer pending.
+    /// Queues the commands of a lost group again. Does nothing if the group was applied, because it is then no longer
+    /// pending.
     pub(super) fn queue_again(&self, group: Group) {
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
         let deadline = pending.deadline;
@@ -129,8 +130,8 @@ impl Proposer {
         }
     }
 
-    /// Whether our group `sequence` may be written again. Not if its requests have timed out: their clients may have
-    /// received an error that guarantees that the write is in no log.
+    /// Whether our group `sequence` may be written again. Returns false if its requests have timed out, because their
+    /// clients may have received an error that guarantees that the write is in no log.
     fn may_retry(&self, sequence: u64) -> bool {
         let mut pending = self.pending.lock();
         let Some(group) = pending.get_mut(&sequence) else { return false };
@@ -138,7 +139,8 @@ impl Proposer {
         true
     }
 
-    /// Forwards our group to `leader`. Groups of followers are returned to them.
+    /// Forwards our group to `leader`. Groups that followers had forwarded to this member are rejected, so that the
+    /// followers resend them.
     async fn forward(
         &self,
         node: &Node,
@@ -153,7 +155,7 @@ impl Proposer {
     }
 }
 
-/// Reports the result to the followers with groups in the attempt, and removes these groups.
+/// Reports the result to each follower that has a group in the attempt, and removes those groups from the attempt.
 fn complete_forwarded(attempt: &mut Attempt, result: Result<(), WriteError>) {
     attempt.proposal.groups.truncate(usize::from(attempt.local_sequence.is_some()));
     for done in attempt.forwarded.drain(..) {

@@ -1,14 +1,15 @@
 //! The two clocks of Redis keys. The leader sets both.
 //!
-//! - Times to live are based on the *keys' clock*: the cluster's clock plus the duration of outages. The cluster's
-//!   clock leaves out the time in which leases cannot be renewed, and that for which the leader's machine was
-//!   suspended. The keys' clock ignores wall-clock adjustments, so they cannot make a lock expire early or late.
-//! - `EXAT`, `TIME` and stream ids need the *time of day*: what the majority of the members' wall clocks show,
-//!   including corrections.
+//! - Times to live are based on the *keys' clock*, which is the cluster clock plus the duration of outages. Outages
+//!   must be added because the cluster clock does not count time in which leases cannot be renewed, or in which the
+//!   leader's machine was suspended. The keys' clock ignores wall-clock adjustments, so an adjustment cannot make a
+//!   lock expire early or late.
+//! - `EXAT`, `TIME` and stream ids need the *time of day*. This is the time that the majority of the members' wall
+//!   clocks show, including corrections.
 //!
-//! A leader sets both together with the first commands of its term. If it set them later, short-lived keys created by
-//! those commands would expire too early. Below feature level 2 there is only one clock, which each new leader advances
-//! to its own wall clock.
+//! A leader sets both clocks along with the first commands of its term. If it set them later, short-lived keys created
+//! by those commands would expire too early. Below feature level 2 there is only one clock, which each new leader
+//! advances to its own wall clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -22,7 +23,7 @@ use crate::raft::Node;
 
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 100;
-/// The leader polls the clocks of the other members once per this many checks, which is every few seconds.
+/// The number of checks between two polls of the other members' clocks by the leader. This amounts to a few seconds.
 const CHECKS_PER_POLL: u32 = 20;
 
 /// The leader's view of the keys' clocks.
@@ -37,15 +38,15 @@ pub(crate) struct RedisClock {
     checks: AtomicU32,
     /// How long the machine had been suspended when the time of day was last set.
     suspended_ms: AtomicU64,
-    /// The total time that this member had left out of the cluster's clock when it last set the clocks.
+    /// The total time that this member had omitted from the cluster clock when it last set the Redis clocks.
     omitted_ms: AtomicU64,
 }
 
-/// An entry that sets the clocks and is being written.
+/// A clock update whose log entry is being written.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockUpdate {
     term: u64,
-    /// The total time that this member had left out of the cluster's clock.
+    /// The total time that this member had omitted from the cluster clock when the update was created.
     omitted_ms: u64,
 }
 
@@ -63,7 +64,7 @@ fn first_commands(proposal: &mut Proposal) -> Option<&mut RedisCommands> {
 }
 
 impl RedisClock {
-    /// Clocks whose time of day follows `wall`.
+    /// Creates the clocks. The time of day follows `wall`.
     pub(crate) fn new(wall: Arc<WallClock>) -> RedisClock {
         RedisClock { wall, ..RedisClock::default() }
     }
@@ -83,7 +84,7 @@ impl RedisClock {
             && self.missing_ms(node) == 0
     }
 
-    /// The time that this leader has left out of the cluster's clock and has yet to add to the keys' clock.
+    /// The time that this leader has omitted from the cluster clock and has not yet added to the keys' clock.
     pub(crate) fn missing_ms(&self, node: &Node) -> u64 {
         let omitted_ms = node.replica().clock.omitted_ms(clock::now());
         let missing_ms = omitted_ms.saturating_sub(self.omitted_ms.load(Relaxed));
@@ -102,7 +103,8 @@ impl RedisClock {
         is_needed
     }
 
-    /// Makes the first Redis commands in `proposal` set the clocks, if there are any.
+    /// Adds a clock update to the first Redis commands in `proposal`, unless the clocks are already set or the proposal
+    /// has no Redis commands.
     pub(crate) fn set_clocks_in(
         &self,
         node: &Node,
@@ -132,7 +134,8 @@ impl RedisClock {
         Some(update)
     }
 
-    /// Reverts [`RedisClock::set_clocks_in`]: if the commands are proposed again, those times will be stale.
+    /// Reverts [`RedisClock::set_clocks_in`]. The times in the update would be stale if the commands were proposed
+    /// again.
     pub(crate) fn unset_clocks_in(proposal: &mut Proposal) {
         if let Some(redis) = first_commands(proposal) {
             redis.ahead_ms = 0;
@@ -147,7 +150,7 @@ impl RedisClock {
     pub(super) fn is_due(&self, node: &Node) -> bool {
         let is_scheduled = self.checks.fetch_add(1, Relaxed).is_multiple_of(CHECKS_PER_POLL);
         let is_able = node.is_leader() && node.peers().version().cluster_version().level >= V0_3;
-        // Skipped while the state is locked; the next check is soon.
+        // Skip the comparison if the state is locked. The next check follows soon.
         let differs = || {
             let state = node.replica().state.try_read();
             state.is_some_and(|state| self.differs_from(unix_ms_in(&state, node)))
@@ -155,8 +158,8 @@ impl RedisClock {
         is_able && (is_scheduled || differs()) && !self.is_polling.swap(true, Relaxed)
     }
 
-    /// Polls the clocks of the other members. If the time of day must be set again, the next Redis command or the next
-    /// check does so.
+    /// Polls the clocks of the other members. If the time of day is off, marks it to be set again by the next Redis
+    /// command or the next check.
     pub(super) async fn correct(&self, node: &Node) {
         self.wall.poll_peers(node).await;
         let applied_ms = applied_unix_ms(node).await;

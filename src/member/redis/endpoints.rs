@@ -1,7 +1,7 @@
 //! Addresses at which members serve Redis clients, for clients that use Sentinel to find a master.
 //!
-//! Every member accepts every command. While the leader responds, all members name it as the master, because its
-//! clients' writes take the shortest path. Otherwise each one names itself.
+//! Every member accepts every command. As long as the leader responds, all members report it as the master, because
+//! writes sent to the leader take the shortest path. Otherwise each member reports itself as the master.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Member {
             None => None,
         };
         if let Some(named) = &named {
-            // Remember the master: once a client knows it, the client must be notified of the next one.
+            // Remember which master was reported, because the client must be notified when the master changes.
             self.redis.master.lock().announced.get_or_insert_with(|| named.clone());
         }
         named.or_else(|| {

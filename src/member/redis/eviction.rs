@@ -1,7 +1,7 @@
 //! Evicts Redis keys when memory is nearly full.
 //!
-//! The leader starts evicting a little before the limit is reached. `quorate_redis`'s `evict` is the fallback if that
-//! is too slow.
+//! The leader starts evicting a little before the limit is reached. If this background eviction cannot keep up, `evict`
+//! in `quorate_redis` is the fallback.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ const REDIS_EVICTION_BATCH: usize = 500;
 /// The maximum number of accesses to keys that a member reports to the leader at a time.
 const REDIS_ACCESSES_REPORTED_MAX: usize = 100_000;
 
-/// The number of rounds, about a minute, after which the counted accesses are halved.
+/// The number of checks after which the access counts are halved. This amounts to about a minute.
 const REDIS_ACCESSES_HALVING_ROUNDS: u32 = 240;
 
 /// Commands that do not count as a use of their keys, as in Redis.
@@ -31,8 +31,8 @@ const NO_TOUCH_COMMANDS: [&str; 8] =
     ["exists", "expiretime", "memory", "object", "pexpiretime", "pttl", "ttl", "type"];
 
 impl Member {
-    /// Counts the hits and misses of a read command. If `touches_keys` is set and the eviction policy needs it, also records
-    /// the use of its keys.
+    /// Counts the hits and misses of a read command. If `touches_keys` is set and the eviction policy needs it, also
+    /// records the use of the command's keys.
     pub(super) fn record_read(&self, view: &View<'_>, command: &RedisCommand, touches_keys: bool) {
         let found = command.arguments.first().and_then(|name| command::find(name));
         let Some((spec, _)) = found.filter(|(spec, _)| matches!(spec.run, Run::Read(_))) else {
@@ -82,7 +82,7 @@ impl Member {
         if let Some(leader) = self.node.leader().filter(|_| !read.is_empty()) {
             let member = Arc::clone(self);
             tasks::spawn("redis-uses", async move {
-                // If this fails, the only harm is that the keys are evicted a little earlier.
+                // If the report is lost, the only harm is that the keys are evicted a little earlier.
                 let peers = member.node.peers();
                 drop(peers.record_reads(leader, read, limits::REDIS_PUBLISH_TIMEOUT).await);
             });
@@ -91,7 +91,7 @@ impl Member {
 
     /// Records reads that another member has reported.
     pub(crate) fn record_remote_reads(&self, read: &[u32]) {
-        // Skipped while the state is locked; at worst, the keys are evicted a little earlier.
+        // Drop the report if the state is locked. At worst, the keys are evicted a little earlier.
         let Some(state) = self.node.replica().state.try_read() else { return };
         let newest = state.redis(0, 0, 0).newest();
         drop(state);
@@ -127,7 +127,8 @@ impl Member {
     }
 }
 
-/// By how many bytes the keys exceed the limit. The limit is lowered by a reserve for writes until the next check.
+/// By how many bytes the keys exceed the eviction threshold. The threshold is a little below the memory limit, to leave
+/// room for the writes that arrive before the next check.
 pub(super) fn excess_bytes(state: &Store) -> u64 {
     let (bytes, bytes_max) = state.redis_bytes();
     bytes.saturating_sub(bytes_max - bytes_max / REDIS_FREE_MEMORY_PART)

@@ -1,4 +1,4 @@
-//! This member's data for Redis besides the keys, and statistics of the keys.
+//! The Redis state that is local to this member, and statistics of the keys.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ use super::subscriber::Subscription;
 use super::usage::KeyUsage;
 use crate::pb::quorate::peer::{self as pb, RedisEndpoint, SubscriptionCount};
 
-/// This member's data for Redis besides the keys. It is not replicated.
+/// The Redis state that is local to this member. Unlike the keys, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalRedisState {
     pub(crate) pubsub: Arc<PubSub>,
@@ -31,7 +31,7 @@ pub(crate) struct LocalRedisState {
     /// The addresses at which this member serves Redis, and the cluster's names for Sentinel clients.
     pub(super) endpoints: OnceLock<(Vec<RedisEndpoint>, Vec<String>)>,
     pub(super) master: Mutex<KnownMaster>,
-    /// Keys that reads on this member have found, and those that did not exist.
+    /// The number of keys that reads on this member have found (`hits`) and have not found (`misses`).
     pub(super) hits: AtomicU64,
     pub(super) misses: AtomicU64,
     /// Peak memory use of the keys.
@@ -88,7 +88,7 @@ pub struct RedisMember {
 }
 
 impl RedisMember {
-    /// Selects the first of `endpoints` that matches `is_secure`, or the first one if none does.
+    /// Selects the first of `endpoints` that matches `is_secure`. If none matches, selects the first endpoint.
     pub(super) fn of(id: u64, endpoints: &[RedisEndpoint], is_secure: bool) -> Option<RedisMember> {
         let wanted = endpoints.iter().find(|endpoint| endpoint.is_secure == is_secure);
         let endpoint = wanted.or(endpoints.first())?;

@@ -14,7 +14,7 @@ struct Missed {
     count: u64,
     /// How many of the missed messages have been reported to the member.
     reported: u64,
-    /// Whether a standalone report, one without a message, is in flight.
+    /// Whether a standalone report is in flight. A report is standalone if it is not attached to a pub/sub message.
     is_reporting: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Redis on this member: runs commands through the log, reads keys, and distributes pub/sub messages.
 //!
-//! An expired key disappears on all members at the same position in the log. If this member's clock is slightly ahead
-//! and a read finds a key that is due, the member first writes an empty entry, whose timestamp expires all due keys
-//! everywhere.
+//! An expired key disappears on all members at the same position in the log. If this member's clock is slightly ahead,
+//! a read may find a key that has expired by that clock but not yet in the log. The member then writes an empty entry
+//! before it replies. The timestamp of that entry expires all such keys on every member.
 //!
 //! | file | contents |
 //! |---|---|
@@ -68,8 +68,8 @@ impl Member {
         &self.redis.pubsub
     }
 
-    /// Executes commands through the log, and returns their replies. `None` if a watched key has changed. A transaction
-    /// is always one entry; other commands may be split over several if they take long.
+    /// Executes commands through the log, and returns their replies. Returns `None` if a watched key has changed. A
+    /// transaction is always written as one entry. Other commands may be split over several entries if they take long.
     ///
     /// # Errors
     /// See [`Member::propose`].
@@ -88,7 +88,7 @@ impl Member {
         Ok(Some(all.replies))
     }
 
-    /// Proposes commands once. Returns the replies to those that were not deferred.
+    /// Proposes `commands` once, without retries. Returns the replies to the commands that were not deferred.
     async fn propose_redis(
         &self,
         client: &Client,
@@ -107,7 +107,7 @@ impl Member {
     /// Checks whether `client` has the permission for a Redis command in database `number`.
     ///
     /// # Errors
-    /// Redis's error if it does not.
+    /// The error that Redis returns if the client lacks the permission.
     pub fn permits_redis(
         &self,
         client: &Client,
@@ -141,8 +141,8 @@ impl Member {
         self.state().redis(0, 0, 0).script_stats()
     }
 
-    /// From now on, Redis commands that take at least `slow_us` microseconds are returned in `Reply::Traced`, for
-    /// SLOWLOG. `stopwatch` returns the time since some fixed moment.
+    /// Enables tracing for SLOWLOG: Redis commands that take at least `slow_us` microseconds are returned in
+    /// `Reply::Traced`. `stopwatch` returns the time since some fixed moment.
     pub fn record_slow_redis(&self, slow_us: u64, stopwatch: fn() -> Duration) {
         self.state().redis(0, 0, 0).record_slow(slow_us, stopwatch);
     }
@@ -152,7 +152,7 @@ impl Member {
         self.state().redis_setting(name).map(str::to_owned)
     }
 
-    /// Whether a script with this checksum is stored, and declares that it only reads.
+    /// Whether a script with this checksum is stored and declares itself read-only.
     pub fn has_read_only_script(&self, checksum: &[u8]) -> bool {
         let script = self.state().redis(0, 0, 0).script(&checksum.to_ascii_lowercase());
         script.is_some_and(|source| quorate_redis::declares_reads_only(&source))
@@ -232,9 +232,10 @@ impl Member {
         RedisStatusReply { unix_ms: crate::clock::unix_ms(), endpoints }
     }
 
-    /// The index of the last applied entry. No write that this member has acknowledged is later.
+    /// The index of the last applied entry. No write that this member has acknowledged has a higher index.
     ///
-    /// `Replica::applied_index` is updated only after clients have received the outcomes of an entry.
+    /// `Replica::applied_index` cannot be used for this, because it is updated only after clients have received the
+    /// outcomes of an entry.
     pub async fn acknowledged_index(&self) -> u64 {
         self.read_state().await.applied().map_or(0, |at| at.index)
     }
@@ -244,18 +245,20 @@ impl Member {
         self.replicas_with(self.node.committed_index())
     }
 
-    /// A lower bound for the number of other members that have the log up to `index`, which must be committed. Only the
-    /// leader can tell whether more than a majority has it.
+    /// A lower bound for the number of other members that have the log up to `index`. `index` must be committed. Only
+    /// the leader can tell whether more than a majority of the members have that entry.
     pub fn replicas_with(&self, index: u64) -> usize {
         let voters = self.node.members().iter().filter(|member| member.is_voter).count();
-        // `entries_behind` counts from the end of the log, which is not before this index.
+        // `entries_behind` counts from the end of the log, which is at or after the committed index. So subtracting it
+        // from the committed index gives a lower bound for a member's progress.
         let committed = self.node.committed_index();
         let known = self.node.fault_tolerance().map_or(0, |fault_tolerance| {
             let own = self.identity().member_id.0;
             let others = fault_tolerance.members.iter().filter(|it| it.id != own);
             others.filter(|it| committed.saturating_sub(it.entries_behind) >= index).count()
         });
-        // Report at least a majority: it has every acknowledged write on disk, even if its progress is unknown here.
+        // Report at least a majority. A majority always has every acknowledged write on disk, even if this member does
+        // not know the progress of the other members.
         known.max(voters / 2)
     }
 
@@ -267,7 +270,7 @@ impl Member {
     pub(super) fn maintain_redis(self: &Arc<Self>, client: &Client) {
         self.report_missed_messages();
         let (is_unused, has_garbage, has_expired, policy, excess) = {
-            // Skipped while the state is locked; the next call is soon.
+            // Skip this check if the state is locked. The next check follows soon.
             let Some(state) = self.node.replica().state.try_read() else { return };
             let clock_ms = self.node.clock_ms();
             self.redis.bytes_peak.fetch_max(state.redis_bytes().0, Relaxed);
@@ -302,8 +305,8 @@ impl Member {
 
     /// On the leader, writes one entry per batch of expired keys.
     async fn expire_redis_keys(&self, client: &Client) {
-        // Keys that expire later are left to the next check. Otherwise the loop might never end while many keys expire,
-        // and the memory of removed values is freed only after it ends.
+        // Leave keys that expire after this time to the next check. Otherwise the loop might never end while many keys
+        // are expiring, and the memory of removed values is only freed after the loop ends.
         let until_ms = self.node.clock_ms();
         loop {
             if self.redis_write(client, RedisCommands::default()).await.is_err() {
@@ -332,7 +335,8 @@ impl Member {
                 }
             }
             let step = self.node.replica().state.write_async().await.redis_step();
-            // Stop on a storage failure too, without reporting it: the next entry stops the member.
+            // Also stop on a storage failure. There is no need to report it, because applying the next entry will stop
+            // the member.
             if !matches!(step, Ok(true)) {
                 return;
             }

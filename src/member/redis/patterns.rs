@@ -1,5 +1,5 @@
-//! The patterns of PSUBSCRIBE, indexed by their literal prefixes. A message is compared only with the patterns whose
-//! prefixes its channel starts with.
+//! The patterns of PSUBSCRIBE, indexed by their literal prefixes. A message's channel is only matched against a pattern
+//! if the channel starts with that pattern's prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -46,7 +46,7 @@ impl Patterns {
             self.by_prefix.range::<[u8], _>((Bound::Unbounded, Bound::Included(name))).next_back()
         };
         let mut found = Vec::new();
-        // All prefixes of the channel that are longer than this have been tried, or are not in the index.
+        // Any prefix of the channel that is longer than `start` has been tried already or is not in the index.
         let mut start = cut(channel);
         while let Some((prefix, patterns)) = last_up_to(start) {
             let shared = prefix.iter().zip(start).take_while(|(one, other)| one == other).count();
@@ -69,7 +69,7 @@ impl Patterns {
 mod tests {
     use super::*;
 
-    /// All texts of up to four of `letters`.
+    /// All strings of up to four characters from `letters`.
     fn texts(letters: &[u8]) -> BTreeSet<Data> {
         let mut all = BTreeSet::from([Data::default()]);
         for _ in 0..4 {

@@ -1,8 +1,8 @@
-//! Splits pipelines, because a member does nothing else while it applies a log entry.
+//! Splits long pipelines over several log entries, because a member does nothing else while it applies an entry.
 //!
-//! The split is based on estimates. The duration of a script is known only when it runs, so from level 3 on an entry
-//! defers the commands that exceed its budget, and this member proposes them again. A connection has one part in flight
-//! at a time, which preserves the order of its commands.
+//! The split is based on estimated durations. The duration of a script is only known once it runs. So from feature
+//! level 3 on, applying an entry defers the commands that exceed the entry's time budget, and this member proposes them
+//! again. A connection has one part of its pipeline in flight at a time, which preserves the order of its commands.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,8 @@ use crate::level::V0_4;
 use crate::pb::quorate::command::{RedisCommand, RedisCommands};
 use crate::raft::Store;
 
-/// Commands of a pipeline share a log entry or a read until their estimated total duration reaches this.
+/// Commands of a pipeline are batched into one log entry or one read until their estimated total duration reaches this
+/// limit.
 const PART_MICROS: u64 = 10_000;
 /// The assumed duration of a script. Typical job-queue scripts take less, and the run time of each script is limited.
 const SCRIPT_MICROS: u64 = 100;
@@ -25,9 +26,9 @@ const ATTEMPTS_MAX: usize = 100;
 /// The result of a part of a pipeline.
 #[derive(Debug, Default)]
 pub struct WrittenPart {
-    /// The replies to its first commands, at least one.
+    /// The replies to the leading commands that were executed. There is at least one reply.
     pub replies: Vec<Reply>,
-    /// The other commands, which were not executed, in new parts.
+    /// The remaining commands, which were not executed, split into new parts.
     pub deferred: VecDeque<Vec<RedisCommand>>,
 }
 
@@ -74,11 +75,11 @@ impl Member {
         if commands.is_empty() {
             return Vec::new();
         }
-        // Before level 3, an entry executes all of its scripts, so each gets an entry of its own.
+        // Below feature level 3, an entry cannot defer scripts, so each script gets an entry of its own.
         let has_budget = self.node.peers().version().cluster_version().level >= V0_4;
         let script_micros = if has_budget { SCRIPT_MICROS } else { PART_MICROS };
-        // While a long script is applied, the sizes of the keys are unknown. Each command that depends on them then
-        // becomes a part of its own.
+        // While a long script is being applied, the state is locked and the sizes of the keys cannot be read. Each
+        // command whose cost depends on those sizes then becomes a part of its own.
         let costs = fixed_costs(&commands, script_micros).unwrap_or_else(|| {
             let state = self.node.replica().state.try_read_briefly();
             let cost = |command| cost_of(command, state.as_deref(), script_micros);
@@ -121,8 +122,9 @@ impl Member {
     }
 }
 
-/// Splits deferred commands into parts that double in length, starting with `executed`, the number that the last entry
-/// executed. If all commands are slow, each is sent O(log n) times. If the rest are fast, they take O(log n) entries.
+/// Splits deferred commands into parts that double in length. The first part has `executed` commands, the number that
+/// the last entry managed to execute. If all commands are slow, each command is proposed O(log n) times. If the
+/// remaining commands are fast, they need only O(log n) entries.
 fn growing_parts<T>(commands: Vec<T>, executed: usize) -> Vec<Vec<T>> {
     let mut commands = commands.into_iter();
     let mut parts = Vec::new();
@@ -137,8 +139,8 @@ fn fixed_costs(commands: &[RedisCommand], script_micros: u64) -> Option<Vec<u64>
     commands.iter().map(|command| cost_of(command, None, script_micros)).collect()
 }
 
-/// The estimated duration of `command` in microseconds; `None` if it depends on the sizes of its keys and there is no
-/// `state`.
+/// The estimated duration of `command` in microseconds. Returns `None` if the duration depends on the sizes of the
+/// command's keys and no `state` is given.
 fn cost_of(command: &RedisCommand, state: Option<&Store>, script_micros: u64) -> Option<u64> {
     let RedisCommand { database, arguments } = command;
     let of_keys = |state: &Store| state.redis(0, 0, 0).cost(*database as usize, arguments);

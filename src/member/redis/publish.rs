@@ -1,8 +1,9 @@
 //! Publishes messages on all members.
 //!
-//! In Redis, a subscriber that is still connected has missed nothing, and caches rely on that. So a member remembers
-//! which other members have not confirmed a message. It reports the loss to them with each further message, and several
-//! times per second, until they acknowledge the report. They then disconnect their subscribers.
+//! In Redis, a subscriber that is still connected has missed no message, and caches rely on that. So each member
+//! remembers which other members have not confirmed a message. It reports the loss to those members with each further
+//! message, and also several times per second, until they acknowledge the report. A member that receives such a report
+//! disconnects its subscribers.
 
 use std::sync::Arc;
 
@@ -16,15 +17,16 @@ use crate::pb::quorate::peer::PublishRequest;
 use crate::{limits, tasks};
 
 impl Member {
-    /// Publishes a message on all members and returns the number of subscribers. Members that miss it disconnect their
-    /// subscribers once they can be reached again.
+    /// Publishes a message on all members and returns the number of subscribers. A member that misses the message
+    /// disconnects its subscribers once it is reachable again.
     pub async fn publish_message(&self, channel: &Subscription, payload: &Data) -> usize {
-        // Send the index along, so that other members first apply a write that the client made just before publishing.
+        // Send the applied index along. If the client made a write just before publishing, other members then apply
+        // that write before they deliver the message.
         let applied = self.acknowledged_index().await;
         let here = self.redis.pubsub.publish(channel, payload);
         let [_, patterns, _] = self.redis.pubsub.counts();
         if patterns > 0 {
-            // Yield within a pipeline: matching patterns may have taken milliseconds.
+            // Yield between the commands of a pipeline, because matching patterns may have taken milliseconds.
             tokio::task::yield_now().await;
         }
         let request = PublishRequest {
@@ -75,7 +77,8 @@ impl Member {
         }
     }
 
-    /// Publishes a message from another member, once everything that its sender could see is applied here.
+    /// Publishes a message from another member, after waiting until this member has applied every entry that the sender
+    /// had applied.
     pub(in crate::member) async fn publish_for_peer(&self, request: PublishRequest) -> u64 {
         if request.has_missed {
             self.redis.pubsub.disconnect_subscribers();

@@ -1,8 +1,8 @@
-//! Pub/sub, and clients that are blocked until a key exists, on this member.
+//! Pub/sub on this member, and the waiting queues of clients that are blocked until a key exists.
 //!
-//! Each connection has a [`Subscriber`], which receives everything in order. A slow connection never delays
-//! publishers or the apply loop: it is closed when too many bytes are queued for it. Subscribers are
-//! also closed if matching their patterns or delivering to them would take too long.
+//! Each connection has a [`Subscriber`], which receives all its messages in order. A slow connection never delays
+//! publishers or the apply loop. Instead, the connection is closed when too many bytes are queued for it. Subscribers
+//! are also disconnected if matching their patterns or delivering messages to them would take too long.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,17 +22,17 @@ use super::subscriptions::SubscriptionTable;
 use crate::memory::Consumer;
 use crate::{clock, tasks};
 
-/// The budget for matching the channel of a message that a client publishes: about 2 ms.
+/// The budget for matching patterns against the channel of one message that a client publishes: about 2 ms.
 const MESSAGE_METER: Meter = Meter::new(1 << 20);
 
-/// The budget for matching the channels of all messages of a log entry: about 70 ms.
+/// The budget for matching patterns against the channels of all messages in one log entry: about 70 ms.
 const ENTRY_METER: Meter = Meter::new(1 << 25);
 
 /// The maximum number of messages that one log entry queues for all subscribers together.
 const ENTRY_DELIVERIES_MAX: usize = 2_000_000;
 
-/// The number of keys that a task handles before it yields to other clients. They take about a millisecond, and a
-/// command may have millions.
+/// The number of keys that a task handles before it yields to other clients. This many keys take about a millisecond,
+/// and a command may have millions of keys.
 pub const KEYS_AT_ONCE: usize = 1000;
 
 /// Database number and name of a key.
@@ -45,12 +45,12 @@ pub struct AwaitedKeys {
     pub database: usize,
     /// Their names.
     pub keys: Vec<Data>,
-    /// The consumer group, if the connection waits for entries of one.
+    /// The consumer group, if the connection is waiting for stream entries as a member of a group.
     pub group: Option<Data>,
 }
 
 impl AwaitedKeys {
-    /// The approximate memory of the connection's places in their queues.
+    /// The approximate memory that the connection takes in the waiting queues of these keys.
     pub fn bytes(&self) -> usize {
         self.keys.iter().map(|key| key.len() + 200).sum()
     }
@@ -94,7 +94,7 @@ pub struct PubSub {
     last_id: AtomicU64,
     /// Number of blocked connections.
     blocked: AtomicUsize,
-    /// Number of wake-ups after which the connection has not retried its command yet.
+    /// Number of wake-ups whose connections have not retried their commands yet.
     wakeups: AtomicUsize,
     /// Notified after each retry.
     retried: Notify,
@@ -124,7 +124,8 @@ impl PubSub {
         self.inner.lock().subscriptions.disconnect_all();
     }
 
-    /// The number of subscribers of `channel` on this member, less one for each subscription that `is_excluded`.
+    /// The number of subscribers of `channel` on this member. One subscriber is subtracted for each matching
+    /// subscription for which `is_excluded` returns true.
     pub fn count_receivers(
         &self,
         channel: &Subscription,
@@ -161,7 +162,7 @@ impl PubSub {
             }
             let mut inner = self.inner.lock();
             part.iter().for_each(|key| visit(&mut inner, key));
-            // Hand the lock over, or the apply loop might not get it until the last part.
+            // Unlock fairly, or the apply loop might not get the lock until the last chunk of keys is done.
             MutexGuard::unlock_fair(inner);
         }
     }
@@ -202,8 +203,9 @@ impl PubSub {
         waiting.send(message, 1)
     }
 
-    /// Wakes the next connection after `subscriber` for each key, because `subscriber` waits for another data type. Not
-    /// needed after [`Message::KeyReadyForAll`].
+    /// Passes a wake-up on: for each key, wakes the connection that is queued after `subscriber`. Called when
+    /// `subscriber` is waiting for a different data type than the key has. Not needed after
+    /// [`Message::KeyReadyForAll`].
     pub async fn pass_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
         let wake_next = |inner: &mut Inner, key: &Data| {
             if let Some(waiting) = inner.waiting.get(&keys.queue(key))
@@ -216,7 +218,7 @@ impl PubSub {
         self.for_each_key(&keys.keys, wake_next).await;
     }
 
-    /// `subscriber` has retried its command after a wake-up.
+    /// Records that `subscriber` has retried its command after a wake-up.
     pub fn mark_retried(&self, subscriber: &Subscriber) {
         let wakeups = &subscriber.handle.wakeups;
         if wakeups.fetch_update(Relaxed, Relaxed, |wakeups| wakeups.checked_sub(1)).is_ok() {
@@ -258,7 +260,8 @@ impl PubSub {
         self.leave_queues(&subscriber.handle, keys).await;
     }
 
-    /// Unblocks a connection that is being closed, without waiting: a task continues if there are many keys.
+    /// Unblocks a connection that is being closed, without waiting. If there are many keys, a background task finishes
+    /// the work.
     pub fn unblock_closed(self: &Arc<Self>, subscriber: &Subscriber, keys: Arc<AwaitedKeys>) {
         let (pubsub, handle) = (Arc::clone(self), Arc::clone(&subscriber.handle));
         let mut leave = Box::pin(async move { pubsub.leave_queues(&handle, &keys).await });
@@ -303,7 +306,7 @@ impl PubSub {
         let mut woken_key = None;
         let mut meter = ENTRY_METER;
         let mut deliveries = 0;
-        // The subscriptions that have missed a message, because the entry has too many.
+        // The subscriptions that have missed a message because the entry exceeded `ENTRY_DELIVERIES_MAX`.
         let mut skipped = BTreeSet::new();
         for notice in notices {
             match notice {
@@ -336,9 +339,9 @@ impl PubSub {
         }
     }
 
-    /// Wakes the connections that `key` may be ready for: the first of each queue, and with `is_for_all` also all
-    /// others that are not consumers of a group. An entry goes to one consumer of a group, and [`PubSub::unblock`]
-    /// wakes the next one.
+    /// Wakes the first connection in each queue for `key`. With `is_for_all`, also wakes all other connections that are
+    /// not in a consumer group. A stream entry goes to only one consumer of a group, so one consumer is woken here, and
+    /// [`PubSub::unblock`] wakes the next.
     fn wake_for(&self, key: &Key, is_for_all: bool) {
         for (is_group, waiting) in self.inner.lock().queues_for(key) {
             if is_for_all && !is_group {
@@ -351,8 +354,8 @@ impl PubSub {
         }
     }
 
-    /// Wakes the first connection that is blocked on each key. If there are far more keys than connections, wakes each
-    /// connection instead, because visiting the keys would delay the apply loop.
+    /// For each key, wakes the first connection that is blocked on it. If there are far more keys than connections,
+    /// wakes every connection instead, because visiting all keys would delay the apply loop.
     pub fn wake_all(&self) {
         let inner = self.inner.lock();
         if inner.waiting.len() <= KEYS_AT_ONCE + 16 * inner.blocked.len() {
@@ -477,12 +480,13 @@ mod tests {
         assert_eq!((one.try_next(), other.try_next()), (None, None));
         pubsub.deliver(ready(0));
         assert_eq!((one.try_next(), other.try_next()), (Some(Message::KeyReady), None));
-        // The first one took an element; there may be more.
+        // The first connection took an element, and more elements may be left.
         pubsub.unblock(&one, &awaited(&["a", "b"])).await;
         assert_eq!((other.try_next(), pubsub.blocked()), (Some(Message::KeyReady), 1));
     }
 
-    /// Regression: a connection that waited for a list was woken for a sorted set, and no other one was.
+    /// Regression: when a key became a sorted set, a connection that was waiting for a list was woken, and no other
+    /// connection was woken after it.
     #[tokio::test]
     async fn connection_that_waits_for_another_type_passes_the_key_on() {
         let pubsub = PubSub::default();
@@ -524,7 +528,8 @@ mod tests {
         assert!(is_free().is_some() && !pubsub.has_blocked(0, b"a"));
     }
 
-    /// Regression: a connection that waited for a later entry of the stream blocked all others.
+    /// Regression: a connection that was waiting for a later entry of a stream kept all other connections from being
+    /// woken.
     #[tokio::test]
     async fn stream_entry_wakes_all_blocked_connections() {
         let pubsub = PubSub::default();
@@ -539,7 +544,7 @@ mod tests {
         );
     }
 
-    /// Regression: all consumers of a group were woken for an entry, and any of them received it.
+    /// Regression: all consumers of a group were woken for an entry, and an arbitrary consumer received it.
     #[tokio::test]
     async fn stream_entry_wakes_the_consumer_that_waits_longest() {
         let pubsub = PubSub::default();

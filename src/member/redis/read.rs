@@ -1,5 +1,5 @@
-//! Reads Redis keys. Commands that may take long run on a blocking thread, because all clients of a worker thread would
-//! wait for them, including those that renew leases.
+//! Reads Redis keys. Commands that may take long run on a blocking thread. On a worker thread, they would delay all
+//! clients of that thread, including clients that renew leases.
 
 use std::sync::Arc;
 
@@ -18,16 +18,17 @@ const INLINE_NANOS_MAX: u64 = 2_000_000;
 const ARGUMENT_NANOS: u64 = 200;
 
 thread_local! {
-    /// Allows one long read per worker thread at a time. The apply loop waits for all reads that have begun.
+    /// Allows only one long read per worker thread at a time, because the apply loop has to wait for all reads that
+    /// have begun.
     static LONG_READS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
 /// The result of one attempt to execute commands.
 struct Attempt {
     replies: Vec<Reply>,
-    /// The notifications of the keys that were not found.
+    /// Key-miss notifications for the keys that were not found.
     misses: Vec<Notice>,
-    /// Whether it met a key that has expired by this member's clock, but not yet in the log.
+    /// Whether the attempt found a key that has expired by this member's clock, but not yet in the log.
     is_late: bool,
 }
 
@@ -69,8 +70,8 @@ impl Member {
         }
     }
 
-    /// Executes read-only commands on one state of the keys, and returns their replies. `touches_keys` returns whether a
-    /// command, given by its position, counts as a use of its keys for eviction.
+    /// Executes read-only commands on one consistent state of the keys, and returns their replies. `touches_keys` takes
+    /// the position of a command, and returns whether that command counts as a use of its keys for eviction.
     ///
     /// # Errors
     /// See [`Member::redis_read`].
@@ -111,7 +112,7 @@ impl Member {
         }
     }
 
-    /// [`Member::execute_reads`] on a blocking thread.
+    /// Runs [`Member::execute_reads`] on a blocking thread.
     async fn execute_long_reads(
         self: &Arc<Self>,
         client: &Client,
@@ -120,8 +121,8 @@ impl Member {
         is_repeated: bool,
     ) -> Result<Attempt, Error> {
         let permit = LONG_READS.with(Arc::clone).acquire_owned().await;
-        // Let all entries go first that have waited for the previous read. If they took turns with reads, a follower
-        // would fall ever further behind.
+        // First let all entries that were waiting for the previous read be applied. If entries and long reads
+        // alternated, a follower would fall further and further behind.
         self.node.wait_backlog_applied().await;
         self.node.replica().state.wait_readable().await;
         let (member, client, commands) = (Arc::clone(self), client.clone(), commands.to_vec());
@@ -129,7 +130,8 @@ impl Member {
             let reads =
                 Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };
             let execute = |state: &Store| member.execute_reads(state, &client, reads);
-            // Pass the permit to the caller, so that no other read begins before it can reserve memory for the replies.
+            // Return the permit to the caller, so that no other read begins before the caller can reserve memory for
+            // the replies.
             (member.node.replica().state.read_long(execute), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.
@@ -161,8 +163,9 @@ impl Member {
         Attempt { replies: replies.into_vec(), misses, is_late: view.is_late() }
     }
 
-    /// The view for a read. A repeated read uses the state's time. With this member's clock it could find more expired
-    /// keys, so while many keys expire, a command like KEYS would be repeated again and again.
+    /// Creates the view of the keys for a read. A repeated read uses the state's time instead of this member's clock.
+    /// If it used this member's clock, it could find keys that have expired since the first attempt, and would have to
+    /// be repeated once more. While many keys are expiring, a command like KEYS would be repeated again and again.
     fn redis_view<'a>(&self, state: &'a Store, number: usize, is_repeated: bool) -> View<'a> {
         let own_ms = || self.node.clock_ms() + self.redis.clock.missing_ms(&self.node);
         state.redis(number, if is_repeated { 0 } else { own_ms() }, fastrand::u64(..))
@@ -179,7 +182,7 @@ fn is_short(state: &Store, commands: &[RedisCommand]) -> bool {
     let mut nanos = 0_u64;
     commands.iter().all(|RedisCommand { database, arguments }| {
         nanos += arguments.len() as u64 * ARGUMENT_NANOS;
-        // Skip the estimate if there are too many arguments, because it visits each of them.
+        // Skip the estimate if there are too many arguments, because computing it visits every argument.
         if nanos <= INLINE_NANOS_MAX {
             nanos =
                 nanos.saturating_add(state.redis(*database as usize, 0, 0).nanos_max(arguments));

@@ -1,4 +1,5 @@
-//! The size limit that is proposed together with scripts, because what they store is unknown before they run.
+//! The size limit that is proposed along with scripts. It is needed because the amount of data that a script stores is
+//! unknown until it runs.
 
 use super::super::Member;
 use crate::level::V0_4;
@@ -8,7 +9,8 @@ impl Member {
     /// Makes `apply` undo an [open-ended](crate::state::Space::is_open_ended) command that adds more than `room_bytes`.
     /// Returns false if the cluster's feature level cannot do that.
     ///
-    /// The command carries the resulting size of the data, not the growth, so that concurrent commands share the room.
+    /// The command carries a limit for the total size of the data, not for its own growth, so that concurrent commands
+    /// cannot each use up `room_bytes`.
     pub(in crate::member) fn limit_growth(&self, command: &mut Body, room_bytes: u64) -> bool {
         let Body::Redis(redis) = command else { return false };
         if self.node.peers().version().cluster_version().level < V0_4 {
@@ -16,7 +18,8 @@ impl Member {
         }
         let state = &self.node.replica().state;
         let bytes = state.summarize(|summary| summary.redis.bytes, |state| state.redis_bytes().0);
-        // Without room, use 0 instead of the current size, or the limit would creep up with each command.
+        // If there is no room, set the limit to 0 instead of the current size. Otherwise the limit would creep up with
+        // each command.
         let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
         redis.keys_bytes_max = Some(bytes_max);
         true

@@ -40,7 +40,7 @@ impl Subscription {
         }
     }
 
-    /// The channel `name`; `is_sharded` selects those of SPUBLISH.
+    /// The subscription to the channel `name`. With `is_sharded`, this is a channel of SPUBLISH.
     pub fn in_channel(name: Data, is_sharded: bool) -> Subscription {
         if is_sharded { Subscription::Shard(name) } else { Subscription::Channel(name) }
     }
@@ -93,13 +93,15 @@ pub(super) struct Mailbox {
     is_slow: AtomicBool,
     /// How many times the connection was woken for a key and has not retried its command yet.
     pub(super) wakeups: AtomicUsize,
-    /// The sequence number of the connection's latest wait. All queues are sorted by it, so they agree on who is first.
+    /// The sequence number of the connection's latest blocking wait. All waiting queues are sorted by ticket, so they
+    /// agree on the order of connections.
     pub(super) ticket: AtomicU64,
     memory: Consumer,
 }
 
 impl Mailbox {
-    /// The position of this connection in `queue`, or as an error the position at which it belongs.
+    /// The position of this connection in `queue`. If it is not in the queue, `Err` contains the position at which it
+    /// should be inserted.
     pub(super) fn find_in(&self, queue: &VecDeque<SubscriberHandle>) -> Result<usize, usize> {
         queue.binary_search_by_key(&self.ticket.load(Relaxed), |it| it.ticket.load(Relaxed))
     }
@@ -113,7 +115,8 @@ impl Mailbox {
         }
     }
 
-    /// Sends a message whose memory `sharers` connections share; false if the connection is gone or too slow.
+    /// Sends a message. Its memory is shared by `sharers` connections, and this connection is charged for its part.
+    /// Returns false if the connection is gone or too slow.
     pub(super) fn send(&self, message: Message, sharers: usize) -> bool {
         if self.is_slow.load(Relaxed) {
             return false;
@@ -143,7 +146,8 @@ impl Subscriber {
         Subscriber { handle, inbox }
     }
 
-    /// Waits for the next message. Never `None` before [`Subscriber::close`], because the subscriber owns a sender.
+    /// Waits for the next message. Never returns `None` before [`Subscriber::close`], because the subscriber itself
+    /// owns a sender.
     pub async fn next(&mut self) -> Option<Message> {
         let (message, _) = self.inbox.recv().await?;
         self.handle.waiting_bytes.fetch_sub(message.bytes(), Relaxed);

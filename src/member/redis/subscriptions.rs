@@ -1,4 +1,4 @@
-//! Who is subscribed to what on this member, and delivering a message to them.
+//! The pub/sub subscriptions on this member, and the delivery of messages to the subscribers.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,11 +11,11 @@ use super::patterns::Patterns;
 use super::subscriber::{Message, SubscriberHandle, Subscription};
 use crate::tasks;
 
-/// The receivers of a message.
+/// How many deliveries a message resulted in.
 pub(super) struct Deliveries {
-    /// One for each subscriber and matching subscription.
+    /// The number of attempted deliveries: one for each pair of subscriber and matching subscription.
     pub(super) attempted: usize,
-    /// Without those to connections that are gone or too slow.
+    /// Like `attempted`, but without deliveries to connections that are gone or too slow.
     pub(super) accepted: usize,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct Deliveries {
 #[derive(Default)]
 pub(super) struct SubscriptionTable {
     all: BTreeMap<Subscription, BTreeMap<u64, SubscriberHandle>>,
-    /// The patterns in `all`, except those whose subscribers are being disconnected.
+    /// The patterns in `all`, except for patterns whose subscribers are being disconnected.
     patterns: Patterns,
     /// The number of entries in `all`, by [`Subscription::kind`].
     counts: [usize; 3],
@@ -91,8 +91,8 @@ impl SubscriptionTable {
         self.all.get(subscription).into_iter().flatten().for_each(|(_, it)| it.disconnect());
     }
 
-    /// `channel` and the patterns that it matches. Patterns do not apply to the channels of SPUBLISH. If `meter` runs
-    /// out of steps, the subscribers of all patterns are disconnected instead.
+    /// Returns `channel` and the patterns that it matches. Patterns do not apply to the channels of SPUBLISH. If
+    /// `meter` runs out of steps, no patterns are returned, and the subscribers of all patterns are disconnected.
     pub(super) fn matching(
         &mut self,
         channel: &Subscription,

@@ -1,8 +1,9 @@
 //! Records how Redis keys are used, for the eviction policies that depend on it. The leader decides what to evict.
 //!
-//! A key's version is a number that increases with each change, so it shows when the key was written. Reads are
-//! counted in a table of slots. Keys that share a slot look more recently used than they are, and stay a little
-//! longer. Followers report to the leader which slots they have read.
+//! Writes need no tracking: a key's version increases with each change, so it shows when the key was last written.
+//! Reads are counted in a fixed-size table, in which each key hashes to a *slot*. Keys that share a slot look more
+//! recently used than they are, and are evicted a little later. Followers report to the leader which slots they have
+//! read.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -20,7 +21,7 @@ pub(crate) struct KeyUsage {
 }
 
 struct Slots {
-    /// The newest version of any key when a key of the slot was last read.
+    /// When each slot was last read, expressed as the newest version of any key at that moment.
     last: Box<[AtomicU64]>,
     /// Recent number of reads.
     reads: Box<[AtomicU32]>,
@@ -83,7 +84,7 @@ impl KeyUsage {
         }
     }
 
-    /// The slots that were read since the last call, about `count` at most.
+    /// Takes the slots that were read since the last call, up to about `count` of them.
     pub(crate) fn take_recent_reads(&self, count: usize) -> Vec<u32> {
         let slots = self.slots.read();
         let words = slots.iter().flat_map(|slots| slots.recent_reads.iter().enumerate());
@@ -108,8 +109,8 @@ impl KeyUsage {
         }
     }
 
-    /// Selects the least used of `candidates` until their total size reaches `bytes`, but at most `1 / policy.samples`
-    /// of the candidates.
+    /// Selects the least used of `candidates` until their total size reaches `bytes`. At most the fraction
+    /// `1 / policy.samples` of the candidates is selected.
     pub(crate) fn least_used(
         &self,
         policy: Policy,

@@ -1,4 +1,4 @@
-//! Limits the connections of each client address, on all worker threads together: `maxClientCnxns`.
+//! Implements `maxClientCnxns`: limits the number of connections from each client address, across all worker threads.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use crate::clock;
 /// Refused connections are logged at most this often, because clients try again at once.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The open connections of each address. Empty without a limit.
+/// The number of open connections from each address. Empty if there is no limit.
 #[derive(Debug, Default)]
 pub(super) struct Admissions(Mutex<Table>);
 

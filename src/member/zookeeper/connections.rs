@@ -1,9 +1,10 @@
-//! The ZooKeeper connections of one worker thread, and what they watch.
+//! The ZooKeeper connections of one worker thread, and their watches.
 //!
-//! An entry's notices are queued while the state is locked, and only if they concern a connection of this thread. The
-//! thread distributes them: before each access to the tree, and when the queue wakes it. So a reply never shows a
-//! change before the events of that change are in the connection's queue, and the fan-out to many watchers delays no
-//! log entry.
+//! Applying an entry produces *notices*, which describe its changes. They are queued while the state is still locked,
+//! and only if they concern a connection of this thread. The thread distributes the notices to its connections before
+//! each access to the tree, and whenever the queue wakes it. This has two effects. A reply never shows a change before
+//! the events of that change are in the connection's queue. And the fan-out to many watchers does not delay any log
+//! entry.
 //!
 //! A watch is set while the state is locked for reading, so no notice is missed between the read and the watch.
 
@@ -23,7 +24,7 @@ use super::event_queue::{ConnectionStatus, EventQueue};
 /// compared with the tree instead.
 const NOTICES_MAX: usize = 100_000;
 
-/// The number of watched paths of a closed connection to remove before yielding to other clients.
+/// When the watches of a closed connection are removed, the task yields to other clients after this many paths.
 const PATHS_REMOVED_AT_ONCE: usize = 1000;
 
 const MOVED: ConnectionStatus =
@@ -40,9 +41,9 @@ pub struct Registration {
     pub timeout_ms: i32,
     /// The client's identities, which determine the events that it may receive.
     pub ids: Vec<Id>,
-    /// Whether it receives all events, because of `skipACL`.
+    /// Whether the client receives all events, because `skipACL` is set.
     pub sees_all: bool,
-    /// What the client does, for the four-letter words.
+    /// Statistics of the client's activity, for ZooKeeper's four-letter commands.
     pub statistics: Arc<ConnectionStatistics>,
 }
 
@@ -233,7 +234,7 @@ impl Connections {
             }
         }
         drop(table);
-        // Reset last, because no reply may show the new tree before its events are queued.
+        // Clear the flag last, because no reply may show the new tree before the events for its changes are queued.
         self.queue.lock().is_incomplete = false;
     }
 
@@ -263,7 +264,7 @@ impl Connections {
         self.open.fetch_sub(1, Relaxed);
     }
 
-    /// Removes watches of a closed connection, for about a millisecond. Returns whether none is left.
+    /// Removes watches of a closed connection for about a millisecond. Returns true if all its watches are gone.
     pub(super) fn remove_watches(&self, number: u64) -> bool {
         self.table.lock().watches.close_some(number, PATHS_REMOVED_AT_ONCE)
     }
@@ -280,9 +281,9 @@ impl Connections {
         }
     }
 
-    /// Closes connections whose sessions may soon expire elsewhere. `silence` is how long this member has not
-    /// been serving. A connection is closed after a third of its session timeout, so that the client has time to find another
-    /// member.
+    /// Closes connections whose sessions are at risk of expiring. `silence` is how long this member has not been
+    /// serving. A connection is closed once `silence` reaches a third of its session timeout, so that the client has
+    /// time to find another member.
     pub(super) fn close_after(&self, silence: Duration) {
         if self.open.load(Relaxed) == 0 {
             return;

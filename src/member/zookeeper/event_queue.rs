@@ -39,7 +39,7 @@ struct Inner {
     events: VecDeque<(i64, Vec<u8>)>,
     bytes: usize,
     status: ConnectionStatus,
-    /// Holds `events`.
+    /// The memory charge for `events`.
     memory: Option<Charge>,
 }
 
@@ -69,8 +69,8 @@ impl EventQueue {
         self.inner.lock().status
     }
 
-    /// Appends the notifications of changes up to `zxid` to `out`, and returns their number. They must precede a reply
-    /// that shows the state at that zxid; later events follow the reply.
+    /// Appends the notifications of changes up to `zxid` to `out`, and returns their number. These notifications must
+    /// precede a reply that shows the state at that zxid. Later events follow the reply.
     pub fn take_until(&self, zxid: i64, out: &mut Vec<u8>) -> u64 {
         let mut inner = self.inner.lock();
         let mut count = 0;

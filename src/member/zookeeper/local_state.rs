@@ -1,4 +1,4 @@
-//! This member's data for ZooKeeper besides the tree.
+//! The ZooKeeper state that is local to this member, as opposed to the replicated tree.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -13,7 +13,7 @@ use super::connections::Connections;
 /// The maximum number of sessions that one command renews.
 const RENEWALS_MAX: usize = 10_000;
 
-/// This member's data for ZooKeeper besides the tree. It is not replicated.
+/// The ZooKeeper state that is local to this member. Unlike the tree, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalZooKeeperState {
     /// By worker thread.
@@ -21,11 +21,11 @@ pub(crate) struct LocalZooKeeperState {
     pub(super) admissions: Admissions,
     /// Sessions to renew, ordered by due time.
     pub(super) renewals: Mutex<BTreeSet<(Instant, i64)>>,
-    /// Since when this member has not been serving.
+    /// When this member stopped serving; `None` while it is serving.
     silent_since: Mutex<Option<Instant>>,
     /// Whether sessions are being ended or nodes deleted.
     pub(super) is_ending: AtomicBool,
-    /// The number of searches for due sessions since the last one for idle nodes.
+    /// The number of checks for expired sessions since the last search for idle nodes.
     pub(super) checks: AtomicU32,
     /// Whether this member has warned that the ZooKeeper port needs no login although authentication is enabled.
     pub(super) has_warned: AtomicBool,

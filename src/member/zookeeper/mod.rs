@@ -42,7 +42,8 @@ use admission::Admission;
 use connections::Connections;
 
 impl Member {
-    /// Applies a command through the log. It is encoded at once, so the future does not borrow it.
+    /// Applies a command through the log. The command is encoded immediately, so the returned future does not borrow
+    /// it.
     ///
     /// # Errors
     /// See [`Member::propose`].
@@ -82,7 +83,8 @@ impl Member {
         Ok(())
     }
 
-    /// Logs a warning whenever authentication has been enabled, because it does not protect the ZooKeeper port.
+    /// Logs a warning each time authentication becomes enabled while the ZooKeeper port needs no login. Authentication
+    /// does not protect that port.
     fn warn_of_open_zookeeper_port(&self) {
         let is_misleading = self.options.zookeeper.is_port_open && self.is_auth_enabled();
         let has_warned = self.zookeeper.has_warned.swap(is_misleading, Relaxed);
@@ -131,7 +133,8 @@ impl Member {
         tree.sessions().map(with_paths).collect()
     }
 
-    /// Counts a connection of the client at `address`. `None` if it has `connections_max` already; 0 is no limit.
+    /// Admits and counts a connection from `address`. Returns `None` if that address already has `connections_max`
+    /// connections. 0 means no limit.
     pub fn admit_zookeeper_client(
         &self,
         address: IpAddr,
@@ -150,7 +153,8 @@ impl Member {
         self.zookeeper.workers.iter().flat_map(Connections::registrations).collect()
     }
 
-    /// What this member's ZooKeeper connections watch, as sessions with paths, and the number of watches.
+    /// The watches of this member's ZooKeeper connections as pairs of session and path, and the total number of
+    /// watches.
     pub fn zookeeper_watched(&self) -> (Vec<(i64, String)>, usize) {
         let mut all = Vec::new();
         let mut count = 0;

@@ -18,7 +18,7 @@ pub enum Rejection {
     /// The connection is closed without a response, and the client tries again.
     #[error("the session belongs to another connection, or is being closed")]
     Moved,
-    /// The client has seen a later state than this one, for example before a backup was restored.
+    /// The client has seen a newer state than this member has, for example before a backup was restored.
     #[error("the client has seen zxid 0x{0:x}, and this cluster is at 0x{1:x}")]
     Behind(i64, i64),
     /// The log accepts no commands.
@@ -36,8 +36,8 @@ pub struct ZooKeeperConnection {
 }
 
 impl Member {
-    /// Opens a session with `command`, which creates or moves one, for a client that has seen `last_zxid`. `register`
-    /// creates the registration of its connection.
+    /// Opens a session for a client that has seen `last_zxid`. `command` either creates the session or moves an
+    /// existing session to this connection. `register` creates the registration of the connection.
     ///
     /// # Errors
     /// See [`Rejection`].
@@ -65,7 +65,8 @@ impl Member {
         let registration = register(&grant);
         let worker = client.worker().id;
         let state = self.read_state().await;
-        // Check again: the session may have expired or moved, and an unregistered connection is not notified.
+        // Check again. The session may have expired or moved meanwhile, and the connection was not notified because it
+        // is not registered yet.
         match state.zookeeper().session(grant.session) {
             None => return Err(Rejection::Expired),
             Some(known) if known.epoch != grant.epoch || known.is_closing => {
@@ -104,8 +105,8 @@ impl ZooKeeperConnection {
         self.member.distribute_zookeeper_events(self.connections()).await;
     }
 
-    /// Calls `read` with the tree, this worker thread's watches, and this connection's number in them. The events of
-    /// all changes that are visible in the tree are queued first.
+    /// Calls `read` with the tree, this worker thread's watches, and the number that identifies this connection in the
+    /// watches. Before that, queues the events of all changes that are visible in the tree.
     ///
     /// Locks the state; see [`Member::state`].
     pub fn read<T>(&self, read: impl FnOnce(&Tree, &mut Watches, u64) -> T) -> T {

@@ -1,9 +1,10 @@
-//! The first ZooKeeper command after a time without a leader or a majority. It raises the zxid above any that clients
-//! can have seen, and restarts the timeouts of all sessions, because none could be renewed meanwhile.
+//! `StartTerm`, the first ZooKeeper command after a period without a leader or a majority. It raises the zxid above any
+//! zxid that clients can have seen. It also restarts the timeouts of all sessions, because no session could be renewed
+//! during that period.
 //!
-//! The leader inserts it just before the first command that needs it, in the same log entry. So a cluster without
-//! ZooKeeper clients has no such entries. In the same way, it sets the tree's time of day again after the cluster's clock
-//! was paused or the wall clock was corrected.
+//! The leader inserts `StartTerm` just before the first ZooKeeper command of a term, in the same log entry. So a
+//! cluster without ZooKeeper clients never writes it. In the same way, the leader inserts `SetClock` to correct the
+//! tree's time of day after the cluster clock was paused or the wall clock was adjusted.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -15,7 +16,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{self as pb, Group, Proposal};
 use crate::raft::Node;
 
-/// The epoch of the group with this command. Proposers never use it, so they ignore its outcome.
+/// The epoch of the group that holds the inserted command. No proposer uses this epoch, so proposers ignore the
+/// outcome.
 const EPOCH: u64 = 0;
 
 /// The time of day is set again if it is off by more than this.
@@ -24,7 +26,7 @@ const TOLERANCE_MS: u64 = 250;
 /// Whether this member, as the leader, has begun ZooKeeper's term.
 #[derive(Debug, Default)]
 pub(crate) struct ZooKeeperTerm {
-    /// The Raft term in which it has done so.
+    /// The Raft term in which this member has begun ZooKeeper's term.
     begun_in: AtomicU64,
     /// Counts checks that found the leader without a majority.
     outages: AtomicU64,
@@ -32,7 +34,7 @@ pub(crate) struct ZooKeeperTerm {
     offset_ms: AtomicI64,
 }
 
-/// A command that begins ZooKeeper's term or sets the time of day, and is being written.
+/// A `StartTerm` or `SetClock` command that is being written.
 #[derive(Debug)]
 pub(crate) struct TermStart {
     term: u64,
@@ -51,10 +53,11 @@ impl ZooKeeperTerm {
         self.begun_in.store(0, Relaxed);
     }
 
-    /// Adds the command to `proposal` if the proposal has the first ZooKeeper commands of the term, or the time of day is off.
+    /// Adds `StartTerm` to `proposal` if the proposal has the first ZooKeeper commands of the term. Adds `SetClock` if
+    /// it has later ZooKeeper commands and the time of day is off.
     ///
-    /// Several proposals may be in flight before the first one is applied. Then each of them contains the command,
-    /// which is harmless.
+    /// Several proposals may be in flight before the first of them is applied. Each of them then contains the added
+    /// command, which is harmless.
     pub(crate) fn start_in(&self, node: &Node, proposal: &mut Proposal) -> Option<TermStart> {
         if !proposal.groups.iter().any(is_for_zookeeper) {
             return None;
@@ -78,7 +81,7 @@ impl ZooKeeperTerm {
         Some(TermStart { term, outages, offset_ms })
     }
 
-    /// Removes the command from `proposal` after an attempt to write it, and notes whether it was applied.
+    /// Removes the added command from `proposal` after an attempt to write it, and records whether it was applied.
     ///
     /// If the majority was lost meanwhile, the command's time predates the outage, so the term must begin again.
     pub(crate) fn finish(&self, start: &TermStart, is_written: bool, proposal: &mut Proposal) {

@@ -1,9 +1,10 @@
-//! Maintenance of sessions and nodes. Every member reports which of its sessions are active; the leader expires the
-//! others, and deletes containers and TTL nodes that are no longer used.
+//! Maintenance of sessions and nodes. Every member reports which of its sessions are active. The leader expires
+//! inactive sessions, and deletes containers and TTL nodes that are no longer used.
 //!
-//! A session is renewed through the log after each request, at most once per sixth of its timeout. A request within
-//! that time is covered by the next renewal, which is proposed later than the request arrived. So no session expires
-//! before its timeout has passed since the last request, but it may expire up to a sixth later.
+//! Each request renews its session through the log, but a session is renewed at most once per sixth of its timeout. A
+//! request that arrives in between is covered by the next renewal, which is proposed after the request has arrived. So
+//! a session never expires before its timeout has passed since the last request. It may expire up to a sixth of the
+//! timeout later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -17,14 +18,14 @@ use crate::{clock, limits, tasks};
 
 /// The maximum number of sessions that are expired, or nodes that are deleted, at a time.
 const DUE_MAX: usize = 1000;
-/// The limit on ephemeral nodes in the sessions that are expired at a time. They may all be deleted by one log entry,
-/// which delays the entries behind it.
+/// The limit for the total number of ephemeral nodes in one batch of expired sessions. A single log entry may delete
+/// all these nodes, which delays the entries behind it.
 const EPHEMERALS_MAX: usize = 10_000;
 /// A batch of idle nodes counts as full if its paths total this many bytes, or if it has [`DUE_MAX`] nodes.
 const LONG_BATCH_BYTES: usize = 1 << 20;
 
-/// Takes sessions from the front until their ephemeral nodes total [`EPHEMERALS_MAX`]. The others are still due at the
-/// next check.
+/// Takes sessions from the front until their ephemeral nodes total [`EPHEMERALS_MAX`]. The remaining sessions are left
+/// for the next check.
 fn limit_by_ephemerals(tree: &Tree, mut sessions: Vec<i64>) -> Vec<i64> {
     let mut nodes = 0;
     let is_enough = |id: &i64| {
@@ -37,8 +38,9 @@ fn limit_by_ephemerals(tree: &Tree, mut sessions: Vec<i64>) -> Vec<i64> {
     sessions
 }
 
-/// The containers and TTL nodes to delete at this check. They are searched once per `interval`, and after a full batch
-/// again at the next check, so that a backlog does not grow. `checks` counts the checks in between.
+/// Returns the containers and TTL nodes to delete at this check. The search normally runs once per `interval`. If it
+/// finds a full batch, it runs again at the next check, so that no backlog builds up. `checks` counts the checks since
+/// the last search.
 fn idle_nodes(tree: &Tree, clock_ms: u64, checks: &AtomicU32, interval: Duration) -> Vec<String> {
     if limits::TIMEOUT_POLL * (checks.load(Relaxed) + 1) < interval {
         checks.fetch_add(1, Relaxed);
@@ -140,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: at most one batch was deleted per interval.
+    /// Regression: at most one batch of idle nodes was deleted per interval.
     #[test]
     fn full_batch_of_idle_nodes_is_followed_by_the_next_at_once() {
         let mut tree = Tree::default();
