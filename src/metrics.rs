@@ -114,7 +114,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Creates the metrics. `is_extensive` enables the durations of the calls of all `methods`.
+    /// Creates the metrics. If `is_extensive` is set, call durations are measured for all `methods`.
     pub fn new(methods: &'static [MethodName], is_extensive: bool, features: Vec<Feature>) -> Self {
         let registry = Registry::new();
         let wal_fsync = histogram(
@@ -186,7 +186,7 @@ impl Metrics {
         }
     }
 
-    /// Adds a member of the cluster, which may be `local`, this member.
+    /// Adds `member` to the cluster's metrics. `local` is the id of this member, and may equal `member`.
     pub fn add_member(&self, local: u64, member: u64) {
         self.peers.add_member(local, member);
     }
@@ -196,7 +196,7 @@ impl Metrics {
         self.peers.remove_member(local, member);
     }
 
-    /// The counters of `local`, this member, for `remote`.
+    /// The counters for the communication of this member, `local`, with the member `remote`.
     pub fn peer(&self, local: u64, remote: u64) -> PeerMetrics {
         self.peers.of(local, remote)
     }
@@ -206,28 +206,28 @@ impl Metrics {
         self.calls.current_thread().clients.count(version.unwrap_or("unknown"), is_stream);
     }
 
-    /// A call has started.
+    /// Records that a call has started.
     pub fn started(&self, method: MethodNumber) {
         self.calls.of(method).started.fetch_add(1, Relaxed);
     }
 
-    /// A message was received.
+    /// Records that a message was received.
     pub fn received(&self, method: MethodNumber, bytes: usize) {
         self.calls.of(method).received.fetch_add(1, Relaxed);
         self.calls.current_thread().received_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// A message was queued for sending.
+    /// Records that a message was queued for sending.
     pub fn message_sent(&self, method: MethodNumber) {
         self.calls.of(method).sent.fetch_add(1, Relaxed);
     }
 
-    /// Messages with a total size of `bytes` were sent.
+    /// Records that messages with a total size of `bytes` were sent.
     pub fn bytes_sent(&self, bytes: usize) {
         self.calls.current_thread().sent_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// A call has ended. `code` is the number of its gRPC status code.
+    /// Records that a call has ended. `code` is its numeric gRPC status code.
     pub fn handled(&self, method: MethodNumber, code: usize) {
         self.calls.of(method).handled[code % calls::CODES].fetch_add(1, Relaxed);
     }
@@ -237,7 +237,7 @@ impl Metrics {
         self.calls.of(method).took(is_ok, took);
     }
 
-    /// Log records were written and synced.
+    /// Records that log records were written and synced.
     pub fn wal_synced(&self, wrote: Duration, synced: Duration, records: u64, bytes: u64) {
         self.wal_write.observe(wrote.as_secs_f64());
         self.wal_fsync.observe(synced.as_secs_f64());
@@ -251,7 +251,7 @@ impl Metrics {
         self.description.set(description::Description::new(name, data_dir, wal_dir)).ok();
     }
 
-    /// The storage has finished a checkpoint.
+    /// Records that the storage has finished a checkpoint.
     pub fn backend_committed(&self, took: Duration) {
         self.backend_commit.observe(took.as_secs_f64());
     }

@@ -8,14 +8,14 @@ use super::ledger::{CHECK_INTERVAL, Ledger};
 use super::machine;
 use crate::metrics::{ClientMemory, Process};
 
-/// Lower limits are raised to this, because they would leave no room for ordinary requests.
+/// The minimum limit. A lower limit is raised to this, because it would leave no room for ordinary requests.
 const LIMIT_MIN: usize = 16 * 1024 * 1024;
 
 /// The memory budget that all clients of a member share.
 #[derive(Debug)]
 pub struct Account {
-    /// The largest reservation: a third of the limit. A larger response is *oversized*. It reserves only this much,
-    /// which leaves room for smaller responses but not for a second oversized one.
+    /// The maximum size of a reservation: a third of the limit. A larger response is called *oversized*, and reserves
+    /// only this much. That leaves room for smaller responses, but not for a second oversized response.
     pub(super) reservation_bytes_max: usize,
     /// The memory that the process may use.
     process_bytes_max: usize,
@@ -23,8 +23,8 @@ pub struct Account {
 }
 
 impl Account {
-    /// An account of `limit` bytes, by default a third of the memory that the process may use. `descriptors` is the
-    /// number of file descriptors for the connections of all APIs.
+    /// Creates an account of `limit` bytes. The default is a third of the memory that the process may use.
+    /// `descriptors` is the number of file descriptors available to the connections of all APIs.
     pub fn new(limit: Option<usize>, descriptors: u64, metrics: Arc<ClientMemory>) -> Arc<Account> {
         let process_bytes_max = machine::memory_bytes();
         let limit = limit.unwrap_or(process_bytes_max / 3).max(LIMIT_MIN);

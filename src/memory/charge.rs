@@ -1,4 +1,4 @@
-//! Charges: guards that count memory for a consumer until they are dropped.
+//! Charges: guards that count memory towards a consumer (a client connection) until they are dropped.
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -25,7 +25,7 @@ pub struct Charge {
     reserved: usize,
     /// The part of `reserved` that belongs to a complete response, which the client has not read yet.
     unsent: usize,
-    /// The size that [`Charge::try_reserve`] last refused; `usize::MAX` if waiting does not help.
+    /// The size that [`Charge::try_reserve`] last refused; `usize::MAX` if waiting would not help.
     refused: usize,
 }
 
@@ -55,12 +55,14 @@ impl Charge {
         std::mem::replace(self, empty)
     }
 
-    /// Sets the held memory to `bytes`. If memory is short, the largest consumers are evicted, perhaps this one.
+    /// Sets the held memory to `bytes`. If memory is short, the largest consumers are evicted, which may include this
+    /// charge's own consumer.
     pub fn hold(&mut self, bytes: usize) {
         self.consumer.change_held(std::mem::replace(&mut self.held, bytes), bytes);
     }
 
-    /// Holds `bytes` more for a request that can be refused. Returns false instead of evicting this consumer.
+    /// Holds `bytes` more for a request that can be refused. If memory is short, returns false rather than having this
+    /// consumer evicted.
     #[must_use]
     pub fn try_hold_more(&mut self, bytes: usize) -> bool {
         let ledger = &self.consumer.account().ledger;
@@ -97,8 +99,8 @@ impl Charge {
         false
     }
 
-    /// The size limit of the current oversized response. It is measured once and cached, because building the response
-    /// uses up the free memory that it is derived from.
+    /// The size limit of the current oversized response. The limit is derived from the free memory. It is measured once
+    /// and cached, because the free memory shrinks while the response is being built.
     fn oversized_bytes_max(&self) -> usize {
         let account = self.consumer.account();
         let mut ledger = account.ledger.lock();
@@ -152,7 +154,8 @@ impl Charge {
         }
     }
 
-    /// Takes over the reservation of `other`, whose response was appended to this one, then calls [`Charge::fill`].
+    /// Takes over the reservation of `other`, whose response was appended to this charge's response. Then calls
+    /// [`Charge::fill`].
     pub fn append(&mut self, mut other: Charge, bytes: usize) {
         other.hold(0);
         other.set_unreserved(0);
@@ -200,7 +203,7 @@ impl Drop for Charge {
     }
 }
 
-/// A queued reservation. Makes waiting cancel-safe.
+/// A guard for a queued reservation, which makes waiting for the reservation cancel-safe.
 struct Waiting<'a> {
     charge: &'a mut Charge,
     turn: Turn,

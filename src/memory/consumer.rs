@@ -20,7 +20,7 @@ struct Inner {
     id: u64,
     signals: Arc<Signals>,
     held: AtomicUsize,
-    /// The value of `held` that the ledger knows.
+    /// The value of `held` that was last reported to the ledger.
     reported: AtomicUsize,
 }
 

@@ -1,5 +1,5 @@
-//! Tracks the memory of each consumer, and decides which connections are admitted, which responses wait, and which
-//! consumers are evicted.
+//! Tracks the memory of each consumer (client connection). Decides which connections are admitted, which responses
+//! wait, and which consumers are evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,10 +22,12 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// While responses wait for memory, a consumer is evicted once it has been slow for this many checks in a row.
 const SLOW_CHECKS_MAX: u32 = 2;
 
-/// A consumer is slow if it reads less than this between two checks, and less than a sixteenth of its responses.
+/// A consumer is slow if, between two checks, it reads less than this and also less than a sixteenth of its unread
+/// responses.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// A consumer with more than [`READ_BYTES_MIN`] of responses is evicted once it has read nothing for this many checks.
+/// A consumer with more than [`READ_BYTES_MIN`] of unread responses is evicted once it has read nothing for this many
+/// checks.
 const SILENT_CHECKS_MAX: u32 = 60;
 
 /// Evictions and refusals are logged at most this often, because clients reconnect at once.
@@ -77,8 +79,8 @@ struct Entry {
     reserved: usize,
     /// The part of `reserved` that belongs to complete responses, which the client has not read yet.
     unsent: usize,
-    /// The number of consecutive checks in which the client read its responses too slowly, and in which it read
-    /// nothing.
+    /// The number of consecutive checks in which the client read its responses too slowly (`slow_checks`) or read
+    /// nothing (`silent_checks`).
     slow_checks: u32,
     silent_checks: u32,
 }
@@ -94,13 +96,13 @@ impl Entry {
 pub(super) enum Stage {
     /// The response is not built yet. It waits if reservations would exceed half of the limit.
     Building,
-    /// The response is built, and may be larger than expected. For it, reservations may grow to three quarters of the
-    /// limit.
+    /// The response is built, and may be larger than expected. To make room for it, total reservations may grow to
+    /// three quarters of the limit.
     Complete,
 }
 
-/// The sort key of a waiting reservation: the consumer's total reservation including this one, then a serial number.
-/// The smallest consumer therefore goes first.
+/// The sort key of a waiting reservation: first the consumer's total reserved bytes including this reservation, then a
+/// serial number. So the smallest consumer goes first.
 pub(super) type Turn = (usize, u64);
 
 #[derive(Debug)]
@@ -174,10 +176,12 @@ impl Ledger {
         self.last_number
     }
 
-    /// Whether another connection of `kind` is admitted. Each API can always use an eighth of the memory and of the
-    /// file descriptors for connections, so that none can lock out another. Beyond that, all connections share two
-    /// thirds of the memory. The APIs other than etcd share five eighths of the descriptors, and each of them gets at
-    /// most half of all descriptors.
+    /// Whether another connection of `kind` is admitted.
+    /// - Each API is guaranteed an eighth of the memory and an eighth of the file descriptors for its connections, so
+    ///   that no API can lock out another.
+    /// - Beyond that guarantee, all connections share two thirds of the memory.
+    /// - The APIs other than etcd together get five eighths of the descriptors. Each of these APIs gets at most half of
+    ///   all descriptors.
     fn has_room_for(&self, kind: ClientKind) -> bool {
         let own = self.connections[kind as usize];
         let all: usize = self.connections.iter().sum();
@@ -218,8 +222,9 @@ impl Ledger {
         self.settle();
     }
 
-    /// Whether a consumer may hold `more` bytes for a request that can be refused. Above the limit, this requires that
-    /// a larger consumer can be evicted instead, and that earlier evictions have freed their memory.
+    /// Whether a consumer may hold `more` bytes for a request that can be refused. If that would exceed the limit, it
+    /// is only allowed if a larger consumer can be evicted instead, and if all previously evicted consumers have freed
+    /// their memory.
     pub(super) fn may_hold(&mut self, id: u64, more: usize) -> bool {
         if self.used() + more <= self.limit {
             return true;
@@ -232,7 +237,8 @@ impl Ledger {
         self.held + self.reserved
     }
 
-    /// Evicts the largest consumers. Frees a little more than necessary, because finding them takes linear time.
+    /// Evicts the largest consumers. Frees a little more than necessary so that this runs less often, because finding
+    /// the largest consumers takes linear time.
     fn evict_largest(&mut self) {
         let mut used = self.used();
         let mut candidates = Vec::new();
@@ -280,8 +286,8 @@ impl Ledger {
         is_due
     }
 
-    /// Whether `more` bytes can be added to a reservation of `own` bytes. If there is no other reservation, it is
-    /// always granted, because held memory may never be freed.
+    /// Whether `more` bytes can be added to a reservation of `own` bytes. If there is no other reservation, the bytes
+    /// are always granted. Otherwise the response could wait forever, because held memory may never be freed.
     fn fits(&self, own: usize, more: usize, stage: Stage) -> bool {
         let share = match stage {
             Stage::Building => self.limit / 2,
@@ -343,8 +349,9 @@ impl Ledger {
         self.metrics.bytes.store(self.used(), Relaxed);
     }
 
-    /// Evicts consumers that do not read their responses. Silent ones are evicted after [`SILENT_CHECKS_MAX`] checks.
-    /// If other responses wait for memory, slow ones are evicted after [`SLOW_CHECKS_MAX`] checks, largest first.
+    /// Evicts consumers that do not read their responses. A consumer that reads nothing is evicted after
+    /// [`SILENT_CHECKS_MAX`] checks. If other responses are waiting for memory, slow consumers are evicted after
+    /// [`SLOW_CHECKS_MAX`] checks, largest first.
     pub(super) fn check_readers(&mut self) {
         if self.reserved == 0 {
             return;

@@ -7,8 +7,9 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::metrics::Process;
 
-/// The lowest of the machine's memory, the limits of the process's cgroup and its ancestors, `RLIMIT_AS`, and
-/// `RLIMIT_RSS`. Linux does not enforce the last one, so it only tells the member how much to use.
+/// The memory that this process may use. It is the minimum of the machine's memory, the limits of the process's cgroup
+/// and its ancestors, `RLIMIT_AS`, and `RLIMIT_RSS`. Linux does not enforce `RLIMIT_RSS`, so that limit only tells the
+/// member how much to use.
 pub fn memory_bytes() -> usize {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = Some(Process::read().machine_bytes).filter(|bytes| *bytes > 0);

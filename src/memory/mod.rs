@@ -10,11 +10,15 @@
 //! | *reserved* | large responses, before they are built | the response waits, and consumers that do not read theirs are evicted |
 //!
 //! **Invariants:**
-//! - A small request never waits for memory. Its connection counts it locally, without the account's lock.
-//! - A charge releases its reservation before it waits for another, so waiting charges cannot deadlock.
+//! - A small request never waits for memory. Its connection counts the memory locally, without taking the account's
+//!   lock.
+//! - A charge releases its reservation before it waits for a new one, so waiting charges cannot deadlock.
 //!
-//! - `account`: the limit, admission of connections, and checks for clients that do not read. `ledger`: its decisions.
-//! - `consumer`: a connection. `charge`: a part of its memory. `machine`: the memory that the process may use.
+//! - `account`: the limit, admission of connections, and checks for clients that do not read.
+//! - `ledger`: the account's bookkeeping and decisions.
+//! - `consumer`: a connection.
+//! - `charge`: a part of a connection's memory.
+//! - `machine`: the memory that the process may use.
 //! - `process`: the memory that the process has left for writes.
 
 mod account;

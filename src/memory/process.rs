@@ -1,7 +1,8 @@
 //! The memory that the process has left, which decides whether writes may add data.
 //!
-//! The limits of the data models are settings, and may be larger than the machine. Members that ran out of memory in an
-//! entry would do so again at every start, so a write is refused unless it fits.
+//! The size limits of the data models are configurable, and may exceed the machine's memory. A member that ran out of
+//! memory while applying an entry would run out again at every restart, when it replays that entry. So a write is
+//! refused unless it fits into memory.
 
 use std::fs;
 use std::sync::Arc;
@@ -9,13 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::param::page_size;
 
-/// The cap on the reserve: the eighth of the limit that writes leave free for scripts, deletions and compactions.
+/// The maximum size of the *reserve*. The reserve is an eighth of the memory limit, which writes must leave free for
+/// scripts, deletions and compactions.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
-/// Writes that need no more than this may use three quarters of the reserve, so that locks can still be taken.
+/// Writes that need no more than this may use three quarters of the reserve, so that clients can still acquire locks.
 const SMALL_WRITE_BYTES: u64 = 32 * 1024;
 
-/// The memory of the process: its last measurement, and what the writes since then may take.
+/// The memory use of the process: the last measurement, plus the memory that writes have stored or reserved since then.
 #[derive(Debug)]
 pub struct ProcessMemory {
     limit: Option<u64>,
@@ -58,7 +60,8 @@ impl ProcessMemory {
         bytes <= SMALL_WRITE_BYTES && self.left_bytes() > self.reserve_bytes() / 4
     }
 
-    /// Reserves `bytes` for a write, of which `kept_bytes` stay in use after it. `None` if they do not fit.
+    /// Reserves `bytes` for a write. `kept_bytes` is the part that stays in use after the write. Returns `None` if
+    /// there is not enough memory.
     pub fn reserve(self: &Arc<Self>, bytes: u64, kept_bytes: u64) -> Option<MemoryReservation> {
         let usable = self.limit.unwrap_or(u64::MAX) - self.reserve_bytes();
         let usable = usable.saturating_sub(self.resident_bytes.load(Relaxed));
@@ -84,7 +87,7 @@ impl Drop for MemoryReservation {
     }
 }
 
-/// The resident memory without mapped files, which the kernel can drop.
+/// The resident memory, excluding mapped files because the kernel can drop their pages.
 fn anonymous_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());

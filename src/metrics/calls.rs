@@ -78,7 +78,7 @@ impl MethodCalls {
     }
 }
 
-/// The counters of one thread. With more than [`SETS`] threads, several share them.
+/// The counters of one thread. If there are more than [`SETS`] threads, several threads share the same counters.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(super) struct ThreadCalls {
@@ -179,7 +179,7 @@ impl Calls {
         handled.header(text);
         for (at, method) in self.names.iter().chain([&OTHER]).enumerate() {
             let labels = labels(method);
-            // As in etcd, codes without calls are included, so that rates and alerts have a starting point.
+            // As in etcd, export status codes with a count of zero too, so that rates and alerts have a starting point.
             for (number, code) in CODES_BY_NUMBER.iter().enumerate() {
                 let count = self.sum(|calls| &calls.methods[at].handled[number]);
                 handled.sample(text, format_args!("grpc_code=\"{code}\",{labels}"), count);

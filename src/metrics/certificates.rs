@@ -22,12 +22,12 @@ impl Certificates {
         self.expiries.lock().insert(flag, end);
     }
 
-    /// New certificate files are invalid and were not loaded.
+    /// Counts a reload that failed because the new certificate files are invalid.
     pub fn add_reload_failure(&self) {
         self.reload_failures.fetch_add(1, Relaxed);
     }
 
-    /// A TLS handshake with a client or member failed.
+    /// Counts a failed TLS handshake with a client or member.
     pub fn add_handshake_failure(&self) {
         self.handshake_failures.fetch_add(1, Relaxed);
     }

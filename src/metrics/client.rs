@@ -9,7 +9,7 @@ use super::text::{Family, escaped};
 /// The maximum number of versions with counters of their own, because clients can send any version.
 const VERSIONS_MAX: usize = 64;
 
-/// Longer versions are counted together, because each takes memory and a line of `/metrics`.
+/// Version strings longer than this share one counter, because each version takes memory and a line of `/metrics`.
 const VERSION_BYTES_MAX: usize = 64;
 
 const OTHER: &str = "other";

@@ -117,12 +117,12 @@ pub struct Gauges {
     pub slow_read_rounds: u64,
     /// Linearizable reads that were served by read index requests.
     pub reads_in_rounds: u64,
-    /// Histograms. Those of the same family must be adjacent.
+    /// Histograms. Histograms of the same family must be adjacent.
     pub distributions: Vec<Distribution>,
 }
 
-/// Appends the gauges in Prometheus's text format. Other modules render those of `writes`, Redis, ZooKeeper and
-/// DynamoDB.
+/// Appends the gauges in Prometheus's text format. The gauges for `writes`, Redis, ZooKeeper and DynamoDB are rendered
+/// by other modules.
 pub(super) fn render(gauges: &Gauges, text: &mut String) {
     render_raft(gauges, text);
     render_reads(gauges, text);

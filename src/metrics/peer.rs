@@ -24,12 +24,12 @@ pub struct PeerMetrics {
 }
 
 impl PeerMetrics {
-    /// The member responds or has connected: sets `etcd_network_active_peers` to 1.
+    /// Records that the member responds or has connected, by setting `etcd_network_active_peers` to 1.
     pub fn set_reachable(&self) {
         self.active.set(1);
     }
 
-    /// A call to the member has failed. `was_reachable` is true for the first failure in a row.
+    /// Records that a call to the member has failed. `was_reachable` is true for the first of consecutive failures.
     pub fn set_unreachable(&self, was_reachable: bool) {
         // Reset on every failure, not just the first: a message still in transit may have set the gauge to 1 again.
         self.active.set(0);
@@ -119,7 +119,7 @@ impl PeerFamilies {
         self.active.with_label_values(&[&local, &member]).set(0);
     }
 
-    /// The counters of `local`, this member, for `remote`.
+    /// The counters for the communication of this member, `local`, with the member `remote`.
     pub(super) fn of(&self, local: u64, remote: u64) -> PeerMetrics {
         let local = format!("{local:x}");
         let remote = format!("{remote:x}");
