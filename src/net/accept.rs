@@ -19,10 +19,12 @@ use crate::api::redis;
 use crate::tasks;
 use crate::tls::DetachedSocket;
 
-/// The number of file descriptors that client connections leave free, but at most a quarter of the process's limit.
+/// The number of file descriptors that client connections must leave free. At most a quarter of the process's limit is
+/// reserved.
 const DESCRIPTORS_RESERVED: u64 = 256;
 
-/// The same for peer connections. It is lower, so that clients cannot use up the descriptors that peers need.
+/// The number of file descriptors that peer connections must leave free. It is lower than for clients, so that clients
+/// cannot use up the descriptors that peers need.
 const DESCRIPTORS_RESERVED_FROM_PEERS: u64 = DESCRIPTORS_RESERVED / 2;
 
 /// `TCP_NOTSENT_LOWAT`: the most that the kernel buffers for a client that does not read. The default is up to 4 MiB,
@@ -47,7 +49,8 @@ fn descriptor_limit(reserved: u64) -> u64 {
 
 /// Accepts client connections and assigns them to the worker threads round-robin.
 ///
-/// The last file descriptors are reserved: if none were left, the storage or the log would fail and stop the member.
+/// The last file descriptors are reserved for files. If the process ran out of descriptors, the storage or the log
+/// would fail and stop the member.
 pub(crate) struct Dispatcher {
     tls_acceptor: Option<Arc<TlsAcceptor>>,
     workers: Vec<mpsc::UnboundedSender<Connection>>,
@@ -149,7 +152,7 @@ fn send_refusal(stream: TcpStream) {
     }
 }
 
-/// Accepts connections that are not for a worker thread. Returns only if it cannot accept any.
+/// Accepts connections that are not served by a worker thread. Returns only if the listener cannot be used at all.
 pub(super) async fn accept_all(
     listener: Listener,
     tls_acceptor: Option<Arc<TlsAcceptor>>,

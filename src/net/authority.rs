@@ -5,10 +5,11 @@
 //! request, and has no option to allow such values. Therefore, an [`AuthorityFilter`] overwrites such values in place
 //! before h2 reads the bytes.
 //!
-//! Only `--host-whitelist` reads `:authority`, and no whitelist contains the replacement.
+//! The replacement is harmless: only `--host-whitelist` reads `:authority`, and no whitelist contains the replacement
+//! value.
 //!
-//! **Invariant:** a replacement has the length of the original, both encoded and decoded: frame lengths depend on the
-//! encoded length, and the HPACK tables of both sides (RFC 7541) on the decoded one.
+//! **Invariant:** a replacement has the same length as the original, both encoded and decoded. Frame lengths depend on
+//! the encoded length, and the HPACK tables of both sides (RFC 7541) depend on the decoded length.
 
 use std::io;
 use std::ops::Range;
@@ -23,7 +24,7 @@ use super::handshake::PREFACE;
 /// Length of a frame header (RFC 9113, 4.1).
 const FRAME_HEADER_BYTES: usize = 9;
 
-/// h2's default maximum frame size. A larger frame is a connection error there, so it needs no filtering here.
+/// h2's default maximum frame size. h2 treats a larger frame as a connection error, so such a frame needs no filtering.
 const FRAME_BYTES_MAX: usize = 16 * 1024;
 
 /// Type of the HEADERS frame, which starts a request.
@@ -103,8 +104,8 @@ impl AuthorityFilter {
         Poll::Ready(Ok(()))
     }
 
-    /// Filters the next `bytes` of the stream in place. Returns how many of them are done; the rest is the start of a
-    /// frame that has to be complete before it can be filtered.
+    /// Filters the next `bytes` of the stream in place. Returns the number of bytes that are done. The remaining bytes
+    /// are the start of a frame that has to be complete before it can be filtered.
     fn filter(&mut self, bytes: &mut [u8]) -> usize {
         let mut at = 0;
         loop {
@@ -254,8 +255,8 @@ impl HeaderBlock<'_> {
     }
 }
 
-/// Characters of HPACK's Huffman code by code length, from 5 bits on, each in the order of their codes. Longer codes
-/// belong to characters that do not occur in an `:authority`.
+/// The characters of HPACK's Huffman code, grouped by code length starting at 5 bits. Within a group, they are ordered
+/// by code. Characters with longer codes are omitted, because they do not occur in an `:authority`.
 const HUFFMAN: [&[u8]; 11] = [
     b"012aceiost",
     b" %-./3456789=A_bdfghlmnpru",
@@ -303,8 +304,8 @@ fn replace_huffman(value: &mut [u8]) {
     const CODES: [(u64, usize); 4] = [(0x00, 5), (0x21, 6), (0x75, 7), (0xfc, 8)];
     let Some(text) = decode(value).filter(|text| !text.is_empty()) else { return };
     let mut spare = value.len() * 8 - text.len() * 5;
-    // The length can always be matched if the codes average at most 8 bits per character; only rare characters have
-    // longer codes.
+    // A replacement of the same length exists if the original codes average at most 8 bits per character. Only rare
+    // characters have longer codes.
     if Authority::try_from(&text[..]).is_ok() || spare > text.len() * 3 + 7 {
         return;
     }

@@ -18,8 +18,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 /// The idle time before a TCP keepalive probe, and the interval of probes, as in etcd.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Length of the accept queue, as far as `net.core.somaxconn` allows. The standard library's length of 128 is too short
-/// if many clients connect at once, for example after a restart: some connections then appear established only to the
+/// Length of the accept queue, capped by `net.core.somaxconn`. The standard library's length of 128 is too short if
+/// many clients connect at once, for example after a restart. Some connections then appear established only to the
 /// client, and time out after a minute.
 const BACKLOG: i32 = 4096;
 
@@ -69,8 +69,9 @@ impl Bound {
         Ok(())
     }
 
-    /// Refuses connections until [`Bound::listen`], but keeps the port: without SO_REUSEADDR, no other process can bind
-    /// it. Unix sockets keep listening, because otherwise another process would replace their file.
+    /// Refuses connections until [`Bound::listen`] is called, but keeps the port. SO_REUSEADDR is turned off, so that
+    /// no other process can bind the port. Unix sockets keep listening, because otherwise another process would replace
+    /// their file.
     pub(crate) fn pause(&self) -> io::Result<()> {
         if let Bound::Tcp(listener) = self {
             sockopt::set_socket_reuseaddr(listener, false)?;
@@ -112,8 +113,8 @@ impl Drop for SocketFile {
 impl Acceptor {
     /// Waits for the next connection. Returns it with the client's address.
     ///
-    /// Retries after a failure, and logs only the first of several in a row. Most likely the process has no file
-    /// descriptors left; open connections are not affected.
+    /// Retries after a failure, and logs only the first of consecutive failures. The most likely cause is that the
+    /// process has no file descriptors left, which does not affect open connections.
     pub(crate) async fn next(&self) -> (TcpStream, SocketAddr) {
         let mut is_logged = false;
         loop {
@@ -129,8 +130,8 @@ impl Acceptor {
         }
     }
 
-    /// A connection through a Unix socket is returned as a `TcpStream` too, so that there is one type for both: reads,
-    /// writes and peeks are the same system calls.
+    /// Accepts one connection. A Unix socket connection is also returned as a `TcpStream`, so that there is one type
+    /// for both. This works because reads, writes and peeks use the same system calls.
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Acceptor::Tcp(listener) => {
@@ -187,7 +188,7 @@ fn bind_address(address: &SocketAddr, reuses_port: bool) -> io::Result<StdTcpLis
     Ok(StdTcpListener::from(socket))
 }
 
-/// Binds a Unix socket at `path`. Replaces the socket of a process that has exited, but no other file.
+/// Binds a Unix socket at `path`. Replaces a socket left behind by a process that has exited, but never any other file.
 pub(crate) fn bind_unix(path: &Path) -> io::Result<Bound> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     // Remove the socket only on ECONNREFUSED: other errors, such as EACCES, do not prove that the process has exited.
@@ -236,7 +237,7 @@ mod tests {
         drop(StdUnixListener::bind(&path).unwrap());
         assert!(path.exists(), "as after a crash");
         drop(bind_unix(&path).unwrap());
-        // Connecting to a socket of another type fails although it is in use.
+        // Connecting to a socket of another type fails even though the socket is in use.
         let datagrams = UnixDatagram::bind(&path).unwrap();
         assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert!(path.exists(), "its file remains");

@@ -28,11 +28,12 @@ use crate::memory::Consumer;
 /// The maximum size of responses that are sent together.
 const COALESCED_BYTES_MAX: usize = 64 * 1024;
 
-/// Larger buffers are sent separately, because copying them would cost as much as sending.
+/// Buffers above this size are sent separately, because copying them would cost as much as sending them.
 const COALESCED_COPY_BYTES_MAX: usize = 4 * 1024;
 
 thread_local! {
-    /// A buffer that the connection being polled borrows. It is shared, so that idle connections hold no memory.
+    /// A per-thread buffer, which is lent to the connection that is being polled. Sharing it means that idle
+    /// connections hold no memory.
     static SPARE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -47,7 +48,7 @@ struct Inner<S> {
     buffer: Vec<u8>,
     /// Number of bytes of `buffer` that the stream has taken.
     sent: usize,
-    /// The error of a failed write; the connection gets it from its next flush.
+    /// The error of a failed write. It is returned by the connection's next flush.
     error: Option<io::Error>,
     /// Whether a flush writes to the stream at once; see [`CorkedStream::uncork`].
     is_uncorked: bool,
@@ -135,7 +136,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
             self.buffer = SPARE_BUFFER.with_borrow_mut(std::mem::take);
         }
         if self.sent > COALESCED_BYTES_MAX {
-            // The peer reads slowly, so the buffer never becomes empty: drop what was sent.
+            // Drop the bytes that were sent. If the peer reads slowly, the buffer may never become empty.
             self.buffer.drain(..self.sent);
             self.sent = 0;
         }

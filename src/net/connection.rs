@@ -1,5 +1,5 @@
-//! One client connection. A port serves HTTP/2 with gRPC, HTTP/1 with the JSON gateway and the pages of `api::http`, or
-//! one of the protocols of Redis, ZooKeeper and DynamoDB; the port for metrics serves pages only.
+//! Serves one client connection. Depending on the port, the protocol is gRPC over HTTP/2, HTTP/1 (the JSON gateway and
+//! the pages of `api::http`), Redis, ZooKeeper or DynamoDB. The metrics port serves only pages.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -44,20 +44,20 @@ use crate::{clock, limits, tasks};
 const PREFACE_POLL: Duration = Duration::from_millis(50);
 
 /// The flow-control window of a client's connection. h2 closes a connection if the overhead of unread small frames,
-/// about 240 bytes each, exceeds half of this window. This leaves space for a burst of 30,000 keep-alives.
+/// about 240 bytes each, exceeds half of this window. This size leaves space for a burst of 30,000 keep-alives.
 const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The maximum number of calls per connection that the client has reset before they were processed. Beyond it, the
-/// connection is closed. A lower limit would disconnect clients whose calls all time out at once because a member
-/// hangs. A higher one would take too much memory, because each call may hold headers of [`HEADER_LIST_BYTES_MAX`].
+/// The maximum number of calls per connection that the client has reset before they were processed. If there are more,
+/// the connection is closed. A lower limit would disconnect clients whose calls all time out at once because a member
+/// hangs. A higher limit would take too much memory, because each call may hold headers of [`HEADER_LIST_BYTES_MAX`].
 const CLIENT_RESETS_MAX: usize = 1024;
 
 /// The maximum size of request headers.
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
 
-/// The maximum number of header fields of an HTTP/1 request. Go's server limits only their total size, which hyper
-/// limits to about 400 KiB. hyper's default is 100 fields. While hyper parses a request, it reserves 64 bytes for each
-/// possible field, but does not touch the unused ones.
+/// The maximum number of header fields in an HTTP/1 request. hyper's default is 100. The limit is set high because Go's
+/// server limits only the total size of the fields. hyper also limits that size, to about 400 KiB. While hyper parses a
+/// request, it reserves 64 bytes for each possible field, but does not touch the memory of unused fields.
 const HEADERS_MAX: usize = 8000;
 
 /// The services of one worker thread, shared by its connections.
@@ -115,7 +115,7 @@ impl Services {
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + use<> {
         let path = request.uri().path();
         let is_for_gateway = self.has_gateway && Gateway::serves(path);
-        // As in etcd, HTTP/2 means gRPC; in addition, all other pages are available over HTTP/2.
+        // As in etcd, HTTP/2 requests are gRPC calls. The exception is that all pages are available over HTTP/2 too.
         let is_grpc = match port {
             Port::Clients if request.version() == Version::HTTP_2 => {
                 let is_page = plain::serves(path) || console::serves(path);
@@ -178,7 +178,7 @@ impl Services {
                 gateway.handle(request).await
             }
             (None, Some(gateway)) if self.has_console && console::serves(request.uri().path()) => {
-                // No other web page may use the console, regardless of --cors.
+                // Web pages from other origins may not use the console, regardless of --cors.
                 return match console::handle(&self.pages, request, is_secure).await {
                     ControlFlow::Break(response) => response,
                     ControlFlow::Continue(call) => gateway.handle(call).await,
@@ -221,9 +221,9 @@ fn for_connection(builder: &auto::Builder<TokioExecutor>) -> auto::Builder<Tokio
     builder
 }
 
-/// The limit of concurrent streams that is advertised to clients. As in etcd, the default and 0 mean no limit. In that
-/// case the setting is omitted rather than sent with its largest value: clients that read it as a signed number
-/// (OkHttp) would never start a second call.
+/// The limit of concurrent streams that is advertised to clients. As in etcd, both the default and 0 mean no limit. In
+/// that case the setting is omitted rather than sent with its largest value. Clients that read the value as a signed
+/// number (OkHttp) would otherwise never start a second call.
 fn streams_max(config: &Config) -> Option<u32> {
     Some(config.max_concurrent_streams).filter(|max| *max > 0 && i32::try_from(*max).is_ok())
 }
@@ -304,7 +304,7 @@ async fn sends_protocol(stream: &TcpStream) -> bool {
 /// Whether the client sends its first bytes in time. Otherwise, a connection without any request would occupy a file
 /// descriptor forever.
 pub(crate) async fn sends_in_time(socket: &mut Socket) -> bool {
-    // Do not wait for a TLS connection: it gets here only after its first bytes.
+    // A TLS connection only gets here after its first bytes have arrived, so there is nothing to wait for.
     let Socket::Plain(stream) = socket else { return true };
     let begun = tokio::time::timeout(limits::HTTP_IDLE_TIMEOUT, sends_protocol(stream));
     matches!(silent::wait(begun).await, Some(Ok(true)))
@@ -383,7 +383,7 @@ async fn serve(
 
 /// Serves `connection`, which writes to `stream`. Once the member stops, only requests in progress are completed.
 ///
-/// The connection is boxed, because each future that takes it by value would reserve space for it.
+/// The connection is boxed, because otherwise each future that takes it by value would reserve space for it.
 async fn serve_until_stopped<C: GracefulConnection>(
     stream: &CorkedStream<Socket>,
     mut connection: Pin<Box<C>>,
@@ -407,7 +407,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression test: with 0, which means no limit in etcd, clients could not start a single call.
+    /// Regression test: with a stream limit of 0, which means no limit in etcd, clients could not start a single call.
     #[test]
     fn clients_learn_only_limits_that_they_can_use() {
         let streams_max = |flag: &str| {

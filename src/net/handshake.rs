@@ -1,8 +1,8 @@
 //! TLS handshakes, on threads of their own.
 //!
-//! A signature takes up to a millisecond of CPU time, and any client can cause as many as it likes. Handshakes
-//! therefore never run on worker threads: a connection moves to its worker once the client is authenticated and has
-//! sent its first bytes.
+//! The signature in a handshake takes up to a millisecond of CPU time, and any client can start as many handshakes as
+//! it likes. Handshakes therefore never run on worker threads. A connection moves to its worker once the client is
+//! authenticated and has sent its first bytes.
 //!
 //! ```text
 //! accept ── plaintext port ─────────────────────────▶ worker thread
@@ -42,8 +42,9 @@ pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 #[derive(Clone)]
 pub(crate) struct ListenerPolicy {
     pub(crate) tls_config: Arc<Reloadable<ServerConfig>>,
-    /// The first bytes of HTTP/2 clients. A connection is passed on once its client has sent these, or anything else.
-    /// If empty, it is passed on at once, and the protocol decides how long clients may be silent.
+    /// The first bytes that HTTP/2 clients send. A connection is handed over once its client has sent the whole
+    /// preface, or bytes that differ from it. If the preface is empty, the connection is handed over immediately, and
+    /// the protocol decides how long clients may be silent.
     pub(crate) preface: &'static [u8],
     /// Whether connections without TLS are accepted too.
     pub(crate) allows_plaintext: bool,
@@ -132,7 +133,7 @@ struct Rejections {
 }
 
 impl Rejections {
-    /// As in etcd, port scans and health checks that only open the port cause no warning.
+    /// Logs a failed handshake. As in etcd, port scans and health checks that only open the port cause no warning.
     fn log(&self, message: &'static str, from: SocketAddr, error: &io::Error) {
         let is_scan =
             matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
@@ -191,8 +192,8 @@ async fn accept(
     Ok((begun?, user))
 }
 
-/// Whether the client starts a TLS handshake. The timeout is the same as on other ports. No other protocol served here
-/// starts with the same byte.
+/// Whether the client starts a TLS handshake, judging by its first byte. No other protocol served here starts with that
+/// byte. A client that is silent for `TLS_HANDSHAKE_TIMEOUT` is treated as a plaintext client.
 async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
     const HANDSHAKE: u8 = 0x16;
     let mut first = [0];

@@ -1,8 +1,8 @@
 //! The timeout for the headers of HTTP/1 requests.
 //!
-//! hyper has a single timeout for idle connections and for headers, and [`limits::HTTP_IDLE_TIMEOUT`] is long. A client
-//! that sends only a part of its first request would keep its connection for that time. Later requests need no timeout
-//! of their own: their client could hold the connection just as long by staying idle.
+//! hyper has a single timeout for both idle connections and headers, and [`limits::HTTP_IDLE_TIMEOUT`] is long. Without
+//! a shorter timeout, a client that sends only part of its first request would keep its connection for that long. Later
+//! requests need no separate timeout, because their client could hold the connection just as long by staying idle.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Sleep, Timer};
 use hyper_util::rt::TokioTimer;
 
-/// The timeout for the headers of the first request, after its first byte. As in nginx; etcd has five minutes.
+/// The timeout for the headers of the first request, counted from its first byte. The value is nginx's; etcd allows
+/// five minutes.
 const FIRST_HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timer of one HTTP/1 connection whose client has begun to send.

@@ -33,7 +33,7 @@ pub struct ListenError {
 /// The bound ports.
 pub(crate) struct Listeners {
     pub(crate) clients: Vec<Listener>,
-    /// Ports of `--listen-client-http-urls`. If there are any, those of `clients` serve gRPC only.
+    /// Ports of `--listen-client-http-urls`. If there are any, the ports in `clients` serve only gRPC.
     pub(crate) http: Vec<Listener>,
     pub(crate) peers: Vec<Listener>,
     /// Ports of `--listen-metrics-urls`.
@@ -57,7 +57,7 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    /// The API whose share of memory and file descriptors its connections use.
+    /// The API whose quota of memory and file descriptors this protocol's connections count against.
     pub(crate) fn client_kind(self) -> ClientKind {
         match self {
             Protocol::Http(Port::Clients | Port::Grpc | Port::Http) => ClientKind::Etcd,
@@ -68,7 +68,7 @@ impl Protocol {
         }
     }
 
-    /// The name of the protocol's clients in log messages; `None` for etcd's.
+    /// The name of the protocol's clients in log messages; `None` for etcd clients.
     pub(crate) fn other_clients(self) -> Option<&'static str> {
         match self {
             Protocol::Http(Port::DynamoDb) => Some("DynamoDB's clients"),
@@ -107,8 +107,8 @@ impl Listener {
         self.bound.address()
     }
 
-    /// The addresses that Redis clients can connect to: one each with and without TLS if the port accepts both. `host`
-    /// replaces an unspecified address such as `0.0.0.0`.
+    /// The addresses that Redis clients can connect to. A port that accepts both TLS and plaintext has one address for
+    /// each. `host` replaces an unspecified address such as `0.0.0.0`.
     fn redis_endpoints(&self, host: &str) -> Vec<RedisEndpoint> {
         let Some(address) = self.address() else { return Vec::new() };
         let ip = address.ip().to_canonical();
@@ -160,7 +160,7 @@ impl Listeners {
             rejection_message: "rejected connection on client endpoint",
             handshakes: Arc::new(Semaphore::new(TLS_HANDSHAKES_MAX)),
         });
-        // Wait for no preface: Redis and ZooKeeper have their own timeouts for silent clients.
+        // Do not wait for a preface: Redis and ZooKeeper have their own timeouts for silent clients.
         let others =
             clients.as_ref().map(|policy| ListenerPolicy { preface: b"", ..policy.clone() });
         let peers = tls.peers.as_ref().map(|tls_config| ListenerPolicy {
@@ -185,7 +185,8 @@ impl Listeners {
         };
         let Listeners { redis, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
         for listener in [redis, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten() {
-            // Do not pause a port that the OS has assigned: that would release it, and no client knows it yet.
+            // Do not pause a port that the OS has assigned. Pausing would release the port, and is not needed because
+            // no client knows the port yet.
             if listener.url.port() != 0 {
                 // If this fails, clients can connect early and have to wait.
                 drop(listener.bound.pause());

@@ -1,8 +1,9 @@
 //! Connections whose clients have not sent anything yet.
 //!
-//! As in etcd, they stay open for a long time: load balancers and connection pools connect in advance, and a request is
-//! lost if its connection is closed just as it is sent. But any client can open many, and each takes a file descriptor.
-//! So their number is limited: beyond it, the oldest connection is closed.
+//! As in etcd, such connections stay open for a long time. Load balancers and connection pools connect in advance, and
+//! a request is lost if its connection is closed just as the request is sent. But any client can open many silent
+//! connections, and each takes a file descriptor. So their number is limited. When the limit is reached, the oldest
+//! connection is closed.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,8 +15,8 @@ use tokio::sync::oneshot;
 /// The maximum number of silent connections, which take a few kilobytes each.
 const SILENT_MAX: u64 = 10_000;
 
-/// The silent connections of the whole process, because the file descriptor limit is per process. Peers send
-/// immediately, so the oldest connection is hardly ever a peer connection.
+/// The silent connections of the whole process, because the file descriptor limit is per process. This includes peer
+/// connections, but peers send immediately, so their connections are hardly ever the oldest.
 static SILENT: LazyLock<SilentConnections> = LazyLock::new(|| {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     SilentConnections::new((descriptors / 4).clamp(1, SILENT_MAX) as usize)
@@ -33,8 +34,8 @@ struct Waiting {
     connections: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// Waits for `begun`, which completes when the client sends its first bytes. `None` if the connection is displaced by
-/// newer ones first, and has to be closed.
+/// Waits for `begun`, which completes when the client sends its first bytes. Returns `None` if newer connections
+/// displace this connection first. The caller must then close it.
 pub(super) async fn wait<T>(begun: impl Future<Output = T>) -> Option<T> {
     SILENT.wait(begun).await
 }

@@ -43,7 +43,8 @@ pub(crate) fn serve(
     stop
 }
 
-/// Starts a thread of its own, because loading a large store blocks the raft thread. Does nothing without `listeners`.
+/// Serves health checks on a separate thread, because loading a large store blocks the raft thread. Does nothing if
+/// `listeners` is empty.
 fn start(
     listeners: &[Listener],
     tls_acceptor: Option<Arc<TlsAcceptor>>,
@@ -90,7 +91,7 @@ async fn respond_all(mut arrivals: mpsc::UnboundedReceiver<DetachedSocket>) {
     }
 }
 
-/// Serves one request. The next one needs a new connection, by which time the member may have started.
+/// Serves one request. The next request needs a new connection, and by then the member may have started.
 async fn respond(arrival: DetachedSocket) {
     let Ok(mut socket) = arrival.attach() else { return };
     if !connection::sends_in_time(&mut socket).await {
