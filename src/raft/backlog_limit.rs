@@ -17,7 +17,7 @@ impl BacklogLimit {
         BacklogLimit { bytes_max, drained: Arc::default() }
     }
 
-    /// Subscribes to `backend`, which notifies when the queue has shrunk to half of the limit.
+    /// Subscribes to `backend`, which sends a notification when its queue has shrunk to half of the limit.
     pub(crate) fn attach(&self, backend: &dyn Backend) {
         let drained = Arc::clone(&self.drained);
         backend.on_drain(self.bytes_max / 2, Box::new(move || drained.notify_one()));

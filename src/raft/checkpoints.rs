@@ -1,9 +1,10 @@
-//! Makes the state durable at intervals (a checkpoint) and purges log that is no longer needed.
+//! Periodically makes the state durable (a checkpoint), and purges log entries that are no longer needed.
 //!
-//! The log is purged up to the last checkpoint, except for its newest part, from which slightly slower followers can
-//! continue. openraft does not purge entries that it is currently sending. So a slow follower that keeps acknowledging
-//! would pin the log forever. Once the log is twice as long as intended, the stream to such a follower is closed, and
-//! it gets a snapshot. On a nearly full disk, checkpoints are frequent, and no more log is retained than necessary.
+//! The log is purged up to the last checkpoint, but the newest entries are retained so that slightly slower followers
+//! can catch up from them. openraft does not purge entries that it is currently sending, so a slow follower that keeps
+//! acknowledging could pin the log forever. To prevent that, the stream to such a follower is closed once the log is
+//! twice as long as intended, and the follower gets a snapshot. On a nearly full disk, checkpoints are frequent, and no
+//! more log is retained than necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,8 @@ impl Node {
         if upto > 0 { self.raft.trigger().purge_log(upto).await } else { Ok(()) }
     }
 
-    /// The last entry that all members have acknowledged. Only the leader knows it; followers return `u64::MAX`.
+    /// The last entry that all members have acknowledged. Only the leader knows this index; followers return
+    /// `u64::MAX`.
     fn acknowledged_by_all(&self) -> u64 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -82,8 +84,9 @@ impl Node {
         let retained_max = self.options.log_retained_bytes_max;
         let target = log.purge_index_keeping(self.options.catchup_entries, retained_max / 2);
         let Some(target) = target else { return Ok(true) };
-        // Do not rely on what openraft regards as the snapshot: at start that is the current state, which may not be
-        // durable yet, and the checkpoint that was just triggered is not complete.
+        // Limit the purge to the last completed checkpoint, not to what openraft regards as the snapshot. At startup,
+        // openraft's snapshot is the current state, which may not be durable yet. A checkpoint that was just triggered
+        // is not complete yet either.
         let upto = self.purgeable_index(target, bytes).min(self.replica.checkpointed_index());
         if upto > 0 {
             self.raft.trigger().purge_log(upto).await?;

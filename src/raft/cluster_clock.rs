@@ -3,24 +3,29 @@
 //! It starts at the first leader's wall-clock time and advances by monotonic time only. So wall-clock jumps have no
 //! effect.
 //!
-//! Time in which the cluster cannot accept renewals does not count, apart from a short grace period. The clock stands
-//! still while no member runs. A leader pauses it while it cannot commit ([`ClusterClock::run_until`]), and a new
-//! leader skips the time without a leader ([`ClusterClock::limit`]).
+//! The clock does not count time in which the cluster cannot accept renewals, apart from a short grace period. It
+//! stands still while no member runs. A leader pauses the clock while it cannot commit entries
+//! ([`ClusterClock::run_until`]). A new leader excludes the time during which there was no leader
+//! ([`ClusterClock::limit`]).
 //!
-//! A leader puts a timestamp into its entries. A follower sets its copy of the clock whenever it applies one, so that
-//! it follows the leader's rate and never runs ahead of it. A new leader continues from the last timestamp plus the
-//! time since it applied that entry.
+//! A leader puts a timestamp into its entries. A follower sets its copy of the clock whenever it applies such an entry,
+//! so the copy follows the leader's clock and never runs ahead of it. A new leader continues from the last timestamp
+//! plus the time since it applied that entry.
 //!
-//! The copies differ: the earlier a member applied the last timestamp, the further ahead its copy is. So a future
-//! leader's clock may be ahead of a newly elected leader's, and break that leader's promises, for example that a lease
-//! is still alive. Promises are safe once the leader has applied an entry with its own timestamp
-//! ([`ClusterClock::is_confirmed`]): every later leader applies that entry too, and no sooner than this leader did.
+//! The copies differ: the earlier a member applied the last timestamp, the further ahead its copy is. So when a leader
+//! is newly elected, another member's copy may be ahead of the leader's. If that member became the next leader, it
+//! could break the current leader's promises, for example that a lease is still alive.
+//!
+//! Promises are safe once the leader has applied an entry with its own timestamp. The clock is then called *confirmed*
+//! ([`ClusterClock::is_confirmed`]). Every later leader applies that entry too, and no sooner than this leader did, so
+//! no later leader's clock can be ahead.
 //!
 //! **Invariants:**
-//! - A leader creates no timestamps before it has applied an entry of its own term, and thereby all earlier ones.
-//!   Otherwise an old entry would set its clock back, and its own timestamps would set it forward again.
-//! - A leader's own entries never set its clock. They are applied shortly after their timestamp was taken, so the clock
-//!   would lose that time with each entry.
+//! - A leader creates no timestamps until it has applied an entry of its own term, and with it all earlier entries.
+//!   Otherwise an old entry would set the leader's clock back, and the leader's own timestamps would then set it
+//!   forward again.
+//! - A leader's own entries never set its clock back. They are applied shortly after their timestamp was taken, so the
+//!   clock would otherwise lose that delay with each entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -29,7 +34,8 @@ use parking_lot::Mutex;
 
 use crate::state::Position;
 
-/// Shorter gaps do not count as a suspension: the two clocks that measure it are not read at the same instant.
+/// A suspension of the machine is detected as a gap between two system clocks. Gaps shorter than this are ignored,
+/// because the two clocks are not read at the same instant.
 const SUSPENSION_MIN: Duration = Duration::from_millis(50);
 
 /// This member's copy of the cluster clock.
@@ -53,7 +59,7 @@ pub struct ClusterClock {
 struct Suspension {
     /// Total duration so far.
     slept: Duration,
-    /// The clock when the last suspension was noticed, or the last pause ended.
+    /// The value of the cluster clock when the last suspension was noticed or the last pause ended.
     clock_ms: u64,
 }
 
@@ -88,7 +94,7 @@ fn millis_between(start: Instant, end: Instant) -> u64 {
 }
 
 impl ClusterClock {
-    /// The clock of `member_id`. `state_ms` is the last timestamp in the state, 0 if there is none.
+    /// Creates the clock of `member_id`. `state_ms` is the last timestamp in the state, or 0 if there is none.
     pub(crate) fn new(member_id: u64, state_ms: u64, now: Instant) -> Self {
         let reading = (state_ms > 0).then_some(Reading::new(state_ms, now));
         ClusterClock {
@@ -107,8 +113,8 @@ impl ClusterClock {
         self.reading.lock().map_or(0, |reading| reading.read(now))
     }
 
-    /// The timestamp for an entry of this member, the leader of `term`. `wall_ms` starts the clock of a new cluster.
-    /// `None` until this member has applied an entry of its term.
+    /// The timestamp for an entry that this member writes as the leader of `term`. In a new cluster, the clock starts
+    /// at `wall_ms`. Returns `None` until this member has applied an entry of its term.
     pub fn timestamp(&self, term: u64, now: Instant, wall_ms: impl FnOnce() -> u64) -> Option<u64> {
         if self.own_term.load(Ordering::Acquire) != term {
             return None;
@@ -131,10 +137,11 @@ impl ClusterClock {
         self.confirmed_term.load(Ordering::Acquire) == term
     }
 
-    /// Lets the clock run until `until`, or indefinitely, and resumes it if it is paused.
+    /// Lets the clock run until `until`, or indefinitely if that is `None`. Resumes the clock if it is paused.
     ///
-    /// The limit is set in advance, so that it also holds if this process is stopped. Another leader may be elected
-    /// during a pause, so the clock has to be confirmed again by an entry with a later timestamp.
+    /// The limit is set in advance, so that it also takes effect if this process is frozen. Another leader may be
+    /// elected during a pause. So after a pause, the clock has to be confirmed again by an entry with a later
+    /// timestamp.
     pub(crate) fn run_until(&self, until: Option<Instant>, now: Instant) {
         let mut suspension = self.suspension.lock();
         let Some(reading) = &mut *self.reading.lock() else { return };
@@ -152,12 +159,13 @@ impl ClusterClock {
         self.reading.lock().is_some_and(|reading| reading.runs_until.is_some())
     }
 
-    /// Whether the clock stands still. No promise may be based on it then, even if it is confirmed.
+    /// Whether the clock is paused. No promise may be based on a paused clock, even if the clock is confirmed.
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
         self.reading.lock().is_some_and(|reading| reading.paused_ms(now).is_some())
     }
 
-    /// Sets the clock back to `clock_ms` if it is later. Only for a new leader, before it creates timestamps.
+    /// Sets the clock back to `clock_ms` if it is past that time. Only a new leader may call this, before it creates
+    /// timestamps.
     pub(crate) fn limit(&self, clock_ms: u64, now: Instant) {
         self.run_until(None, now);
         let Some(reading) = &mut *self.reading.lock() else { return };
@@ -190,20 +198,20 @@ impl ClusterClock {
         *self.confirmed_at.lock()
     }
 
-    /// A snapshot has replaced the state. Its last timestamp is `state_ms`.
+    /// Resets the clock after a snapshot has replaced the state. `state_ms` is the last timestamp in the snapshot.
     pub(crate) fn reset(&self, state_ms: u64, now: Instant) {
         self.confirmed_term.store(0, Ordering::Release);
         *self.reading.lock() = (state_ms > 0).then_some(Reading::new(state_ms, now));
     }
 
-    /// The entry at `at`, which has a timestamp, was applied. The state's clock is now `state_ms`.
+    /// Records that the timestamped entry at `at` was applied. The state's clock is now `state_ms`.
     pub(crate) fn applied(&self, at: Position, state_ms: u64, now: Instant) {
         let is_own = at.leader == self.member_id;
         {
             let suspension = self.suspension.lock();
             let is_confirmed = is_own && state_ms > suspension.clock_ms;
-            // Store this before changing the clock: a reader that sees the clock set back must also see that it is no
-            // longer confirmed.
+            // Store this before changing the clock: a reader that sees the clock set back must also see that the clock
+            // is no longer confirmed.
             self.confirmed_term.store(if is_confirmed { at.term } else { 0 }, Ordering::Release);
         }
         if is_own {
@@ -349,8 +357,8 @@ mod tests {
         assert_eq!(clock.read(later(start, 10)), 705);
     }
 
-    /// Regression, seed 9812: a re-elected leader's clock was ahead of its predecessor's, whose promises it had to
-    /// keep.
+    /// Regression, seed 9812: a re-elected leader's clock was ahead of its predecessor's clock, which broke the
+    /// predecessor's promises.
     #[test]
     fn clock_is_confirmed_by_own_timestamp() {
         let start = crate::clock::now();
@@ -371,8 +379,8 @@ mod tests {
         assert!(!second.is_confirmed(2));
     }
 
-    /// Regression: while a leader's machine was suspended, another leader was elected. After resuming, it reported an
-    /// expired lease as alive, because its clock had not advanced.
+    /// Regression: while a leader's machine was suspended, another leader was elected. After resuming, the old leader
+    /// reported an expired lease as alive, because its clock had not advanced.
     #[test]
     fn suspension_revokes_confirmation() {
         let start = crate::clock::now();

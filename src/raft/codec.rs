@@ -160,7 +160,7 @@ pub fn entry_from_pb(message: pb::Entry) -> Result<Entry, CodecError> {
 
 /// Encodes an entry in two parts without copying the proposal. The first part is written to `out`.
 ///
-/// Together they equal the encoding of [`entry_to_pb`], where the proposal is the last field.
+/// The two parts together equal the encoding of [`entry_to_pb`], in which the proposal is the last field.
 pub fn encode_entry_parts(entry: &Entry, out: &mut BytesMut) -> (Bytes, Bytes) {
     let tail = match &entry.payload {
         EntryPayload::Normal(ProposalBytes(bytes)) => {

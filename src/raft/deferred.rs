@@ -1,4 +1,4 @@
-//! Defers responses that their receiver does not wait for, so that they share a packet with later ones.
+//! Defers responses that the receiver is not waiting for, so that they can share a packet with later responses.
 //!
 //! At moderate load, most of the cost of a message between members is its system calls and waking its receiver.
 
@@ -17,8 +17,8 @@ const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The maximum number of deferred responses. Far below the number of requests that may be in flight.
 const DEFERRED_MAX: usize = 8;
 
-/// Yields the items of `responses` in order. An item for which `may_defer` is true is held back until the next item
-/// that cannot be deferred.
+/// Yields the items of `responses` in order. An item for which `may_defer` is true is held back until an item arrives
+/// that cannot be deferred, or until `DELAY_MAX` or `DEFERRED_MAX` is reached.
 pub(super) fn defer<S: Stream>(
     responses: S,
     may_defer: impl FnMut(&S::Item) -> bool,
@@ -40,7 +40,7 @@ struct Deferring<S: Stream, F> {
 }
 
 impl<S: Stream, F: FnMut(&S::Item) -> bool> Deferring<S, F> {
-    /// Collects the responses that are sent together; none at the end of the stream.
+    /// Collects the responses that are sent together. Collects nothing at the end of the stream.
     async fn gather(&mut self) {
         let mut next = self.responses.next().await;
         let deadline = Instant::from(clock::now() + DELAY_MAX);

@@ -1,8 +1,8 @@
-//! Raises the cluster's feature level once every member supports the next one; see [`crate::level`].
+//! Raises the cluster's feature level once every member supports the next level; see [`crate::level`].
 //!
 //! Members report the levels that they support with every call and in the response to each append stream. So the check
 //! is based on the releases that are running now. If a member is rolled back to an older release just before the entry
-//! is written, it stops at that entry.
+//! that raises the level is written, that member stops when it reaches the entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const LEVEL_POLL_NEW: Duration = Duration::from_millis(5);
 const FIRST_INDEX: u64 = 2;
 
 impl Node {
-    /// While this member leads, raises the feature level as far as possible. Returns at the highest level that this
-    /// release supports.
+    /// While this member leads, raises the feature level as far as possible. Returns once the cluster has reached the
+    /// highest level that this release supports.
     pub(super) async fn raise_feature_level(self: Arc<Self>) {
         let mut leadership = self.watch_leadership();
         let mut agreed_since = None;
@@ -68,15 +68,15 @@ impl Node {
         self.replica().state.read_async().await.downgrade_target().is_some()
     }
 
-    /// Whether nothing has been written yet, so that there is nothing to roll back to. This includes a cluster of
-    /// release 0.1.0 that never had a key.
+    /// Whether nothing has been written yet, in which case there is no need to allow a rollback to an older release.
+    /// This includes a cluster of release 0.1.0 that never had a key.
     async fn is_new_cluster(&self) -> bool {
         let state = self.replica().state.read_async().await;
         state.cluster_version().level == Level(0) && state.revision() == 1
     }
 
-    /// Whether this member is the first leader of a cluster that began with a backup or with the data of an etcd. No
-    /// earlier release has run this cluster then, so it is new although it has data.
+    /// Whether this member is the first leader of a cluster that began with a backup or with data from etcd. No earlier
+    /// release has run such a cluster, so it counts as new even though it has data.
     async fn is_new_import(&self) -> bool {
         let is_imported = self.replica().state.read_async().await.is_imported();
         let mut log = self.replica().log.clone();
@@ -90,7 +90,7 @@ impl Node {
         first.first().is_some_and(|entry| entry.log_id.leader_id.term == self.leadership().term)
     }
 
-    /// Logs which member holds back the feature level, unless the last message, `logged`, was the same.
+    /// Logs which member holds back the feature level. `logged` remembers the last message, so that it is not repeated.
     fn log_obstacle(&self, logged: &mut Option<(u64, String)>) {
         let peers = self.peers();
         let level = self.level();
@@ -120,8 +120,9 @@ impl Node {
     /// The highest level that all members support. It is 0 if a member is unreachable, because that member may return
     /// with an older release.
     ///
-    /// A new cluster needs an incarnation id before it stores data. So in a new cluster, the last level that an
-    /// unreachable member reported is used, and a minority that has not reported yet is ignored.
+    /// A new cluster is an exception, because it needs an incarnation id before it stores data, and it gets that id
+    /// when the level is raised. So in a new cluster, an unreachable member counts with the last level that it
+    /// reported. Members that have not reported yet are ignored as long as they are a minority.
     fn level_supported_by_all(&self, is_new: bool) -> Level {
         let peers = self.peers();
         let version = peers.version();

@@ -1,12 +1,13 @@
-//! Health: a member is healthy while it has a leader, writes its log, and applies what is committed within a bound.
+//! Health: a member is healthy as long as it has a leader, writes its log, and applies committed entries within a time
+//! limit.
 //!
 //! Contact with the leader is not enough. A member whose disk hangs still sends and receives heartbeats, so Raft keeps
-//! it in its role, but its state is frozen. One task checks for progress, and everything else follows from its result:
+//! it in its role even though its state is frozen. One task checks for progress, and its result has these effects:
 //!
 //! - A leader that has stalled transfers its leadership.
 //! - A leader that cannot commit or has stalled pauses the [cluster clock](super::ClusterClock), because clients cannot
 //!   renew their leases and sessions.
-//! - `/health` fails, and front ends disconnect their clients, so that those move to another member.
+//! - `/health` fails, and front ends disconnect their clients, so that the clients move to another member.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,17 +19,18 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::node::{Health, Node};
 use crate::clock;
 
-/// A member stops serving after this many election timeouts without a leader, as in etcd, or with a backlog this old.
+/// A member stops serving after this many election timeouts without a leader, as in etcd. It also stops serving if a
+/// committed entry has been waiting that long to be applied.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 
 /// The lower bound of the timeout for applying a committed entry. A short election timeout does not make disks faster.
 const APPLY_DELAY_MIN: Duration = Duration::from_secs(3);
 
-/// The extra time by which expensive entries may delay a committed entry. Deleting five million keys takes a third of
-/// this.
+/// The extra time by which expensive entries may delay a committed entry. For comparison, deleting five million keys
+/// takes a third of this time.
 const EXPENSIVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The longest time after expensive entries that counts as part of them; see [`Backlog::aftermath`].
+/// The maximum time for which a member still counts as busy after expensive entries; see [`Backlog::aftermath`].
 const AFTERMATH_MAX: Duration = Duration::from_secs(10);
 
 /// The lower bound of the time for which a leader's clock keeps running after a successful check.
@@ -57,8 +59,8 @@ impl Progress {
 struct Backlog {
     /// The committed index at earlier checks, oldest first.
     marks: VecDeque<Mark>,
-    /// How much longer the member counts as busy. The storage may need as long to write the changes of an expensive
-    /// entry as it took to apply them, and later entries wait meanwhile.
+    /// How much longer the member counts as busy. After an expensive entry, the storage may need as long to write the
+    /// changes as the entry took to apply. Later entries have to wait during that time.
     aftermath: Duration,
 }
 
@@ -80,8 +82,8 @@ struct Sample {
 }
 
 impl Backlog {
-    /// Records a check, `interval` after the previous one. Returns whether an entry has been waiting for longer than
-    /// `delay_max`, not counting up to [`EXPENSIVE_DELAY_MAX`] of expensive entries.
+    /// Records a check that ran `interval` after the previous check. Returns whether an entry has been waiting for
+    /// longer than `delay_max`. Time spent on expensive entries does not count, up to [`EXPENSIVE_DELAY_MAX`].
     fn is_overdue(&mut self, sample: Sample, interval: Duration, delay_max: Duration) -> bool {
         self.marks.retain(|mark| mark.index > sample.applied);
         let is_busy = sample.is_busy || !self.aftermath.is_zero();
@@ -114,7 +116,7 @@ impl Node {
         *self.health.borrow()
     }
 
-    /// Whether this member's state follows the cluster's: it has a leader, and is not out of service.
+    /// Whether this member's state keeps up with the cluster: the member has a leader, and is not out of service.
     pub fn is_serving(&self) -> bool {
         self.has_leader() && !self.health().is_out_of_service
     }
@@ -167,7 +169,8 @@ impl Node {
             let is_stalled = backlog.is_overdue(sample, interval, delay_max);
             let is_stalled = is_stalled || unwritten_for >= delay_max;
             let has_leader = self.has_leader();
-            // Counts checks rather than time, so that a process that was paused gets the chance to hear the leader.
+            // Count checks rather than elapsed time, so that a process that was paused gets a chance to hear from the
+            // leader.
             leaderless_for = if has_leader { Duration::ZERO } else { leaderless_for + interval };
             let is_cut_off = leaderless_for >= timeout * ELECTION_TIMEOUTS_MAX;
             let is_out_of_service = (is_cut_off || is_stalled) && self.members().len() > 1;
@@ -254,7 +257,8 @@ mod tests {
         assert_eq!(stuck_for(9, 9, 16), 0);
     }
 
-    /// The first of one check per second that finds an overdue entry. `sample` gets the number of the check.
+    /// Simulates one check per second, and returns the number of the first check that finds an overdue entry. `sample`
+    /// is called with the number of each check.
     fn first_overdue(sample: impl Fn(u64) -> Sample) -> Option<u64> {
         let mut backlog = Backlog::default();
         (0..100).find(|&second| backlog.is_overdue(sample(second), SECOND, 3 * SECOND))

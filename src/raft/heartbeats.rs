@@ -1,9 +1,10 @@
 //! Sends a leader's heartbeats.
 //!
 //! openraft uses one setting for both the heartbeat interval and the heartbeat response timeout. But
-//! `--heartbeat-interval` is often close to the round-trip time, as etcd recommends, so every response would be too
-//! late: the leader would lose its lease, and the followers would elect another one. So openraft is configured with the
-//! longer timeout, and its timer is off while this member leads.
+//! `--heartbeat-interval` is often close to the round-trip time, as etcd recommends. With that value as the timeout,
+//! every response would be too late: the leader would lose its lease, and the followers would elect another leader. So
+//! openraft is configured with a longer timeout. While this member leads, openraft's timer is turned off, and this
+//! module triggers the heartbeats instead.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ impl Node {
     /// While this member leads and has followers, sends a heartbeat every `--heartbeat-interval`. Runs until the node
     /// stops.
     ///
-    /// The first heartbeat is sent right after the election, because the leader cannot confirm its majority without
-    /// one. There is at most one heartbeat in flight per follower; the next one waits for its acknowledgement.
+    /// The first heartbeat is sent right after the election, because the leader needs it to confirm its majority. At
+    /// most one heartbeat per follower is in flight. The next heartbeat waits until the previous one is acknowledged.
     pub(super) async fn send_heartbeats(self: Arc<Self>) {
         let mut metrics = self.raft().server_metrics();
         loop {

@@ -1,4 +1,4 @@
-//! Tracks whether this member has a leader that is alive or, if it leads itself, a majority.
+//! Tracks whether this member has a live leader. For the leader itself, this means contact with a majority.
 //!
 //! openraft keeps reporting the last leader after it has fallen silent, and a leader that lost its majority keeps
 //! reporting itself. In these cases etcd reports no leader, and clients with the `require-leader` option depend on

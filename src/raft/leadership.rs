@@ -65,8 +65,8 @@ impl Node {
         self.leadership().leader.filter(|_| self.has_leader())
     }
 
-    /// Whether this member has heard from the leader within an election timeout or, if it leads itself, from a
-    /// majority.
+    /// Whether this member has heard from the leader within an election timeout. On the leader itself, whether it has
+    /// heard from a majority.
     pub fn has_leader(&self) -> bool {
         let leadership = self.leadership();
         let timeout = self.options.election_timeout;
@@ -101,7 +101,8 @@ impl Node {
     }
 
     /// Whether openraft needs its timer, which starts elections. Leaders do not need it, nor do followers in contact
-    /// with their leader. This is checked four times per election timeout, so the timer is back on in time.
+    /// with their leader. This is checked four times per election timeout, so the timer is re-enabled before an
+    /// election is due.
     fn needs_timer(&self) -> bool {
         let leadership = self.leadership();
         let has_contact = leadership.leader.is_some()
@@ -152,7 +153,8 @@ impl Node {
 
     /// Transfers leadership to the voter `target` and waits until it leads. Returns false if openraft has stopped.
     ///
-    /// This leader accepts no proposals from now on. If the target does not take over, a new election follows.
+    /// This leader stops accepting proposals as soon as the transfer begins. If the target does not take over, a new
+    /// election follows.
     pub async fn transfer_leadership_to(&self, target: u64) -> bool {
         tracing::info!(to = format!("{target:x}"), "transferring leadership");
         if self.raft.trigger().transfer_leader(target).await.is_err() {
@@ -162,7 +164,8 @@ impl Node {
         leadership.wait_for(|now| now.leader == Some(target)).await.is_ok()
     }
 
-    /// Waits until `follower` has every entry that is in this leader's log now. Before that, it cannot win an election.
+    /// Waits until `follower` has every entry that is in this leader's log now. Until then, the follower cannot win an
+    /// election.
     pub async fn wait_caught_up(&self, follower: u64) {
         let mut metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_log_index;

@@ -1,14 +1,14 @@
-//! Detects lost writes: their leader was replaced before their entry was committed.
+//! Detects lost writes. A write is lost if its leader was replaced before its entry was committed.
 //!
-//! Only the leader to which a write was sent may append it, in the same term. Entries of later leaders follow all
-//! entries of that leader. So once this member has applied an entry of a later leader, the write is either applied or
-//! lost. If a snapshot was installed meanwhile, there is no way to tell: the snapshot may contain the write, but not
-//! its outcome.
+//! Only the leader to which a write was sent may append it, and only in the same term. In the log, entries of later
+//! leaders follow all entries of that leader. So once this member has applied an entry of a later leader, the write is
+//! either applied or lost. If a snapshot was installed meanwhile, there is no way to tell which: the snapshot may
+//! contain the write, but does not contain its outcome.
 
 use crate::state::Position;
 use crate::tasks::watch;
 
-/// A leader and its term. Later leaders are greater.
+/// A leader and its term. Later leaders compare as greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
     /// The term.
@@ -42,7 +42,7 @@ impl AppliedLeaders {
         AppliedLeaders(watch::Sender::new(Progress { leader, snapshots: 0 }))
     }
 
-    /// Every entry up to `at` is applied, and the outcomes of its commands are delivered.
+    /// Records that every entry up to `at` is applied, and that the outcomes of their commands are delivered.
     pub(crate) fn applied(&self, at: Position) {
         let leader = leader_of(at);
         self.0.send_if_modified(|progress| {
@@ -52,12 +52,12 @@ impl AppliedLeaders {
         });
     }
 
-    /// A snapshot has replaced the state. Must precede [`AppliedLeaders::applied`].
+    /// Records that a snapshot has replaced the state. Must be called before [`AppliedLeaders::applied`].
     pub(crate) fn state_replaced(&self) {
         self.0.send_modify(|progress| progress.snapshots += 1);
     }
 
-    /// Must be called before the write is sent to `leader`.
+    /// Starts tracking a write. Must be called before the write is sent to `leader`.
     pub(crate) fn sending_to(&self, leader: LeaderTerm) -> SentWrite {
         SentWrite { leader, snapshots: self.0.borrow().snapshots }
     }

@@ -1,4 +1,5 @@
-//! What the log store keeps in memory: the bounds of the log, its newest entries and its leaders.
+//! The part of the log store that is kept in memory: the bounds of the log, its newest entries, and the leaders that
+//! wrote it.
 //!
 //! This module does no IO, so the lock around it is held only briefly. The newest entries are kept up to a total size;
 //! their payloads are shared, not copied. Entries that are not durable are always kept, because they exist nowhere
@@ -11,12 +12,12 @@ use openraft::EntryPayload;
 
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// The size of the newest entries that are kept regardless of their number. Followers that keep up need no older
-/// entries; slower ones get them from the log's files, usually from the page cache.
+/// The newest entries are kept in memory up to this total size, however many they are. Followers that keep up need no
+/// older entries. Slower followers get older entries from the log's files, usually through the page cache.
 const RECENT_BYTES: usize = 1024 * 1024;
 
-/// The number of newest entries that are kept beyond [`RECENT_BYTES`] if there are other members, so that large entries
-/// in flight are not read from disk.
+/// If there are other members, this many of the newest entries are kept even if they exceed [`RECENT_BYTES`]. This way,
+/// large entries that are still being replicated need not be read from disk.
 const RECENT_ENTRIES: usize = 32;
 
 /// Memory per entry in addition to its proposal.
@@ -116,7 +117,8 @@ impl LogCache {
                 && (self.entries.len() > RECENT_ENTRIES || is_sole_member())
     }
 
-    /// Removes the oldest entries from memory while the cache is too large, but none from `durable_next` on.
+    /// Removes the oldest entries from memory while the cache is too large. Entries from `durable_next` on are not
+    /// durable yet, and are never removed.
     pub(super) fn evict(&mut self, durable_next: u64) {
         while self.is_too_large() {
             let Some(entry) = self.entries.front() else { return };
@@ -138,7 +140,7 @@ impl LogCache {
             self.leaders.clear();
             self.first_index = self.next_index();
         } else if index < self.next_index() {
-            // Find the leader of the new last entry: the first one whose entries reach `index - 1`.
+            // Find the leader that wrote the new last entry: the first leader whose entries reach `index - 1`.
             let at = self.leaders.partition_point(|leader| leader.index < index - 1);
             let leader_id = self.leaders[at].leader_id;
             self.leaders.truncate(at);
@@ -151,8 +153,8 @@ impl LogCache {
         self.memberships.last().cloned().unwrap_or_default()
     }
 
-    /// Adopts the `membership` of a state that contains every entry up to `applied`. Memberships in the log up to there
-    /// may be older, or were never committed.
+    /// Adopts the `membership` of a state that contains every entry up to `applied`. The log's own memberships up to
+    /// that entry are discarded, because they may be outdated or may never have been committed.
     pub(super) fn adopt_membership(
         &mut self,
         membership: StoredMembership,
@@ -167,8 +169,8 @@ impl LogCache {
 
     /// Whether `member` is the sole voter, according to the last committed membership and all later ones.
     ///
-    /// After a crash, the log may not know yet that its last entries are committed. The first membership counts as
-    /// committed, because its sole voter needs no other member for that.
+    /// After a crash, the log may not know yet that its last entries are committed. The first membership always counts
+    /// as committed, because a sole voter needs no other member to commit it.
     pub(super) fn is_sole_voter(&self, member: u64) -> bool {
         let committed = self.committed.map_or(0, |committed| committed.index);
         let is_committed = |stored: &StoredMembership| index_of(stored) <= committed;
@@ -222,8 +224,8 @@ impl LogCache {
         self.entries.range(start..end).take_while(fits).cloned().collect()
     }
 
-    /// Returns a log id among `claimed` that contradicts the committed log: there is, or was, another entry at its
-    /// index.
+    /// Returns a log id among `claimed` that contradicts the committed log, meaning that the log has or had a different
+    /// entry at that index.
     ///
     /// Entry 0 is ignored, because each member of a new cluster writes its own.
     pub(super) fn conflicting_log_id(
@@ -237,8 +239,8 @@ impl LogCache {
         })
     }
 
-    /// Whether the log of a leader that sends the entries after `prev` up to `last` contains this member's last
-    /// committed entry. Assumes that none of the sent entries contradicts the committed log.
+    /// Whether a leader's log contains this member's last committed entry. The leader is sending the entries after
+    /// `prev`, up to `last`. Assumes that none of the sent entries contradicts the committed log.
     pub(super) fn is_committed_in(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
         let Some(committed) = self.committed else { return true };
         match prev.filter(|prev| prev.index >= committed.index) {
@@ -247,8 +249,8 @@ impl LogCache {
         }
     }
 
-    /// Returns the index of a committed entry that a snapshot contradicts: the snapshot ends with a different entry at
-    /// that index, or lacks the membership in that entry.
+    /// Returns the index of a committed entry that a snapshot contradicts. Either the snapshot ends with a different
+    /// entry at that index, or the entry is a membership change that the snapshot lacks.
     pub(super) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
         let last = meta.last_log_id?;
         let end = last.index.min(self.committed?.index);

@@ -25,15 +25,16 @@ impl PurgePoint {
         PurgePoint { log, index: AtomicU64::new(0) }
     }
 
-    /// Entries up to `index` will be purged, even if a follower needs them.
+    /// Declares that entries up to `index` will be purged, even if a follower needs them.
     pub(crate) fn raise(&self, index: u64) {
         self.index.fetch_max(index, Relaxed);
     }
 
     /// Whether a follower whose log matches up to `matched` needs a purged entry.
     ///
-    /// openraft purges entries that a follower needs once it has decided to send a snapshot. An append stream that was
-    /// open before continues without entries and never ends by itself.
+    /// Once openraft has decided to send a follower a snapshot, it purges entries that the follower still needs. An
+    /// append stream that was opened earlier then continues without entries, and never ends by itself. The caller uses
+    /// this check to end such a stream.
     pub(crate) fn needs_snapshot(&self, matched: u64) -> bool {
         matched < self.index.load(Relaxed) || self.log.purged_index() > Some(matched)
     }

@@ -1,13 +1,14 @@
-//! Retains log for members that are receiving a snapshot, until they have caught up.
+//! Retains (*pins*) log entries for members that are receiving a snapshot, until those members have caught up.
 //!
-//! The receiver of a snapshot continues with the entries after it. If they were purged because the transfer took too
-//! long, the member would need another snapshot, and would never catch up while writes continue. So the entries are
-//! pinned during the transfer and afterwards, as long as the member keeps gaining on the leader. etcd waits a fixed 30
-//! s, whether or not that is enough.
+//! The receiver of a snapshot continues with the entries that follow the snapshot. If the transfer takes so long that
+//! these entries are purged, the member needs another snapshot, and may never catch up while writes continue. So the
+//! entries are pinned during the transfer, and afterwards for as long as the member keeps gaining on the leader. etcd
+//! instead waits a fixed 30 seconds, whether or not that is enough.
 //!
-//! **Invariant:** an unreachable member does not pin the log for long. The pin starts when the receiver takes the first
-//! frame, and ends when the call fails or the member stops gaining. So a dead member never fills the leader's disk.
-//! Neither does a slow one: [`LogPins::release_all`] removes all pins when the log gets too long.
+//! **Invariant:** an unreachable member does not pin the log for long. The pin starts when the receiver accepts the
+//! first frame, and ends when the call fails or the member stops gaining on the leader. So a dead member never fills
+//! the leader's disk. A slow member cannot fill it either, because [`LogPins::release_all`] removes all pins when the
+//! log gets too long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,7 +139,7 @@ impl SnapshotTransfer {
         self.canceled.notified().await;
     }
 
-    /// The receiver has installed the snapshot and continues with the log.
+    /// Records that the receiver has installed the snapshot and continues with the log.
     pub(crate) fn installed(&self) {
         let Some(number) = *self.number.lock() else { return };
         if let Some(receiver) = self.pins.receivers.lock().by_number.get_mut(&number) {
@@ -185,7 +186,7 @@ mod tests {
         pins
     }
 
-    /// How many of the first 900 entries of 1000 may be purged while the member has acknowledged `matched`.
+    /// For a log of 1000 entries, how many of the first 900 may be purged if the member has acknowledged `matched`.
     fn purgeable_index(pins: &LogPins, matched: u64, now: Instant) -> u64 {
         pins.purgeable(900, 1000, now, |member| (member == MEMBER).then_some(matched))
     }

@@ -1,9 +1,10 @@
 //! openraft's log storage on top of [`crate::wal`].
 //!
-//! openraft's core calls it inline, so only two operations wait for a flush: saving a vote, and truncating the log
-//! (otherwise a crash could restore entries below a snapshot that was installed in the meantime). `append` adds entries
-//! to the cache and to the queue of the log's writer thread, which later calls `IOFlushed`. It waits only while that
-//! queue is full. Entries are read from the cache or, if they are too old, from the segments on a blocking thread.
+//! openraft's core calls the store inline, so only two operations wait for a flush: saving a vote, and truncating the
+//! log. A truncation must be durable, or a crash could restore entries below a snapshot that was installed in the
+//! meantime. `append` adds entries to the cache and to the queue of the log's writer thread, which later calls
+//! `IOFlushed`. `append` waits only while that queue is full. Entries are read from the cache or, if they are too old,
+//! from the segments on a blocking thread.
 
 use std::fmt::Debug;
 use std::io;
@@ -109,7 +110,7 @@ impl LogStore {
         self.inner.wal.use_format(format);
     }
 
-    /// From now on, nothing waits for disk space.
+    /// Prepares for closing: operations stop waiting for disk space.
     pub fn begin_close(&self) {
         self.inner.wal.begin_close();
     }
@@ -180,8 +181,8 @@ impl LogStore {
         self.marker_term().is_some_and(|term| term > 0)
     }
 
-    /// Marks this log as the one that the cluster continues from, whatever other members have. The mark becomes durable
-    /// with the next vote.
+    /// Marks this log as the one that the cluster continues from, regardless of the other members' logs. The mark
+    /// becomes durable with the next vote.
     pub(crate) fn set_forced_new_cluster(&self) {
         self.inner.cache.lock().min_log_id = Some(marker(0));
     }
@@ -304,7 +305,7 @@ impl LogStore {
         (from > cache.first_index).then(|| from - 1)
     }
 
-    /// Reads the entries of `range` that the log contains, until `bytes_max` is reached, but at least one.
+    /// Reads the entries of `range` that the log contains, until `bytes_max` is reached. The first entry always fits.
     async fn read_entries(
         &self,
         mut range: Range<u64>,
@@ -513,9 +514,9 @@ impl LogStore {
     }
 }
 
-/// A minimum log id that marks a special log instead of naming an entry. A marker of a later term than the log's means
-/// that the log is stale: it never reaches the marker, so this member does not campaign. A marker of term 0 means that
-/// the cluster was forced to continue with this log alone: every log reaches the marker.
+/// A special minimum log id that acts as a flag instead of naming an entry. A marker with a later term than the log's
+/// flags the log as stale: the log never reaches the marker, so this member does not campaign. A marker with term 0
+/// means that the cluster was forced to continue with this log alone. Every log reaches that marker.
 fn marker(term: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 0 }, 0)
 }

@@ -20,13 +20,14 @@ pub struct BaseSnapshot {
 }
 
 impl BaseSnapshot {
-    /// The base snapshot `id`, which its owner is importing as the state of the cluster. Greater than all others but
-    /// [`BaseSnapshot::adopted`].
+    /// The base snapshot `id`, once its owner has begun importing it as the state of the cluster. It compares as
+    /// greater than all other base snapshots except [`BaseSnapshot::adopted`].
     pub fn selected(id: u64) -> BaseSnapshot {
         BaseSnapshot { term: u64::MAX, index: 0, id }
     }
 
-    /// The base snapshot `id` of a cluster that has started with it. Greater than all others.
+    /// The base snapshot `id`, once a cluster has started with it. It compares as greater than all other base
+    /// snapshots.
     pub fn adopted(id: u64) -> BaseSnapshot {
         BaseSnapshot { term: u64::MAX, index: u64::MAX, id }
     }
@@ -72,12 +73,12 @@ struct Published {
 }
 
 impl BootstrapStatus {
-    /// The cluster starts with `base`, as far as this member knows.
+    /// Records that the cluster starts with `base`, as far as this member knows.
     pub fn set_base(&self, base: Option<BaseSnapshot>) {
         self.0.lock().base = base;
     }
 
-    /// The cluster starts without data.
+    /// Records that the cluster starts without data.
     pub fn set_empty(&self) {
         self.0.lock().is_empty = true;
     }
@@ -87,8 +88,8 @@ impl BootstrapStatus {
         self.0.lock().callers.clone()
     }
 
-    /// Makes the decision to start with `base`, or without data, visible to other members. Returns false if a member
-    /// outside `callers` has sent a request meanwhile, because the response to that member did not contain the
+    /// Publishes the decision to start with `base`, or without data, to other members. Does nothing and returns false
+    /// if a member that is not in `callers` has sent a request meanwhile. That member received a response without the
     /// decision.
     pub(in crate::raft) fn decide(
         &self,

@@ -1,13 +1,13 @@
 //! Membership changes: adding, promoting, replacing, updating and removing members.
 //!
 //! The leader makes one change at a time, based on the current membership. Every new member joins as a learner. If it
-//! was added as a voter, it is promoted once it has caught up and responds. So growing from one voter to two does not
-//! block writes, unlike in etcd, which stops until the second member runs. A change that a leader has not completed is
-//! completed by the next one.
+//! was added as a voter, it is a *pending voter*, and is promoted once it has caught up and responds. So growing from
+//! one voter to two does not block writes, whereas etcd stops until the second member runs. If a leader does not
+//! complete a change, the next leader completes it.
 //!
 //! **Invariants:**
-//! - A member becomes a voter only if it has caught up, and it and a majority of the new voters have responded
-//!   recently.
+//! - A member becomes a voter only if it has caught up and has responded recently. A majority of the resulting voters
+//!   must also have responded recently.
 //! - Member ids are never reused; see `peers/removed_members.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +37,9 @@ type Step = ChangeMembers<u64, MemberNode>;
 struct MembershipView {
     nodes: BTreeMap<u64, MemberNode>,
     voters: BTreeSet<u64>,
-    /// Members that have published their name and client URLs, and so have run.
+    /// Members that have published their name and client URLs, which proves that they have started at least once.
     started: BTreeSet<u64>,
-    /// Members that have responded recently, and this one.
+    /// Members that have responded recently, plus this member.
     active: BTreeSet<u64>,
     /// The last log entry of each member.
     matched: BTreeMap<u64, u64>,
@@ -111,8 +111,8 @@ impl MembershipView {
                     return Err(ChangeRefusal::Unhealthy);
                 }
             }
-            // Always allow removing a pending voter: it does not vote yet, and other changes may be refused until all
-            // pending voters run.
+            // Always allow removing a pending voter. It does not vote yet, and other changes may be refused until all
+            // pending voters are running.
             Change::Remove(id) if self.nodes.contains_key(id) && !self.voters.contains(id) => {}
             Change::Remove(id) => {
                 let left: BTreeSet<u64> = voters.iter().copied().filter(|it| it != id).collect();
@@ -224,8 +224,8 @@ impl MembershipView {
         Ok(Plan { step, added: Some(added) })
     }
 
-    /// Whether `id` is running and would not delay writes as a voter. The criterion is the number of entries that it
-    /// lacks. etcd instead lets it lack a tenth of the log, however long that is.
+    /// Whether `id` is running and would not delay writes as a voter. The criterion is the absolute number of entries
+    /// that the member lacks. etcd instead allows a member to lack a tenth of the log, however long the log is.
     fn can_vote(&self, id: u64) -> bool {
         let missing = self.matched.get(&id).map(|matched| self.last.saturating_sub(*matched));
         let missing_max = self.recent_entries.max(IN_FLIGHT_ENTRIES_MAX);
@@ -270,7 +270,7 @@ impl MembershipView {
         })
     }
 
-    /// A voter whose replacement was promoted, but which is still there because it was the sole voter.
+    /// A voter whose replacement was promoted, but which has not been removed yet because it was the sole voter.
     fn replaced_voter(&self) -> Option<u64> {
         let voters = self.nodes.iter().filter(|(id, _)| self.voters.contains(id));
         voters.map(|(_, node)| node.replaces).find(|old| self.voters.contains(old))
@@ -398,7 +398,7 @@ impl Node {
         let new_id = |urls: &[String]| self.new_id(urls, &view);
         let plan = view.plan(change, self.options.learners_max, new_id);
         let Plan { step, added } = plan.map_err(|refusal| match refusal {
-            // Report a refusal that older releases know: they would mistake an unknown one for success.
+            // Report a refusal that older releases know, because they would mistake an unknown refusal for success.
             ChangeRefusal::BeingReplaced if level < V0_3 => ChangeRefusal::UrlInUse,
             refusal => refusal,
         })?;
@@ -421,7 +421,7 @@ impl Node {
         Ok(Some(ChangeReply { refusal, added: added.unwrap_or(0), members }))
     }
 
-    /// Whether `change` is refused if it would endanger the majority.
+    /// Whether `change` is subject to the check that refuses changes that would endanger the majority.
     pub fn protects_majority(&self, change: &Change) -> bool {
         let adds_voter = matches!(change, Change::Add(AddMember { is_learner: false, .. }));
         adds_voter && self.options.strict_reconfig_check

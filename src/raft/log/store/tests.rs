@@ -1,5 +1,5 @@
-//! openraft's conformance suite on the real and on the simulated disk, and tests of what it does not cover: reopening,
-//! entries that are not cached, hooks and retention.
+//! Runs openraft's conformance suite on the real and on the simulated disk. Further tests cover what the suite does
+//! not: reopening, entries that are not cached, hooks and retention.
 
 use std::sync::Arc;
 
@@ -198,8 +198,8 @@ async fn cache_keeps_few_small_entries_and_more_bytes_of_large_ones() {
     }
 }
 
-/// A limited read returns a prefix of about 1 MiB, a single entry if that is larger, and nothing if the first entry is
-/// missing.
+/// A limited read returns a prefix of about 1 MiB. It returns a single entry if that entry is larger, and nothing if
+/// the first entry is missing.
 #[tokio::test]
 async fn limited_read_returns_a_prefix() {
     let mut store = open(&SimDisk::new(), 64 * 1024 * 1024);
@@ -240,7 +240,8 @@ async fn vote_and_bounds_survive_power_loss() {
     assert_eq!(store.durable_index(), Some(199));
 }
 
-/// The hook is called for a new membership before `append` returns, and for the previous one after a truncation.
+/// The hook is called with a new membership before `append` returns, and with the previous membership after a
+/// truncation.
 #[tokio::test]
 async fn membership_hook_follows_the_log() {
     let mut store = open(&SimDisk::new(), 0);
@@ -289,8 +290,8 @@ async fn truncation_keeps_snapshot_membership() {
     assert_eq!(store.membership(), Some(new));
 }
 
-/// Regression: a leader whose disk was restored from an old copy overwrote newer data with its snapshot, and its commit
-/// index stayed in effect after it had stopped.
+/// Regression: a leader whose disk was restored from an old copy overwrote newer data with its snapshot. Its commit
+/// index also stayed in effect after that leader had stopped.
 #[tokio::test]
 async fn leader_without_committed_entries_is_noticed() {
     let mut store = open(&SimDisk::new(), 1 << 20);
@@ -453,7 +454,7 @@ async fn failed_flush_ends_the_log() {
         disk.fail_flush_at(disk.operations() + 1);
         let (sender, receiver) = TypeConfig::oneshot();
         store.append(vec![entry(1, last, 10)], IOFlushed::signal(sender)).await.unwrap();
-        // Another thread flushes spare segments, and its flush may be the one that fails.
+        // Another thread flushes spare segments. The injected failure may hit that thread's flush instead.
         if receiver.await.unwrap().is_err() {
             break;
         }
