@@ -140,7 +140,7 @@ fn append_only_pairs_do_not_count_towards_the_size() {
     });
 }
 
-/// An append-only key. The prefixes take turns; keys with the same prefix sort by `number`.
+/// An append-only key. Consecutive numbers cycle through the prefixes; keys with the same prefix sort by `number`.
 pub(super) fn append_only_key(number: u64) -> Vec<u8> {
     let prefix = APPEND_ONLY_PREFIXES[number as usize % APPEND_ONLY_PREFIXES.len()];
     [&[prefix][..], &number.to_be_bytes(), &[0; 4]].concat()
@@ -220,7 +220,8 @@ fn readers_never_see_a_counter_decrease() {
                 while last < COMMITS {
                     let now = read(&store);
                     assert!(now >= last, "{now} after {last}");
-                    // Once the counter of a commit is visible, so is the rest of it.
+                    // Once the counter that a commit wrote is visible, all other writes of that commit must be visible
+                    // too.
                     if now > 0 {
                         assert!(store.get(&now.to_be_bytes()).unwrap().is_some());
                     }

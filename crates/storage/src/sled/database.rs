@@ -4,12 +4,12 @@ use ::sled::Db;
 
 /// Entries per sled leaf, the unit that is read, compressed and written. Part of the disk format.
 ///
-/// 128 performed best. With 64, reading a cold key takes 32 instead of 47 µs, but a write costs 25 % more CPU and a
-/// scan 40 % more, and twice as many leaves take memory.
+/// A fanout of 128 performed best. With 64, reading a cold key takes 32 instead of 47 µs, but a write costs 25 % more
+/// CPU, a scan costs 40 % more, and there are twice as many leaves to keep in memory.
 pub(super) const LEAF_FANOUT: usize = 128;
 
-/// Key of the sequence number of the last commit, the first key in sled. Keys with the same first byte are internal and
-/// hidden from callers.
+/// The key that stores the sequence number of the last commit. It is the first key in sled. All keys that begin with
+/// the same byte (`!`) are internal and hidden from callers.
 pub(super) const SEQ_KEY: &[u8] = b"!seq";
 
 /// The only type of sled database in use.

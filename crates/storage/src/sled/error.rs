@@ -4,8 +4,8 @@ use std::io;
 
 use crate::StorageError;
 
-/// Converts an error of `action`: removes the chain of source locations that sled puts in front of the message, and
-/// adds advice if the disk is full.
+/// Converts an error that occurred during `action`. Removes the chain of source locations that sled puts in front of
+/// the message, and adds advice if the disk is full.
 pub(super) fn storage_error(action: String, error: io::Error) -> StorageError {
     let text = error.to_string();
     let message = match text.rfind(" -> ") {

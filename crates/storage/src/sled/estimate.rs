@@ -1,7 +1,8 @@
 //! An upper bound of the disk space that the writer needs until its next flush is complete.
 //!
-//! A flush writes a copy of each leaf that has changed; the old slots become free only afterwards. So removals need
-//! space, too. The leaves are looked up only while space is short, because that means reading all of sled's metadata.
+//! A flush writes a copy of each changed leaf, and frees the leaf's old slot (its place in sled's files) only
+//! afterwards. So even a removal needs space. The estimate looks up the affected leaves only while disk space is short,
+//! because the lookup requires reading all of sled's metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,19 +19,20 @@ use super::segments::{self, TOMBSTONE_BYTES};
 use super::slots::{Slot, SlotMap};
 use super::usage::disk_bytes;
 
-/// What any flush may write: the leaf of the sequence number, a frame of metadata, and the manifest.
+/// The bytes that even the smallest flush may write: the leaf with the sequence number, a frame of metadata, and the
+/// manifest.
 const FLUSH_BYTES_MIN: u64 = 256 * 1024;
 
 /// The maximum overhead of a pair in a leaf or in a block of a segment.
 const PAIR_OVERHEAD_BYTES: usize = 20;
 
-/// The space for the commits since the last flush.
+/// The disk space that the commits since the last flush need.
 #[derive(Clone, Default)]
 pub(super) struct Estimate {
-    /// The leaves after the last flush, if space was short then.
+    /// The slot of each leaf as of the last flush. `None` unless disk space was short at that flush.
     slots: Option<Arc<SlotMap>>,
     changed: BTreeSet<Slot>,
-    /// What the flush writes even without commits.
+    /// The bytes that the flush writes even if there are no commits.
     fixed_bytes: u64,
     leaf_bytes: u64,
     /// The space for append-only pairs. They are written when they are applied, not by the flush.
@@ -38,7 +40,8 @@ pub(super) struct Estimate {
 }
 
 impl Estimate {
-    /// The estimate after a flush that has left the leaves in `slots`. `has_holes` means that free slots take no space.
+    /// Starts a new estimate after a flush. `slots` maps each leaf to its slot after that flush. `has_holes` means that
+    /// holes were punched, so free slots take no disk space.
     pub(super) fn new(
         database_dir: &Path,
         slots: SlotMap,
@@ -54,7 +57,7 @@ impl Estimate {
         FLUSH_BYTES_MIN + self.fixed_bytes + self.commit_bytes()
     }
 
-    /// The part of the estimate that is due to commits.
+    /// The part of the estimate that commits have caused.
     pub(super) fn commit_bytes(&self) -> u64 {
         self.leaf_bytes + self.segment_bytes
     }
@@ -64,12 +67,12 @@ impl Estimate {
         self.segment_bytes = 0;
     }
 
-    /// The estimate if leaves of `bytes` are rewritten as well.
+    /// Returns this estimate plus the space to rewrite `bytes` bytes of leaves.
     pub(super) fn with_leaves(&self, bytes: u64) -> Estimate {
         Estimate { leaf_bytes: self.leaf_bytes + stored_bytes(bytes), ..self.clone() }
     }
 
-    /// The estimate if `commits` are applied as well.
+    /// Returns this estimate plus the space to apply `commits`.
     pub(super) fn with(&self, commits: &[Commit]) -> Estimate {
         let mut estimate = self.clone();
         let mut put_bytes = 0;
@@ -87,8 +90,8 @@ impl Estimate {
         estimate
     }
 
-    /// Like [`Estimate::with`], but slower and more accurate: leaves are compressed, and pairs do not count if the
-    /// commits also remove them. Holds only if all of `commits` are applied together.
+    /// Like [`Estimate::with`], but slower and more accurate: it compresses the leaves, and skips pairs that `commits`
+    /// insert and then remove again. The result is valid only if all of `commits` are applied together.
     pub(super) fn with_net(&self, commits: &[Commit]) -> Estimate {
         let mut writes = BTreeMap::new();
         for (key, value) in commits.iter().flat_map(|commit| &commit.batch.writes) {
@@ -109,7 +112,8 @@ impl Estimate {
         estimate
     }
 
-    /// Counts a write. If its value goes into a leaf, returns the value, and the caller has to count its size.
+    /// Adds a write to the estimate. Returns the value if it will be stored in a leaf; the caller must then add the
+    /// value's size.
     fn add<'v>(&mut self, key: &[u8], value: Option<&'v Bytes>) -> Option<&'v Bytes> {
         if segments::is_append_only(key) {
             let bytes = value.map(|value| (value.len() + PAIR_OVERHEAD_BYTES + 1) as u64);
@@ -125,7 +129,8 @@ impl Estimate {
     }
 }
 
-/// The space for a new snapshot of sled's metadata, which it writes when it is opened and from time to time.
+/// The space for a new snapshot of sled's metadata. sled writes such a snapshot at every open, and from time to time
+/// while it runs.
 pub(super) fn metadata_bytes(database_dir: &Path) -> io::Result<u64> {
     disk_bytes(&database_dir.join(METADATA))
 }

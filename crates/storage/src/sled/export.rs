@@ -1,14 +1,16 @@
-//! Copies the files of a running store, as they were after one commit. No leaf is decompressed.
+//! Copies the files of a running store as they were after a particular commit. No leaf is decompressed.
 //!
-//! The writer flushes after that commit and captures an [`Image`]: sled's metadata, the slots that it refers to, and the
-//! lengths of the segments. Then it continues, while the image is read block by block.
+//! The writer flushes after that commit and captures an [`Image`]. The image consists of sled's metadata, the list of
+//! used slots (the places in sled's files that hold leaves), and the lengths of the segment files. The writer then
+//! continues with later commits while the image is read block by block.
 //!
-//! **Invariant:** a slot does not change before it has been read.
-//! - A flush never writes to a slot that the previous flush has left in use; see `slots`.
-//! - After each flush, and before it punches holes, the writer copies the unread slots that have become free to memory.
-//! - sled flushes an unknown number of times when it is closed. So closing or reopening it aborts all exports.
+//! **Invariant:** a slot does not change before the export has read it.
+//! - A flush never writes to a slot that was in use after the previous flush; see `slots`.
+//! - A flush may free slots that the export has not read yet. The writer copies these slots to memory after each flush,
+//!   before it punches holes.
+//! - sled flushes an unknown number of times when it is closed. So closing or reopening sled aborts all exports.
 //!
-//! Segments only grow, and stay readable through their open files if they are deleted.
+//! Segments are only appended to, and a deleted segment stays readable through its open file handle.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
@@ -30,7 +32,7 @@ use crate::StorageError;
 /// The maximum size of a block, unless a single slot is larger.
 const BLOCK_BYTES: u64 = 512 * 1024;
 
-/// An export fails if its freed slots would take more memory than this.
+/// An export fails if its in-memory copies of freed slots would exceed this size.
 const PRESERVED_BYTES_MAX: u64 = 32 << 20;
 
 /// A part of a store's file. The rest of a file is either in other blocks or unused.
@@ -40,7 +42,7 @@ pub struct FileBlock {
     pub name: String,
     /// The position of `data` in the file.
     pub offset: u64,
-    /// Empty only if the file is.
+    /// The bytes of the block. Empty only if the whole file is empty.
     pub data: Bytes,
 }
 
@@ -53,7 +55,7 @@ pub struct FileExport {
 /// The writer's end of a [`FileExport`] that has no image yet.
 pub(super) struct ExportRequest(mpsc::Sender<io::Result<SharedImage>>);
 
-/// An image, or the reason why it can no longer be read.
+/// An image, or the reason why the image can no longer be read.
 type SharedImage = Arc<Mutex<Result<Image, String>>>;
 
 impl FileExport {
@@ -78,7 +80,7 @@ impl FileExport {
                 self.image.insert(self.captured.recv().map_err(closed)??)
             }
         };
-        // The lock is held during the read, so that the writer cannot go on to reuse the slots.
+        // Hold the lock during the read, so that the writer cannot reuse the slots in the meantime.
         match &mut *image.lock() {
             Ok(image) => image.next_block(),
             Err(reason) => Err(io::Error::other(reason.clone())),
@@ -110,7 +112,8 @@ impl Exports {
         self.0.iter().any(|image| image.strong_count() > 0)
     }
 
-    /// Must be called after each flush: copies the unread slots that it has freed.
+    /// Copies to memory the slots that the last flush has freed and that an export has not read yet. Must be called
+    /// after each flush.
     pub(super) fn preserve_freed_slots(&mut self, database_dir: &Path) {
         if !self.is_active() {
             return self.0.clear();
@@ -187,7 +190,7 @@ impl Image {
         Ok(Image { metadata, preserved: VecDeque::new(), slabs, unread_slots, segments })
     }
 
-    /// Returns the blocks that are held in memory first, to free that memory.
+    /// Returns the next block. Blocks that are held in memory come first, so that their memory is freed early.
     fn next_block(&mut self) -> io::Result<Option<FileBlock>> {
         if let Some(block) = self.preserved.pop_front().or_else(|| self.metadata.pop_front()) {
             return Ok(Some(block));
@@ -233,7 +236,7 @@ impl Image {
     }
 }
 
-/// Why an export fails if it cannot keep up with the writer.
+/// The error message of an export that cannot keep up with the writer.
 pub(super) const TOO_MANY_CHANGES: &str = "too much has changed since the copy began";
 
 fn read_block(name: String, file: &File, range: Range<u64>) -> io::Result<FileBlock> {

@@ -1,12 +1,12 @@
 //! Opens sled and shares it among reader threads.
 //!
-//! A sled handle may move between threads but not be shared, so readers borrow one from a pool. A lock allows the
-//! writer to close and reopen sled while there are readers: a reader holds the lock for a single read or one chunk of a
-//! scan, never while a caller's code runs.
+//! A sled handle may move between threads but cannot be shared by them, so readers borrow a handle from a pool. A lock
+//! lets the writer close and reopen sled while there are readers. A reader holds the lock only for a single read or one
+//! chunk of a scan, and never while the caller's code runs.
 //!
-//! The flush interval is set to years. With *no* interval (`None`) sled would flush whenever a handle or an iterator is
-//! dropped, on the thread that drops it. Because only the writer flushes, everything that it does between two flushes
-//! reaches the disk atomically.
+//! sled's flush interval is set to years instead of being disabled. With *no* interval (`None`), sled would flush
+//! whenever a handle or an iterator is dropped, on the thread that drops it. With the long interval only the writer
+//! flushes, so all of the writer's changes between two flushes reach the disk atomically.
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// Effectively disables sled's own flusher: only the writer may flush.
 const FLUSH_INTERVAL_MS: usize = 10 * 365 * 24 * 3600 * 1000;
 
-/// Maximum number of flushes before a close. Each one moves at most a tenth of what the previous one moved.
+/// Maximum number of flushes before a close. Each flush moves at most a tenth as much data as the previous flush.
 const CLOSE_FLUSHES_MAX: usize = 4;
 
 /// Interval and maximum number of attempts to get the database's file lock.
@@ -43,8 +43,8 @@ pub(super) fn open_database(dir: &Path, options: &SledOptions) -> Result<Databas
         .flush_every_ms(Some(FLUSH_INTERVAL_MS));
     let action = || format!("open the state in {}", dir.display());
     manifest::prepare(dir).map_err(|source| StorageError::new(action(), source))?;
-    // sled asserts that its metadata is consistent. Catching the panic does not help where panics abort the process,
-    // which is why `manifest` checks for known kinds of damage first.
+    // Catch panics, because sled panics if its metadata is inconsistent. This does not help in builds where a panic
+    // aborts the process, so `manifest` checks for known kinds of damage first.
     match panic::catch_unwind(|| open_when_free(&config)) {
         Ok(Ok(database)) => Ok(database),
         Ok(Err(error)) => Err(storage_error(action(), error)),
@@ -57,9 +57,10 @@ pub(super) fn open_database(dir: &Path, options: &SledOptions) -> Result<Databas
 
 /// Opens the database, waiting for its file lock if necessary.
 ///
-/// The lock of the data directory keeps other members out, so this lock is only ever held for a moment: each time sled
-/// opens a database, it starts a child process. Until that process has called `exec`, it holds copies of all file locks
-/// of this process, including that of another store that is being reopened at the same time.
+/// The lock on the data directory already keeps other members out, so sled's file lock can be busy only briefly, for
+/// the following reason. Each time sled opens a database, it starts a child process. Until the child has called `exec`,
+/// it holds copies of all file locks of this process. That includes the lock of any other store that is being reopened
+/// at the same time.
 fn open_when_free(config: &Config) -> io::Result<Database> {
     let mut polls = 0;
     loop {
@@ -73,11 +74,11 @@ fn open_when_free(config: &Config) -> io::Result<Database> {
     }
 }
 
-/// Closes `database`, which must be flushed and the last handle.
+/// Closes `database`. It must already be flushed, and no other handle to it may exist.
 ///
-/// When the last handle is dropped, sled merges leaves and flushes once more. If that flush fails, sled aborts the
-/// process, and after any failed read every flush fails. So this function flushes until sled has nothing left to do,
-/// and leaks the database after an error.
+/// When the last handle is dropped, sled merges leaves and flushes once more, and aborts the process if that flush
+/// fails. Once any read has failed, every flush fails. To avoid the abort, this function first flushes until sled has
+/// nothing left to do. If one of these flushes fails, it leaks the database instead of dropping it.
 pub(super) fn close_database(database: Database) -> io::Result<()> {
     let settled = flush_until_settled(&database);
     if settled.is_err() {
@@ -86,7 +87,8 @@ pub(super) fn close_database(database: Database) -> io::Result<()> {
     settled
 }
 
-/// Flushes until there are no more leaves to merge. Each flush completes the moves that the previous one started.
+/// Flushes until there are no more leaves to merge. Each flush finishes moving the leaves that the previous flush began
+/// to move.
 fn flush_until_settled(database: &Database) -> io::Result<()> {
     for _ in 0..CLOSE_FLUSHES_MAX {
         let flushed = database.flush()?;
@@ -115,7 +117,7 @@ impl HandlePool {
         HandlePool { gate: RwLock::new(Some(OpenDatabase::new(database))) }
     }
 
-    /// Runs `read` with a handle. It must be short, because it can delay a reopen.
+    /// Runs `read` with a handle from the pool. `read` must return quickly, because it can delay a reopen.
     pub(super) fn with<R>(&self, read: impl FnOnce(&Database) -> io::Result<R>) -> io::Result<R> {
         let gate = self.gate.read();
         let Some(open) = gate.as_ref() else {

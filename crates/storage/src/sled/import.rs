@@ -20,7 +20,7 @@ const SYNC_EVERY_BYTES: usize = 8 << 20;
 pub struct FileImport {
     dir: PathBuf,
     options: SledOptions,
-    /// By name. They stay open, so that no error of a write-back is missed.
+    /// The files by name. They stay open, so that no write-back error is missed.
     files: BTreeMap<String, ImportedFile>,
     unsynced_bytes: usize,
 }
@@ -85,7 +85,7 @@ impl FileImport {
     }
 
     fn make_durable(&mut self) -> io::Result<()> {
-        // Require the manifest: without it, sled would take the directory for a new store.
+        // Require the manifest: without it, sled would mistake the directory for a new store.
         if !self.files.contains_key(MANIFEST) {
             return Err(invalid_data(format!("{MANIFEST} is missing")));
         }

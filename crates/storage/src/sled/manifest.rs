@@ -1,10 +1,12 @@
-//! The `CHECKPOINT` file: records what sled's files must contain at least, so that damage is detected at open.
+//! The manifest, stored in the file `CHECKPOINT`. It records the minimum that sled's files must contain, so that damage
+//! is detected when the store is opened.
 //!
-//! sled has a checksum per leaf. But when a metadata file is missing, truncated or corrupted, it stops reading there
-//! and silently opens an older state, or combines old metadata with newer leaves. So after every flush the writer
-//! records the sequence number of the last flushed commit, and the name and length of each metadata file. At open,
-//! all frames up to these lengths must have valid checksums, and the recovered store must contain that commit.
-//! Anything written after the manifest is not covered: it is the torn tail of a crash, which sled truncates.
+//! sled has a checksum per leaf. But when a metadata file is missing, truncated or corrupted, sled stops reading at
+//! that point. It then silently opens an older state, or combines old metadata with newer leaves. So after every flush
+//! the writer records the sequence number of the last flushed commit, and the name and length of each metadata file.
+//! When the store is opened, all frames up to these lengths must have valid checksums, and the recovered store must
+//! contain that commit. Data written after the manifest is not checked: it is the torn tail of a crash, which sled
+//! truncates.
 //!
 //! sled's metadata directory contains one `snapshot_<id>` and the logs after it: `log_<id+1>` and so on. A log is a
 //! sequence of frames: 6 bytes length, 2 bytes of the length's CRC-32, the payload, and a CRC-32 of everything before.
@@ -166,7 +168,7 @@ impl Manifest {
                 _ => return None,
             }
         }
-        // Encoding the result again verifies the checksum, and that no field was lost.
+        // Encode the parsed manifest again and compare. This verifies the checksum and shows that no field was lost.
         (manifest.encode() == text).then_some(manifest)
     }
 }
@@ -174,7 +176,7 @@ impl Manifest {
 impl MetadataFiles {
     pub(super) fn list(database_dir: &Path) -> io::Result<MetadataFiles> {
         loop {
-            // sled may merge a log into a snapshot during the listing; then list again.
+            // List the directory again if sled has merged a log into a snapshot during the listing.
             if let Some(files) = MetadataFiles::list_once(&database_dir.join(METADATA))? {
                 return Ok(files);
             }
@@ -267,7 +269,7 @@ fn log_name(id: u64) -> String {
 
 /// Checks that the first `length` bytes of the log at `path` are complete frames with valid checksums.
 ///
-/// It does not read the rest: newer kernels fail the read of a block whose write-back has failed.
+/// The rest of the file is not read, because newer kernels fail the read of a block whose write-back has failed.
 fn verify_log(path: &Path, length: u64) -> io::Result<()> {
     let name = path.display();
     let file = match File::open(path) {
@@ -306,10 +308,10 @@ fn frame_bytes(bytes: &[u8]) -> Option<usize> {
     (crc32fast::hash(&bytes[..end]) ^ 0xAF == u32::from_le_bytes(sum)).then_some(end + 4)
 }
 
-/// Removes torn settings of sled from a store that was being created when the power failed.
+/// Removes sled's settings file if it is torn because the power failed while the store was being created.
 ///
-/// sled writes its settings without a sync and refuses to open when they are torn. A store without a manifest was never
-/// opened completely and contains nothing, so sled may create the settings again.
+/// sled writes its settings without a sync and refuses to open when they are torn. A store without a manifest has never
+/// been opened completely and contains no data, so it is safe to let sled create the settings again.
 pub(super) fn remove_torn_settings(database_dir: &Path) -> io::Result<()> {
     let path = database_dir.join(SETTINGS);
     let bytes = match fs::read(&path) {
@@ -326,10 +328,10 @@ pub(super) fn remove_torn_settings(database_dir: &Path) -> io::Result<()> {
 
 /// Prepares sled's metadata directory for recovery. Must be called before every open.
 ///
-/// This works around a bug in sled that loses all data: if sled is killed during recovery, after it has removed the old
-/// logs and before it has created a new one, the next recovery writes its new snapshot under the name of the old
-/// snapshot and then removes "the old one". The data is missing from the next open on. An empty log makes sled use
-/// another name for the new snapshot.
+/// This works around a bug in sled that loses all data. During recovery, sled removes the old logs and then creates a
+/// new log. If it is killed between these two steps, the next recovery writes its new snapshot under the name of the
+/// old snapshot. It then deletes the file with the old name, which is the new snapshot, so the following open finds no
+/// data. Creating an empty log makes sled choose a different name for the new snapshot.
 pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     let files = MetadataFiles::list(database_dir)?;
     if let (Some(snapshot), true) = (files.snapshot, files.logs.is_empty()) {
@@ -342,16 +344,16 @@ pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs what a killed process left in the page cache before anything builds on it, and evicts it, so that the next
-/// reads come from the disk. Must be called before the first read.
+/// Syncs the data that a killed process left in the page cache, before any new write depends on it. Then evicts that
+/// data from the cache, so that the next reads come from the disk. Must be called before the first read.
 ///
-/// After a failed write-back the kernel reports the error once and then considers the page clean. A process that opens
-/// the file later reads the page as if it were on disk. On ext4 even data written over it is lost although every flush
-/// succeeds: the underlying blocks are still marked as unwritten, and that is not checked again until the page has been
-/// evicted.
+/// After a failed write-back, the kernel reports the error once and then considers the page clean. A process that opens
+/// the file later reads the cached page as if it were on disk. On ext4, even new data written to that page is lost,
+/// although every flush succeeds. The reason is that the underlying blocks are still marked as unwritten, and ext4 does
+/// not check that mark again until the page has been evicted.
 ///
-/// sled also syncs its files when it opens them: it runs the program `sync`, which flushes every file system of the
-/// machine. The server hides that program from sled, see `main`.
+/// sled would also sync its files when it opens them, by running the program `sync`, which flushes every file system of
+/// the machine. The server prevents that by hiding the program from sled; see `main`.
 pub(super) fn sync_files(database_dir: &Path, segments_dir: &Path) -> io::Result<()> {
     let metadata = database_dir.join(METADATA);
     let slabs = database_dir.join(SLABS_DIR);
@@ -400,9 +402,10 @@ fn sync_together(files: &[PathBuf]) -> io::Result<()> {
 
 /// Syncs a file and drops it from the page cache.
 ///
-/// If a write-back failed after the earlier process had exited, the first sync reports that. The lost pages belong to a
-/// flush that never completed, like a torn write. Once they have left the cache, reads see what the disk has, and the
-/// manifest and the checksums decide whether anything is missing. The second sync only shows that the disk works now.
+/// The file is synced twice. If a write-back failed after the earlier process had exited, the first sync reports that
+/// failure. The lost pages belong to a flush that never completed, so they count as a torn write. Once they have been
+/// evicted, reads return the data on the disk, and the manifest and the checksums decide whether anything is missing.
+/// The second sync only confirms that the disk works again.
 fn sync_file(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     let drop_cache = || rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);

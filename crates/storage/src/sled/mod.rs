@@ -6,23 +6,27 @@
 //! scan   ──▶ overlay merged with sled, one chunk at a time
 //! ```
 //!
-//! sled alone lacks some properties. They are added here:
-//! - *Commits never block.* sled blocks writers while it flushes. Commits go to a queue instead, and the overlay makes
-//!   them visible immediately (`overlay`, `queue`).
+//! This module adds the following properties, which sled lacks:
+//! - *Commits never block.* sled blocks writers while it flushes. Commits go to a queue instead, and the overlay, an
+//!   in-memory map of pending writes, makes them visible immediately (`overlay`, `queue`).
 //! - *No deadlocks.* Concurrent batches can deadlock in sled, so only one thread writes (`writer`).
-//! - *An exact prefix after a crash.* Only `writer` flushes, between commits, and a flush is atomic in sled.
-//! - *Bounded memory.* sled never evicts a leaf that was written since it was opened, so `writer` reopens it after
-//!   [`SledOptions::reopen_bytes`] (`handles`).
+//! - *An exact prefix of the commits after a crash.* A flush is atomic in sled. Only `writer` flushes, and only between
+//!   commits.
+//! - *Bounded memory.* sled never evicts a leaf that was written since the database was opened. So `writer` reopens the
+//!   database after writing [`SledOptions::reopen_bytes`] (`handles`).
 //! - *Dense leaves.* sled never merges sparse leaves; `pack` does.
-//! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in files of their own (`segments`).
-//! - *A size without free space.* `usage` counts the slots in use, since sled's files are larger than the data.
-//! - *Free space on a full disk.* sled only truncates files; `slots` punches holes to free the space within them.
-//! - *No failure on a full disk.* The writer claims the space that `estimate` computes, and waits if there is none.
-//! - *A copy of the files while commits continue.* `export` reads them as they were after one commit, and `import` makes
-//!   another store of them.
+//! - *Cheap short-lived pairs.* Pairs with append-only keys are stored in separate files (`segments`).
+//! - *A size that excludes free space.* sled's files are larger than the data. So `usage` counts only the slots
+//!   (fixed-size places in these files) that hold a leaf.
+//! - *Freeing space on a full disk.* sled only truncates files; `slots` punches holes to free the space within them.
+//! - *No failure on a full disk.* The writer claims the space that `estimate` computes, and waits if that much is not
+//!   available.
+//! - *Copying the files while commits continue.* `export` reads the files as they were after a particular commit, and
+//!   `import` builds another store from the copy.
 //! - *Detection of damage.* After each flush `manifest` records what the files must contain.
 //!
-//! **Invariant:** the store opens with every commit up to some sequence number, which is at least the manifest's.
+//! **Invariant:** when the store is opened, it contains every commit up to some sequence number, and that number is at
+//! least the one in the manifest.
 
 mod database;
 mod error;
@@ -83,8 +87,9 @@ const SCAN_CHUNK_PAIRS: usize = 4096;
 /// Chunks that a scan reads ahead of `visit`.
 const SCAN_CHUNKS_AHEAD: usize = 2;
 
-/// A scan reads every 16th key a second time with `get`. sled counts the reads of an iterator towards its cache only in
-/// batches and forgets them when the iterator is dropped, so a scan alone would never evict anything.
+/// A scan reads every 16th key a second time with `get`, so that sled evicts leaves from its cache. sled reports an
+/// iterator's reads to the cache only in batches, and discards the unreported reads when the iterator is dropped. A
+/// scan alone would therefore never trigger an eviction.
 const SCAN_TOUCH_EVERY: usize = 16;
 
 /// An ordered map of bytes in a directory.
@@ -135,7 +140,7 @@ impl SledBackend {
         let (segment_writer, seq) = match recover() {
             Ok(opened) => opened,
             Err(error) => {
-                // Report the first error; a failed close adds nothing.
+                // Report the original error and ignore a failure of the close, which adds no information.
                 let _closed = close_database(database);
                 return Err(failed(error));
             }
@@ -178,7 +183,8 @@ impl SledBackend {
         if start >= end {
             return Ok(ControlFlow::Continue(()));
         }
-        // Read the overlay first: writes that leave it later are in sled by then, and are found there.
+        // Read the overlay before sled. A write leaves the overlay only once it is in sled, so in this order the scan
+        // cannot miss a write.
         let pending = self.shared.queue.overlay().read().range(start, end);
         let mut merge = Merge { pending: pending.into_iter().peekable(), visit };
         let first = self.read_chunk(start, end)?;
@@ -217,8 +223,8 @@ impl SledBackend {
             let mut pairs = Vec::new();
             let mut bytes = 0;
             let mut next = None;
-            // Give sled no upper bound: if no key were left below the bound, its iterator would read all remaining
-            // leaves before it ends.
+            // Give sled no upper bound. With a bound, once no key is left below it, sled's iterator would read all
+            // remaining leaves before it ends.
             for pair in database.range(start..) {
                 let (key, value) = pair?;
                 if &*key >= end {
@@ -240,8 +246,8 @@ impl SledBackend {
         read.map_err(|error| self.failed(error))
     }
 
-    /// Visits the chunks from `from` on while another thread reads ahead: decompressing a leaf takes about as long as
-    /// processing its pairs.
+    /// Visits the chunks that start at `from`, while another thread reads ahead. This pays off because decompressing a
+    /// leaf takes about as long as processing its pairs.
     fn scan_ahead(
         &self,
         from: Vec<u8>,
@@ -342,7 +348,8 @@ impl Backend for SledBackend {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.shared.queue.check()?;
-        // Append-only keys sort between two groups of other keys.
+        // Scan in three parts: sled's keys before the append-only keys, the append-only keys, and sled's keys after
+        // them.
         if self.scan_sled(start, end.min(segments::FIRST), visit)?.is_break()
             || self.scan_segments(start, end, visit)?.is_break()
         {

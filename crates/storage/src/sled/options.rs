@@ -10,20 +10,21 @@ use quorate_space::Volume;
 pub struct SledOptions {
     /// Bytes of leaves that sled keeps in memory after reading them from disk.
     pub cache_bytes: usize,
-    /// Flush when the oldest unflushed commit reaches this age; later if flushes take long.
+    /// Flush when the oldest unflushed commit reaches this age. The flush is postponed while flushes are slow.
     pub flush_interval: Duration,
-    /// Flush when this many writes are unflushed, which bounds the duration of a flush. The limit is twice as high
-    /// while flushes take long.
+    /// Flush when this many writes are unflushed, which bounds the duration of a flush. The limit is doubled while
+    /// flushes are slow.
     pub flush_writes_max: usize,
-    /// The same limit in bytes.
+    /// Like `flush_writes_max`, but for the number of unflushed bytes.
     pub flush_bytes_max: usize,
-    /// Reopen sled after this many written bytes, which it keeps in memory until then. The limit is up to three times
-    /// as high if reopening takes long because the disk is slow.
+    /// Reopen sled after this many bytes were written, because sled keeps written data in memory until it is reopened.
+    /// The limit is up to three times as high if a slow disk makes reopening slow.
     pub reopen_bytes: usize,
     /// Start a new segment of append-only pairs when the current one has reached this size.
     pub segment_bytes: u64,
-    /// While less disk space than this is free, look up the leaves that a flush will write, and return free space within
-    /// files to the file system after each flush.
+    /// While the free disk space is below this threshold, the writer looks up which leaves a flush will rewrite, to
+    /// estimate the space that it needs. After each flush, it also returns the unused space within files to the file
+    /// system.
     pub low_space_bytes: u64,
     /// The disk space that the store shares with the rest of the member. `None` if it has the disk to itself.
     pub volume: Option<Arc<Volume>>,

@@ -1,8 +1,8 @@
 //! Recent commits that are not in sled yet. Reads check this map first.
 //!
 //! Each entry has the sequence number of the commit that wrote it. After the writer has applied a group of commits to
-//! sled, it removes their entries, except those of keys that a later commit has written again. So a read never falls
-//! back to an older value.
+//! sled, it removes their entries from the overlay. It keeps the entry of any key that a later commit has written
+//! again, so a read never falls back to an older value in sled.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,7 +26,8 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// Adds the writes of commit `seq` that go to sled. `seq` must be larger than all before.
+    /// Adds those writes of commit `seq` that will be stored in sled. `seq` must be larger than that of any earlier
+    /// commit.
     pub(super) fn commit(&mut self, seq: u64, batch: &Batch) {
         for (key, value) in batch.writes.iter().filter(|(key, _)| !segments::is_append_only(key)) {
             let pending = Entry { seq, value: value.clone() };
@@ -48,7 +49,8 @@ impl Overlay {
         entries.map(|(key, pending)| (key.clone(), pending.value.clone())).collect()
     }
 
-    /// Removes writes that are in sled by now, given as key and commit.
+    /// Removes the writes that have reached sled. `applied` lists each write's key and the sequence number of its
+    /// commit.
     pub(super) fn prune(&mut self, applied: &[(Bytes, u64)]) {
         for (key, seq) in applied {
             if self.entries.get(key).is_some_and(|pending| pending.seq == *seq) {

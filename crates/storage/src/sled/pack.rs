@@ -1,15 +1,15 @@
 //! Packs sparse leaves: merges the remaining records of many nearly empty leaves into a few full ones.
 //!
-//! sled removes a leaf only when it is empty. Compaction leaves the last revision of each key, so a key that is never
-//! written again keeps the leaf of its revision alive, alone. In the end there would be one leaf per live record; each
-//! takes memory, and a restart reads them one by one.
+//! sled removes a leaf only when it is empty. Compaction keeps the last revision of each key, so a key that is never
+//! written again ends up as the only record in its leaf. Eventually there would be one leaf per live record. Each leaf
+//! takes memory, and a restart reads the leaves one by one.
 //!
-//! Removals therefore drive a sweep, which advances in proportion to their number. The packer iterates over all keys
-//! repeatedly. Where it finds sparse leaves, it removes a window of records, which makes sled merge the leaves, and
-//! inserts them again, which fills new leaves.
+//! The packer therefore sweeps over all keys repeatedly, and advances in proportion to the number of removals. Where it
+//! finds sparse leaves, it removes a window of consecutive records, which makes sled merge the emptied leaves. It then
+//! inserts the same records again, which fills new leaves.
 //!
-//! **Invariant:** the intermediate state is never visible. Readers are locked out, and a crash cannot expose it because
-//! only the writer thread flushes, and not during a step.
+//! **Invariant:** the state between the removal and the insertion is never visible. Readers are locked out during a
+//! step. A crash cannot expose that state either, because only the writer thread flushes, and never during a step.
 
 use std::io;
 
@@ -18,16 +18,17 @@ use ::sled::{Batch, InlineArray};
 use super::database::{Database, LEAF_FANOUT, SEQ_KEY};
 use super::handles::HandlePool;
 
-/// Records that are read, and moved if necessary, in one step. This locks readers out for about 2 ms.
+/// The number of records that one step reads and, if necessary, moves. Moving them locks readers out for about 2 ms.
 const WINDOW_RECORDS: usize = 512;
 
 /// Maximum number of bytes in such a window.
 pub(super) const WINDOW_BYTES: usize = 512 * 1024;
 
-/// The number of removals per record that the sweep reads: a leaf must lose many records before it is sparse.
+/// The sweep advances by one record per this many removals, because a leaf must lose many records before it is sparse.
 const REMOVALS_PER_RECORD: usize = 8;
 
-/// Leaves with fewer records than this on average are packed. A leaf that was just split has twice as many.
+/// Leaves are packed if they hold fewer records than this on average. A leaf that was just split holds twice this
+/// number.
 const SPARSE_RECORDS: usize = LEAF_FANOUT / 4;
 
 /// Position of the sweep, and the removals that count towards its next steps.
@@ -66,7 +67,7 @@ impl Packer {
             Some((last, _)) => after(last),
             None => after(SEQ_KEY),
         };
-        // Concurrent readers increase `leaves` as well. At worst a window is packed unnecessarily.
+        // `leaves` also counts the lookups of concurrent readers. At worst, a window is then packed unnecessarily.
         if leaves < 4 || window.len() >= leaves * SPARSE_RECORDS {
             return Ok((0, 0));
         }

@@ -1,9 +1,9 @@
 //! The queue between committing threads and the writer thread.
 //!
-//! `push` never waits for the disk. After the first commit the writer waits a little for more, so that one wake-up
-//! handles many commits and sled gets large groups: a key that changes often is written once, and a leaf that contains
-//! several of the keys is looked up once. Callers bound the queue: they watch `backlog_bytes` and pause
-//! (`limits::STORAGE_BACKLOG_BYTES_MAX`).
+//! `push` never waits for the disk. After the first commit the writer waits briefly for more, so that one wake-up
+//! handles many commits. Large groups also save work in sled: a key that changes often is written once, and a leaf that
+//! contains several of the keys is looked up once. The queue itself is unbounded. Callers apply backpressure by pausing
+//! while `backlog_bytes` is too high; see `limits::STORAGE_BACKLOG_BYTES_MAX`.
 
 use std::collections::VecDeque;
 use std::iter::Sum;
@@ -21,12 +21,12 @@ use super::overlay::Overlay;
 use super::segments;
 use crate::{Batch, StorageError};
 
-/// The writer is woken early once this many bytes are queued. Background work treats twice as many as a sign that the
-/// writer is behind (`limits::MAINTENANCE_BACKLOG_BYTES_MAX`).
+/// The writer is woken early once this many bytes are queued. At twice this size
+/// (`limits::MAINTENANCE_BACKLOG_BYTES_MAX`), background work assumes that the writer has fallen behind.
 const GROUP_BYTES_WAKE: usize = 512 * 1024;
 
-/// Maximum size of a group of commits, unless a single one is larger. This is far less than the backlog at which
-/// callers pause, so that they resume while the writer still has work.
+/// Maximum size of a group of commits, unless a single commit is larger. This is far less than the backlog at which
+/// callers pause, so that paused callers resume while the writer still has work.
 const GROUP_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// How long the writer waits for more commits after the first one.
@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_millis(200);
 /// The interval at which a writer that waits for disk space checks again.
 pub(super) const SPACE_POLL: Duration = Duration::from_millis(250);
 
-/// Number of overlay entries that are removed at a time, to keep the lock short for readers.
+/// Number of overlay entries that are removed at a time, so that readers wait only briefly for the lock.
 const PRUNE_CHUNK: usize = 128;
 
 /// Approximate memory use of a queued write in addition to its key and value.
@@ -50,7 +50,7 @@ pub(super) struct Commit {
     pub(super) seq: u64,
     /// The writes of the commit.
     pub(super) batch: Batch,
-    /// Its share of the backlog.
+    /// The commit's contribution to the backlog.
     pub(super) size: BatchSize,
     /// Accounts for the commit's disk space until the writer has claimed the space.
     pub(super) promise: Option<Promise>,
@@ -59,11 +59,11 @@ pub(super) struct Commit {
 /// The approximate memory use of queued writes.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct BatchSize {
-    /// The share of the backlog; 0 for background work.
+    /// The bytes that count towards the backlog; 0 for background work.
     bytes: usize,
-    /// The part without append-only pairs, which sled will store.
+    /// The size of the writes that sled will store, which excludes append-only pairs.
     database_bytes: usize,
-    /// The part without removals.
+    /// The size of the puts, which excludes removals.
     put_bytes: usize,
     /// See [`Batch::background_bytes`].
     background_bytes: usize,
@@ -105,7 +105,7 @@ pub(super) enum Work {
     Apply(Vec<Commit>),
     /// Merge segments, since there is nothing else to do.
     Merge,
-    /// Flush, because of a checkpoint or because it is time.
+    /// Flush, because a checkpoint is waiting or the flush interval has elapsed.
     Flush,
     /// Return free space to the file system. The number identifies the newest request.
     Reclaim(u64),
@@ -115,7 +115,7 @@ pub(super) enum Work {
     Stop,
 }
 
-/// A callback for a shrinking backlog, see `Backend::on_drain`.
+/// A callback that runs when the backlog falls below a threshold; see `Backend::on_drain`.
 struct Drain {
     below_bytes: usize,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -192,8 +192,8 @@ impl Queue {
         &self.overlay
     }
 
-    /// Bytes of commits that are not applied yet. 0 once the writer has failed: nothing is applied any more, and
-    /// callers that wait for the backlog to shrink must continue to their next commit, which returns the error.
+    /// The size of the commits that are not applied yet. Returns 0 once the writer has failed, because the backlog
+    /// would never shrink again. Paused callers then proceed to their next commit, which returns the error.
     pub(super) fn backlog_bytes(&self) -> usize {
         if self.failed.load(Ordering::Acquire) {
             return 0;
@@ -204,7 +204,8 @@ impl Queue {
         }
     }
 
-    /// The work of background commits that are not applied yet. 0 while there is no point in waiting for the writer.
+    /// The amount of background work that is not applied yet. Returns 0 if the writer has failed or is waiting for disk
+    /// space, because callers would then wait in vain.
     pub(super) fn background_bytes(&self) -> usize {
         let is_blocked = self.blocked_bytes.load(Ordering::Acquire) != NOT_BLOCKED;
         if is_blocked || self.has_failed() {
@@ -219,15 +220,15 @@ impl Queue {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// For the writer: sets the commit that waits for disk space, if any. Wakes paused callers, so that they can
-    /// continue to the commits that free space.
+    /// For the writer: records which commit is waiting for disk space, if any. Also wakes paused callers, because their
+    /// later commits may free space.
     pub(super) fn set_blocked(&self, commit: Option<&Commit>) {
         let bytes = commit.map_or(NOT_BLOCKED, |commit| commit.size.put_bytes);
         self.blocked_bytes.store(bytes, Ordering::Release);
         self.drains.lock().iter().for_each(|drain| (drain.wake)());
     }
 
-    /// For a writer without disk space: waits for a moment. Fails if the store or the member is stopping.
+    /// For the writer, while it lacks disk space: sleeps briefly. Fails if the store or the member is stopping.
     pub(super) fn wait_for_space(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if !state.stop {
@@ -239,7 +240,7 @@ impl Queue {
         Ok(())
     }
 
-    /// For a writer without disk space: takes all queued commits. Exports that have not started fail.
+    /// For the writer, while it lacks disk space: takes all queued commits. Exports that have not started fail.
     pub(super) fn take_all(&self) -> VecDeque<Commit> {
         let mut state = self.state.lock();
         state.exports.clear();
@@ -252,7 +253,7 @@ impl Queue {
         self.database_bytes.load(Ordering::Relaxed)
     }
 
-    /// Registers a callback for a shrinking backlog.
+    /// Registers a callback that runs when the backlog falls below `below_bytes`.
     pub(super) fn on_drain(&self, below_bytes: usize, wake: Box<dyn Fn() + Send + Sync>) {
         self.drains.lock().push(Drain { below_bytes, wake });
     }
@@ -301,7 +302,7 @@ impl Queue {
         check(&state)
     }
 
-    /// Blocks until the space of everything that was removed before has been returned to the file system.
+    /// Blocks until the space freed by all earlier removals has been returned to the file system.
     pub(super) fn reclaim(&self) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.reclaims_requested += 1;
@@ -321,7 +322,7 @@ impl Queue {
         self.done.notify_all();
     }
 
-    /// Makes the writer start an export of everything that was pushed before, and nothing else.
+    /// Makes the writer start an export that contains exactly the commits pushed so far.
     pub(super) fn export(&self, request: ExportRequest) {
         let mut state = self.state.lock();
         // After a failure, drop the request, which makes the export fail.
@@ -353,8 +354,8 @@ impl Queue {
 
     /// For the writer: blocks until there is something to do.
     ///
-    /// `flush_at` is the latest time for the next flush, `None` if there is nothing to flush. `can_merge`
-    /// means that there is other work for an idle writer.
+    /// `flush_at` is the deadline for the next flush, or `None` if there is nothing to flush. `can_merge` means that
+    /// the writer may have segments to merge while it is otherwise idle.
     pub(super) fn next(&self, flush_at: Option<Instant>, can_merge: bool) -> Work {
         let mut state = self.state.lock();
         loop {
@@ -392,8 +393,8 @@ impl Queue {
         }
     }
 
-    /// For the writer: all commits up to `seq` are applied. `applied` lists the keys that this group has written to
-    /// sled, each with its last commit; `size` is the group's share of the backlog.
+    /// For the writer: records that all commits up to `seq` are applied. `applied` lists the keys that this group has
+    /// written to sled, each with the last commit that wrote it. `size` is the group's contribution to the backlog.
     pub(super) fn mark_applied(&self, seq: u64, applied: &[(Bytes, u64)], size: BatchSize) {
         let is_awaited = {
             let mut state = self.state.lock();
@@ -418,19 +419,19 @@ impl Queue {
         }
     }
 
-    /// For the writer: whether a checkpoint is waiting that needs no commits after `seq`.
+    /// For the writer: whether a flush of the commits up to `seq` would complete a waiting checkpoint.
     pub(super) fn is_checkpoint_pending(&self, seq: u64) -> bool {
         let state = self.state.lock();
         state.checkpoint_seq > state.durable_seq && state.checkpoint_seq <= seq
     }
 
-    /// For the writer: commits up to `seq` are durable.
+    /// For the writer: records that the commits up to `seq` are durable.
     pub(super) fn mark_durable(&self, seq: u64) {
         self.state.lock().durable_seq = seq;
         self.done.notify_all();
     }
 
-    /// For the writer: every later call returns this error.
+    /// For the writer: marks the store as failed, so that every later call returns `error`.
     pub(super) fn fail(&self, error: &StorageError) {
         let failure = (error.action.clone(), error.source.kind(), error.source.to_string());
         {
@@ -511,8 +512,8 @@ mod tests {
         queue.push(Batch::default()).unwrap_err();
     }
 
-    /// Regression: with groups as large as the distance between the pause and resume thresholds, commands were delayed
-    /// twice as long.
+    /// Regression: a group of commits was as large as the gap between the backlog sizes at which callers pause and
+    /// resume. That delayed commands twice as long.
     #[test]
     fn group_is_a_small_part_of_the_backlog() {
         let queue = Queue::new(0, Volume::unlimited());
@@ -525,7 +526,8 @@ mod tests {
         assert_eq!(group.len(), 2);
     }
 
-    /// Regression: the removals of a compaction filled the backlog at which applying stops.
+    /// Regression: the removals of a compaction counted towards the backlog, and raised it to the limit at which the
+    /// member stops applying entries.
     #[test]
     fn background_work_is_not_part_of_the_backlog() {
         let queue = Queue::new(0, Volume::unlimited());
@@ -540,7 +542,7 @@ mod tests {
         assert_eq!(queue.background_bytes(), 3 * GROUP_BYTES_MAX);
     }
 
-    /// Regression: a checkpoint waited for the pause after a long flush.
+    /// Regression: after a slow flush, a checkpoint had to wait until the pause between flushes was over.
     #[test]
     fn checkpoint_is_pending_once_its_commits_are_applied() {
         let queue = Queue::new(0, Volume::unlimited());

@@ -1,13 +1,15 @@
 //! Returns the space of free slots to the file system by punching holes.
 //!
-//! sled stores each leaf in a slot of a *slab*, a file of slots of equal size, and never overwrites a leaf: a flush
-//! writes changed leaves to other slots. After a deletion, leaves are smaller and move to other slabs, so they cannot
-//! reuse the slots that they have freed. sled only truncates slabs at their end. So deletions could fill up a disk.
+//! sled stores each leaf in a slot of a *slab*, which is a file of equally sized slots. It never overwrites a leaf: a
+//! flush writes changed leaves to other slots. A deletion makes leaves smaller, so they move to slabs with smaller
+//! slots, and their old slots stay unused. sled can only shrink a slab by truncating its end. Without holes, deletions
+//! could therefore fill up a disk.
 //!
-//! **Invariant:** a hole is never read. A slot is free if the durable metadata does not refer to it:
-//! - After a crash sled recovers that metadata, or that of a later flush.
+//! **Invariant:** a hole is never read. Holes are punched only in slots that the durable metadata does not refer to.
+//! That is safe for these reasons:
+//! - After a crash, sled recovers that metadata or the metadata of a later flush.
 //! - Only a flush allocates slots, and the thread that punches holes is the only one that flushes.
-//! - A reader that has looked up the slot of a leaf before the last flush may still be reading it. So
+//! - A reader that looked up the slot of a leaf before the last flush may still be reading that slot. So
 //!   [`SlotMap::punch`] waits for current readers first.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,19 +25,19 @@ use rustix::fs::SeekFrom;
 use super::layout::SLABS_DIR;
 use super::manifest::{invalid_data, read_metadata};
 
-/// The number of sled's slabs. Its metadata refers to them by their position in the order of their slot sizes.
+/// The number of slabs that sled has. Its metadata numbers the slabs in the order of their slot sizes.
 const SLABS: usize = 78;
 
 /// The id of the collection in which a database stores its own pairs.
 const DEFAULT_COLLECTION: u64 = 1;
 
-/// Holes consist of whole blocks of this size, the usual one of file systems.
+/// Holes consist of whole blocks of this size, which is the usual block size of file systems.
 const BLOCK_BYTES: u64 = 4096;
 
 /// sled moves leaves away from the end of a slab until this many tenths of its slots are in use.
 const FILLED_TENTHS: u64 = 9;
 
-/// The number of a slab, and of a slot in it.
+/// Identifies a slot: the number of its slab, and the number of the slot within that slab.
 pub(super) type Slot = (usize, u64);
 
 /// The used slots and the leaves in them, as of the last flush.
@@ -43,7 +45,7 @@ pub(super) struct SlotMap {
     /// The paths and slot sizes of the slabs.
     slabs: Vec<(PathBuf, u64)>,
     used: BTreeSet<Slot>,
-    /// For each leaf the lower bound of its keys, and its slot.
+    /// The slot of each leaf, by the lower bound of the leaf's keys.
     leaves: BTreeMap<Vec<u8>, Slot>,
 }
 
@@ -73,14 +75,14 @@ impl SlotMap {
         (self.slabs, self.used)
     }
 
-    /// The slot of the leaf that contains `key`, and its size.
+    /// The slot of the leaf that contains `key`, and the size of that slot.
     pub(super) fn slot_of(&self, key: &[u8]) -> Option<(Slot, u64)> {
         let up_to_key = (Bound::Unbounded, Bound::Included(key));
         let (_, slot) = self.leaves.range::<[u8], _>(up_to_key).next_back()?;
         Some((*slot, self.slabs[slot.0].1))
     }
 
-    /// An upper bound of the unchanged leaves that the next flush moves into free slots.
+    /// An upper bound of the total size of the unchanged leaves that the next flush moves into free slots.
     pub(super) fn moved_bytes(&self) -> u64 {
         let moved = self.slabs.iter().enumerate().map(|(number, (_, slot_bytes))| {
             let count_from = |slot| self.used.range((number, slot)..(number + 1, 0)).count() as u64;
@@ -89,7 +91,8 @@ impl SlotMap {
         moved.sum()
     }
 
-    /// Punches holes for all free slots that still take up space. Calls `wait_for_readers` before the first one.
+    /// Punches holes for all free slots that still take up space. Calls `wait_for_readers` before punching the first
+    /// hole.
     pub(super) fn punch(&self, wait_for_readers: impl FnOnce()) -> io::Result<()> {
         let mut wait_for_readers = Some(wait_for_readers);
         for (number, (path, slot_bytes)) in self.slabs.iter().enumerate() {
@@ -108,7 +111,8 @@ impl SlotMap {
                     }
                     let flags =
                         FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-                    // Call the C library, where the tests of power loss see it. rustix would bypass it.
+                    // Go through the C library, because the power-loss tests intercept the call there. rustix would
+                    // bypass it.
                     fallocate(&file, flags, from.cast_signed(), bytes.cast_signed())?;
                 }
                 begin = end + slot_bytes;
@@ -187,9 +191,10 @@ fn read_leaves(database_dir: &Path) -> io::Result<HashMap<u64, Leaf<Vec<u8>>>> {
 
 /// Calls `visit` for each update in `metadata`, with the id of a leaf and, unless it was removed, its new location.
 ///
-/// Each payload is compressed separately, and one decoder reads them in sequence. An update consists of: object id,
-/// collection id, location, length of the lower bound (8 bytes LE each), and the lower bound. The location is 0 if the
-/// leaf was removed; otherwise its first byte (BE) is the number of the slab plus 1, and the others are the slot.
+/// Each payload is compressed separately, and one decoder reads them in sequence. An update has four fields of 8 bytes
+/// (LE): the object id, the collection id, the location, and the length of the leaf's lower key bound. The lower bound
+/// itself follows. The location is 0 if the leaf was removed. Otherwise its most significant byte is the number of the
+/// slab plus 1, and the remaining bytes are the number of the slot.
 fn visit_updates(
     metadata: &[u8],
     mut visit: impl FnMut(u64, Option<Leaf<&[u8]>>),

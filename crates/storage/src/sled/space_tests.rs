@@ -22,7 +22,7 @@ const MIB: u64 = 1 << 20;
 const VALUE_BYTES: usize = 512;
 const PER_MIB: u64 = 2048;
 
-/// A directory with a size limit. It does not fail writes, but records whether it was ever exceeded.
+/// A directory with a size limit. Writes never fail, but the directory records whether the limit was ever exceeded.
 struct SmallDisk {
     dir: TempDir,
     volume: Arc<Volume>,
@@ -149,7 +149,7 @@ fn merge_that_does_not_fit_is_postponed() {
     disk.assert_never_exceeded();
 }
 
-/// Regression: the store failed, and again after each restart.
+/// Regression: such a commit made the store fail, and fail again after each restart.
 #[test]
 fn commit_that_does_not_fit_waits_for_space() {
     for prefix in [b'k', b'r'] {
@@ -213,7 +213,7 @@ fn open_removes_unfinished_files_first_and_waits_for_space() {
     });
 }
 
-/// Regression: only puts led to flushes and reopens, so every leaf that a removal had changed stayed in memory.
+/// Regression: only puts triggered flushes and reopens, so every leaf that a removal had changed stayed in memory.
 #[test]
 fn scattered_removals_do_not_accumulate_leaves() {
     const PAIRS: u64 = 8 * PER_MIB;
@@ -237,7 +237,7 @@ fn flip_a_bit(dir: &Path) {
     fs::write(&first, bytes).unwrap();
 }
 
-/// Regression: the reader got an error, and nothing else showed the damage.
+/// Regression: only the reader got an error, and the damage was not reported anywhere else.
 #[test]
 fn damaged_segment_is_reported_and_the_rest_keeps_working() {
     for is_found_by_merge in [false, true] {

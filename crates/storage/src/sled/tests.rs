@@ -1,5 +1,5 @@
-//! Crash tests: kills, power loss and damaged files. They all expect the same: either the store contains exactly the
-//! commits `1..=n`, where `n` is at least the last checkpoint, or it reports that it cannot be read.
+//! Crash tests: kills, power loss and damaged files. They all accept only two outcomes. Either the store contains
+//! exactly the commits `1..=n`, where `n` is at least the last checkpoint, or the store reports that it cannot be read.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -48,7 +48,7 @@ fn value(commit: u64) -> Vec<u8> {
     commit.to_be_bytes().into_iter().cycle().take(length).collect()
 }
 
-/// Whether revision `n` is never removed. Its neighbours are, so that its leaf becomes sparse.
+/// Whether revision `n` is never removed. The neighbouring revisions are removed, so its leaf becomes sparse.
 fn is_kept(n: u64) -> bool {
     n.is_multiple_of(40)
 }
@@ -65,7 +65,8 @@ fn append_only_pairs(commits: impl Iterator<Item = u64>) -> Vec<(Vec<u8>, Vec<u8
     pairs
 }
 
-/// Commit `n`: adds revision `n`, removes an old one, and updates the counter; the same for append-only pairs.
+/// Builds commit `n`, which adds revision `n`, removes an old revision, and updates the counter. It adds and removes
+/// append-only pairs in the same way.
 pub(super) fn numbered(n: u64) -> Batch {
     let mut batch = Batch::default();
     batch.put(key(n), value(n));
@@ -78,7 +79,7 @@ pub(super) fn numbered(n: u64) -> Batch {
     batch
 }
 
-/// The number of commits in the store, after checking that it contains exactly these.
+/// Returns the number of commits in the store, after checking that its content is exactly the result of these commits.
 pub(super) fn checked_count(store: &SledBackend) -> Result<u64, StorageError> {
     let count = store.get(b"mcount")?;
     let count = count.map_or(0, |value| u64::from_be_bytes(value[..].try_into().unwrap()));
@@ -106,7 +107,7 @@ pub(super) fn open_and_count(dir: &Path) -> Result<u64, StorageError> {
     checked_count(&SledBackend::open(dir, lazy())?)
 }
 
-/// sled's own iterators read all leaves after the end of their range.
+/// A scan must stop at the end of its range, although sled's own iterators read all leaves after that end.
 #[test]
 fn scan_reads_no_leaf_after_its_end() {
     let dir = tempfile::tempdir().unwrap();
@@ -276,9 +277,9 @@ fn damage_found_during_open_does_not_abort() {
     assert!(found > 0, "no damage was detected");
 }
 
-/// While another thread starts a process, that process holds copies of this one's file locks for a moment. Regression:
-/// a reopen at that moment failed. The writer exited, and unflushed commits were lost although the store was closed
-/// cleanly.
+/// While another thread starts a child process, the child briefly holds copies of this process's file locks.
+/// Regression: a reopen at that moment failed. The writer exited, and unflushed commits were lost although the store
+/// was closed cleanly.
 #[test]
 fn open_waits_for_a_briefly_held_lock() {
     let dir = tempfile::tempdir().unwrap();
@@ -296,9 +297,9 @@ fn open_waits_for_a_briefly_held_lock() {
     });
 }
 
-/// A flush writes leaves, syncs them, appends to the metadata log and syncs that. Before the second sync any subset of
-/// the pages may be on disk, and the store must still open with the previous state. Some of them are in holes that were
-/// punched after earlier flushes.
+/// A flush writes leaves, syncs them, appends to the metadata log and syncs the log. Before the second sync, any subset
+/// of the written pages may be on disk, and the store must still open with the previous state. Some of these pages lie
+/// in holes that were punched after earlier flushes.
 #[test]
 fn power_loss_during_a_flush_is_atomic() {
     let mut random = fastrand::Rng::with_seed(seed());
@@ -379,7 +380,8 @@ fn removals_return_disk_space() {
     assert!(bytes < full * 4 / 5, "{bytes} of {full} bytes are left");
 }
 
-/// Regression: a flush that copied all leaves doubled the size until the next one, which raised the NOSPACE alarm.
+/// Regression: a flush that copied all leaves doubled the reported size until the next flush, which raised the NOSPACE
+/// alarm.
 #[test]
 fn free_slots_do_not_count_towards_the_size() {
     const KEYS: u64 = 300;
@@ -474,8 +476,8 @@ fn on_drain_fires_when_the_backlog_shrinks() {
     assert!(store.size_bytes() > 0);
 }
 
-/// Regression: when sled was killed during recovery, at the moment when there is no log, the next open removed its
-/// only snapshot, and the one after that found the store almost empty. See `manifest::prepare`.
+/// Regression: sled was killed during recovery, at the moment when it has no log. The next open then removed the only
+/// snapshot, and the open after that found the store almost empty. See `manifest::prepare`.
 #[test]
 fn open_after_a_kill_between_two_logs_keeps_all_data() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,16 +1,17 @@
 //! How much of sled's files is in use.
 //!
-//! A flush writes changed leaves to other slots, and the old ones become free. So the files can be twice as large as
-//! the data although nothing was added, and that must not count towards a quota. The slots in use are counted again
-//! whenever many leaves have changed; in between, an upper bound of what was written is added.
+//! A flush writes changed leaves to other slots (fixed-size places in sled's files), and the old slots become free. So
+//! the files can grow to twice the size of the data although nothing was added. This free space must not count towards
+//! a quota, so only the slots in use are counted. They are recounted whenever many leaves have changed. Between
+//! recounts, each flush adds an upper bound of the bytes that it has written.
 
 use std::path::Path;
 use std::{fs, io};
 
 use super::slots;
 
-/// The slots are recounted when 1/`LEAVES_PER_CHANGE` of the leaves have changed. Then counting takes much less time
-/// than writing these leaves did.
+/// The slots are recounted when 1/`LEAVES_PER_CHANGE` of the leaves have changed. At this ratio, counting takes much
+/// less time than writing the changed leaves did.
 const LEAVES_PER_CHANGE: u64 = 8;
 
 /// What a flush has written.
@@ -27,9 +28,9 @@ pub(super) struct Flushed {
 pub(super) struct Usage {
     /// Disk space that the files use.
     disk_bytes: u64,
-    /// Bytes in use when they were counted, and an upper bound of what was added since.
+    /// The bytes in use at the last count, plus an upper bound of the bytes added since.
     used_bytes: u64,
-    /// The number of leaves at that time, and of those that have changed since.
+    /// The number of leaves at the last count. `changed_leaves` is the number of leaves that have changed since.
     leaves: u64,
     changed_leaves: u64,
 }
@@ -43,7 +44,7 @@ impl Usage {
         Ok(Usage { disk_bytes, used_bytes, leaves, changed_leaves: 0 })
     }
 
-    /// Measures the database again after a flush, unless few leaves have changed.
+    /// Updates the usage after a flush. Recounts the slots only if many leaves have changed.
     pub(super) fn update(&mut self, database_dir: &Path, flushed: &Flushed) -> io::Result<()> {
         self.changed_leaves += flushed.leaves;
         if self.changed_leaves * LEAVES_PER_CHANGE >= self.leaves {
@@ -51,8 +52,9 @@ impl Usage {
             return Ok(());
         }
         self.disk_bytes = disk_bytes(database_dir)?;
-        // Use the lower of two bounds: small pairs are compressed together with others, while a large leaf may contain
-        // few changes. A slot is larger than its leaf by up to a quarter, or by a half if it is very large.
+        // Use the lower of two upper bounds. `pair_bytes` is too high for small pairs, which are compressed together.
+        // `slot_bytes` is too high for a large leaf with few changes. A slot is up to a quarter larger than its leaf,
+        // or up to a half larger for a very large leaf.
         let slot_bytes = flushed.leaf_bytes + flushed.leaf_bytes / 4;
         self.used_bytes += flushed.pair_bytes.min(slot_bytes);
         Ok(())
@@ -63,7 +65,7 @@ impl Usage {
         self.disk_bytes
     }
 
-    /// The same without free slots.
+    /// Disk space that the files use, not counting free slots.
     pub(super) fn used_bytes(&self) -> u64 {
         self.used_bytes.min(self.disk_bytes)
     }

@@ -1,12 +1,12 @@
 //! The writer thread, the only one that writes to sled: merges queued commits, applies them, flushes, and reopens sled.
 //!
-//! There is only one, because concurrent batches can deadlock in sled, and because nothing else may flush: a flush
-//! ends an epoch, and sled recovers only complete epochs. So a group of commits is atomic on disk no matter how many
-//! sled calls it takes. Readers never see a partly applied group either: the overlay has its keys until all of it is
-//! in sled.
+//! There is only one writer, for two reasons: concurrent batches can deadlock in sled, and no other thread may flush. A
+//! flush ends one of sled's epochs, and sled recovers only complete epochs. Because the writer flushes only between
+//! groups of commits, a group is atomic on disk no matter how many sled calls it takes. Readers never see a partly
+//! applied group either, because the overlay keeps the group's keys until the whole group is in sled.
 //!
-//! During a flush or reopen, commits accumulate in the queue and the overlay. Only checkpoints wait. Before it writes
-//! anything, the writer claims the disk space; see `room`.
+//! During a flush or reopen, commits accumulate in the queue and the overlay. Only callers that need a checkpoint have
+//! to wait. The writer claims disk space before it writes anything; see `room`.
 
 mod room;
 
@@ -39,28 +39,30 @@ use crate::StorageError;
 /// Approximate memory use of a leaf entry in addition to its key and value.
 const LEAF_ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// The pause between two flushes is this many times the duration of the last one. Flushes take long if keys change at
-/// random: each rewrites most leaves even if it contains few changes.
+/// The pause between two flushes is this many times the duration of the last flush. Flushes are slow if keys change at
+/// random, because each flush then rewrites most leaves, even for a small number of changes.
 const FLUSH_PAUSE_FACTOR: u32 = 10;
 
-/// Maximum pause between two flushes, in case the disk was hanging during the last one.
+/// Maximum pause between two flushes, in case the disk stalled during the last flush.
 const FLUSH_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The time between two reopens is at least this many times the duration of the last one, so they are rarer on a slow
-/// disk.
+/// The time between two reopens is at least this many times the duration of the last reopen, so reopens are rarer on a
+/// slow disk.
 const REOPEN_PAUSE_FACTOR: u32 = 50;
 
-/// A reopen aborts all exports. So during an export, it is postponed until this multiple of `reopen_bytes`.
+/// A reopen aborts all exports. So while an export runs, the reopen is postponed until this multiple of `reopen_bytes`
+/// has been written.
 const REOPEN_FACTOR_EXPORTING: usize = 6;
 
-/// The number of flushes until a removal shrinks the files, and the maximum number of flushes in `reclaim`.
+/// The number of flushes that it takes for a removal to shrink the files. The constant below is the maximum number of
+/// flushes in `reclaim`.
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 
-/// Number of removals after which holes are punched although there is enough disk space.
+/// After this many removals, holes are punched even if there is enough disk space.
 const REMOVALS_PER_PUNCH: usize = 100_000;
 
-/// Number of writes, about 0.1 ms of work, after which the thread yields the processor. Otherwise it would occupy the
+/// The thread yields the processor after this many writes, which take about 0.1 ms. Otherwise it would occupy the
 /// processor for several milliseconds, which clients would notice as latency.
 const WRITES_PER_YIELD: usize = 64;
 
@@ -76,7 +78,7 @@ pub(super) struct Shared {
     pub(super) size_bytes: AtomicU64,
     /// Size of the segments after the last flush.
     pub(super) segment_bytes: AtomicU64,
-    /// Bytes that were applied to sled since the last flush, without those in segments.
+    /// Bytes that were applied to sled since the last flush, not counting the bytes written to segments.
     pub(super) unflushed_bytes: AtomicU64,
 }
 
@@ -101,10 +103,10 @@ pub(super) struct Writer {
     packer: Packer,
     /// Removals since holes were punched.
     removals: usize,
-    /// The disk space for the next flush, and the claim to it.
+    /// The estimated disk space for the next flush. `claim` holds that space.
     estimate: Estimate,
     claim: Claim,
-    /// Whether there may be segments to merge, and the space to do so.
+    /// Whether there may be segments to merge, and enough disk space to merge them.
     can_merge: bool,
     usage: Usage,
     exports: Exports,
@@ -267,8 +269,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes `keys` from sled. Returns the approximate size of the pairs that remain in the leaves that had to be
-    /// read from disk. Like new pairs, these are written by the next flush and stay in memory.
+    /// Removes `keys` from sled. A removal may have to read a leaf from disk. Returns the approximate size of the pairs
+    /// that remain in such leaves: like new pairs, they are written by the next flush and stay in memory.
     fn remove<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> io::Result<usize> {
         let mut keys = keys.peekable();
         if keys.peek().is_none() {
@@ -278,7 +280,8 @@ impl Writer {
         let reads_before = pack::leaf_reads(database);
         let mut count = 0;
         let mut bytes = 0;
-        // One at a time: if a batch removed the last entry of a leaf, sled would keep the empty leaf forever.
+        // Remove the keys one at a time. If a batch removed a leaf's last entry, sled would keep the empty leaf
+        // forever.
         for key in keys {
             let value_bytes = database.remove(key)?.map_or(0, |value| value.len());
             bytes += key.len() + value_bytes + LEAF_ENTRY_OVERHEAD_BYTES;
@@ -290,7 +293,7 @@ impl Writer {
         }
         self.packer.count_removals(count);
         self.removals += count;
-        // Cap the number, because it includes the reads of other threads.
+        // Cap the number of leaves at the number of removals, because the counter includes the reads of other threads.
         let leaves = (pack::leaf_reads(database) - reads_before).min(count);
         Ok((leaves * LEAF_FANOUT).saturating_sub(count) * (bytes / count))
     }
@@ -341,7 +344,8 @@ impl Writer {
 
     fn flush_and_reopen(&mut self) -> Result<(), StorageError> {
         self.flush()?;
-        // Closing flushes, and opening writes the metadata. Without space for that, try again after the next flush.
+        // A reopen needs disk space, because closing flushes and opening writes the metadata. If that space is not
+        // available, try again after the next flush.
         if self.reopen_due() && self.try_claim(self.estimate.clone(), 0) {
             self.reopen()?;
             self.claim.shrink_to(0);
@@ -397,7 +401,7 @@ impl Writer {
 
     /// Starts an export of all commits that are applied.
     fn export(&mut self, request: ExportRequest) -> Result<(), StorageError> {
-        // Reopen now if that is due, which makes a reopen during the export less likely.
+        // If a reopen is due, do it before the export starts, so that a reopen is less likely to abort the export.
         self.flush_and_reopen()?;
         self.exports.start(request, &self.dir, self.applied_seq, &self.segments.segments());
         Ok(())
@@ -423,8 +427,9 @@ impl Writer {
 
     /// Flushes until the files stop shrinking.
     ///
-    /// sled releases the space of a removed leaf one flush after the removal, moves other leaves there with the next
-    /// flush, and truncates its files with the one after that. It only does so in flushes that write something.
+    /// Shrinking takes three flushes after a removal. The first releases the space of the removed leaf, the second
+    /// moves other leaves into that space, and the third truncates the files. sled takes these steps only in flushes
+    /// that write something.
     fn reclaim(&mut self) -> Result<(), StorageError> {
         while self.merge()? {}
         let mut sizes = Vec::new();
@@ -446,8 +451,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Closes and reopens sled, the only way to make this version release memory: whatever its cache size, it never
-    /// evicts a leaf that was written since it was opened.
+    /// Closes and reopens sled, which is the only way to make this version of sled release memory. Whatever the cache
+    /// size, sled never evicts a leaf that was written since the database was opened.
     fn reopen(&mut self) -> Result<(), StorageError> {
         self.exports.abort(TOO_MANY_CHANGES);
         let begun = now();

@@ -1,4 +1,5 @@
-//! An export contains exactly the commits before it, whatever the store does while it is read.
+//! Tests that an export contains exactly the commits made before it started, whatever the store does while the export
+//! is read.
 
 use tempfile::TempDir;
 
@@ -34,7 +35,7 @@ struct Transfer {
     export: FileExport,
     import: FileImport,
     dir: TempDir,
-    /// The number of commits that it must contain.
+    /// The number of commits that the exported store must contain.
     count: u64,
 }
 

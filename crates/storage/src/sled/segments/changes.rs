@@ -9,7 +9,7 @@ use super::id::Id;
 /// Inserted and removed pairs.
 #[derive(Default)]
 pub(crate) struct GroupChanges {
-    /// Inserted pairs; without a value if the same group removes the pair again.
+    /// The inserted pairs. The value is `None` if the same group removes the pair again.
     pub(super) added: Vec<(Id, Option<Bytes>)>,
     pub(super) removed: Vec<Id>,
 }
@@ -25,9 +25,9 @@ impl GroupChanges {
         Ok(())
     }
 
-    /// Sorts the inserted pairs, and drops those that the same group removes again.
+    /// Sorts the inserted pairs, and drops the value of each pair that the same group removes again.
     pub(super) fn normalize(&mut self) {
-        // The pairs of one log entry come in any order, but all of them sort after those of the entries before.
+        // The pairs of one log entry come in any order, but they all sort after the pairs of earlier entries.
         self.added.sort_by_key(|(id, _)| *id);
         let Some(&(first, _)) = self.added.first() else { return };
         let added = &mut self.added;

@@ -12,10 +12,10 @@ pub(crate) const FIRST: &[u8] = &[APPEND_ONLY_PREFIXES[0]];
 pub(crate) const END: &[u8] = &[APPEND_ONLY_PREFIXES[APPEND_ONLY_PREFIXES.len() - 1] + 1];
 /// The position of the two highest bits of an id, which encode its prefix.
 const PREFIX_SHIFT: u32 = u128::BITS - 2;
-/// The other bits.
+/// Selects the bits of an id below the prefix code.
 const REST_MASK: u128 = (1 << PREFIX_SHIFT) - 1;
-/// The code of each prefix. Ids are stored in files, so these must not change. Adding one modulo 4 puts them in key
-/// order.
+/// The two-bit code of each prefix. Ids are stored in files, so the codes must not change. To compare two codes in key
+/// order, add one to each, modulo 4.
 const PREFIX_CODES: [u128; APPEND_ONLY_PREFIXES.len()] = [0b11, 0b00, 0b10];
 
 /// Whether pairs with this key are stored in segments.
@@ -59,8 +59,8 @@ impl Id {
         }
     }
 
-    /// The id of `key` if it has one. Otherwise a lower bound of the ids of all keys from `key` on, at which a scan can
-    /// start.
+    /// The id of `key` if it is a valid append-only key. Otherwise returns an id at which a scan from `key` can start:
+    /// a lower bound of the ids of all keys from `key` on.
     pub(super) fn floor(key: &[u8]) -> Id {
         let (first, rest) = key.split_first().unwrap_or((&0, &[]));
         let Some(at) = APPEND_ONLY_PREFIXES.iter().rposition(|prefix| prefix <= first) else {

@@ -1,22 +1,23 @@
 //! Decides which segments are merged or rewritten next.
 //!
-//! Two adjacent segments are merged if their live pairs fit into one, and a segment without live pairs is dropped. The
-//! last segment of each prefix is left alone, because it still grows. So the files take less than twice the space of
-//! their live pairs, and each pair is written twice on average.
+//! Two adjacent segments are merged if their live pairs fit into one segment, and a segment without live pairs is
+//! dropped. The last segment of each prefix is left alone, because it still grows. With these rules, the files take
+//! less than twice the space of their live pairs, and each pair is written twice on average.
 //!
-//! If disk space is short, single segments are rewritten as well, so that deleting a small part of the data makes room.
+//! If disk space is short, single segments are rewritten as well, so that deleting even a small part of the data frees
+//! space.
 
 use std::ops::Range;
 
 use super::segment::Segment;
 
-/// A single segment is rewritten only if that returns at least this much.
+/// A single segment is rewritten only if that frees at least this many bytes.
 const RETURNED_BYTES_MIN: u64 = 128 * 1024;
 
 /// How urgently disk space is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
-    /// There is plenty.
+    /// There is plenty of free space.
     Normal,
     /// Large commands may be refused.
     Short,
@@ -30,11 +31,11 @@ pub(crate) struct Merge {
     pub(super) segments: Range<usize>,
     /// The estimated size of the new segment.
     pub(super) live_bytes: u64,
-    /// The size of the old ones.
+    /// The total size of the old segments.
     pub(super) file_bytes: u64,
 }
 
-/// Of the merges that are due, the one that copies the fewest bytes.
+/// Chooses the next merge: of all merges that are due, the one that copies the fewest bytes.
 pub(super) fn next(segments: &[Segment], segment_bytes: u64, urgency: Urgency) -> Option<Merge> {
     let runs = (0..segments.len()).flat_map(|at| [at..at + 1, at..at + 2]);
     let due = runs.filter_map(|run| {
@@ -48,8 +49,8 @@ pub(super) fn next(segments: &[Segment], segment_bytes: u64, urgency: Urgency) -
             (2, _) => is_closed && live_bytes <= segment_bytes,
             _ if is_closed && live_bytes == 0 => true,
             (_, Urgency::Normal) => false,
-            // Use a higher threshold for the last segment: it gets removals all the time, and must not be rewritten for
-            // each.
+            // Use a higher threshold for the last segment. Pairs are removed from it all the time, and it must not be
+            // rewritten after every removal.
             (_, Urgency::Short) if !is_closed => dead_bytes >= segment_bytes / 2,
             (_, Urgency::Short) => dead_bytes >= RETURNED_BYTES_MIN.max(file_bytes / 4),
             (_, Urgency::Full) => dead_bytes >= RETURNED_BYTES_MIN.max(file_bytes / 16),

@@ -1,7 +1,8 @@
-//! Pairs with append-only keys, stored in segment files of their own, in key order.
+//! Stores the pairs with append-only keys outside sled, in key order, in files called segments.
 //!
-//! For each inserted or removed pair sled looks up a leaf, and the next flush rewrites all of these leaves. That is too
-//! expensive for short-lived pairs. Here inserting a pair appends it to a file, and removing it only sets a tombstone.
+//! For each inserted or removed pair, sled looks up a leaf, and the next flush rewrites all of these leaves. That is
+//! too expensive for short-lived pairs. With segments, inserting a pair appends it to a file, and removing it only sets
+//! a tombstone.
 //!
 //! ```text
 //! rows/<number>      blocks of pairs, each with a checksum; only the last file grows       (segment)
@@ -11,9 +12,9 @@
 //! The catalog is in sled, so it changes atomically with everything else in a flush. Segments are made durable before
 //! the flush that adds them to the catalog, and deleted after the flush that removes them from it.
 //!
-//! A segment has only keys with the same first byte.
+//! All keys in a segment have the same first byte.
 //!
-//! The space of removed pairs is returned by copying the others to a new file; `merge` decides when.
+//! The space of removed pairs is reclaimed by copying the live pairs to a new file; `merge` decides when.
 
 mod catalog;
 mod changes;

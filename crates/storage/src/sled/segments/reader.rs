@@ -38,7 +38,8 @@ impl Segments {
                 let key = id.key();
                 match id {
                     _ if *key >= *end => ControlFlow::Break(false),
-                    // Skip pairs before the range: the block starts earlier, or was merged with one already read.
+                    // Skip pairs that precede the range or were already visited. The block may start before the range,
+                    // or may have been merged with a block that was already read.
                     _ if id < from || *key < *start => ControlFlow::Continue(()),
                     _ => visit(&key, value).map_break(|()| true),
                 }
@@ -84,7 +85,8 @@ impl Segments {
     }
 }
 
-/// Logs the first damage that a read has found, because the caller of the read might report it only to a client.
+/// Logs the first damage that any read finds. Otherwise the caller of the read might report the damage only to a
+/// client.
 pub(crate) fn log_damage(error: &dyn std::error::Error) {
     tracing::error!(
         %error,

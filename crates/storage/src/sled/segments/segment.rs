@@ -33,7 +33,8 @@ pub(super) fn file_name(number: u64) -> String {
 /// The removed pairs of a segment.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Tombstones {
-    /// Ids whose last eight bytes are zero, which is nearly all of them. Only their first eight bytes are stored.
+    /// The ids whose last eight bytes are zero, which is true of nearly all ids. Only their first eight bytes are
+    /// stored.
     pub(super) plain: RoaringTreemap,
     pub(super) others: BTreeSet<Id>,
 }
@@ -81,7 +82,7 @@ impl BlockBuilder {
         self.bytes.len() >= BLOCK_BYTES
     }
 
-    /// Appends a pair, whose id must be higher than all before.
+    /// Appends a pair. Its id must be higher than the ids of all earlier pairs.
     pub(super) fn add(&mut self, id: Id, value: &[u8]) -> io::Result<()> {
         if self.first.is_none() {
             self.first = Some(id);
@@ -114,7 +115,8 @@ pub(super) struct Segment {
     pub(super) is_cataloged: bool,
     /// Whether the file has its final name, which it gets before it is added to the catalog.
     pub(super) is_named: bool,
-    /// Whether a merge has found damage here or in the neighbour. Such a segment is left as it is.
+    /// Whether a merge has found damage in this segment or in the neighbour that it was being merged with. Such a
+    /// segment is not merged again.
     pub(super) is_damaged: bool,
 }
 

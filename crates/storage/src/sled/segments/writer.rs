@@ -20,7 +20,8 @@ use crate::sled::database::Database;
 /// A file is synced after this many bytes. A larger sync would stall the write-ahead log on the same disk.
 const SYNC_EVERY_BYTES: usize = 512 * 1024;
 
-/// Maximum number of segments, roughly. A larger store gets larger segments, because each takes a file descriptor.
+/// The approximate maximum number of segments. A larger store gets larger segments instead of more, because each
+/// segment takes a file descriptor.
 const SEGMENTS_TARGET: u64 = 64;
 
 /// Number of pairs that are marked as removed before the lock is released for a moment.
@@ -277,7 +278,8 @@ impl SegmentWriter {
         Ok(Some(written))
     }
 
-    /// Copies the live pairs of `merge` to `target`, which is created if there are any. `None` if they do not fit.
+    /// Copies the live pairs of `merge` to the segment `target`, which is created only if there are live pairs. Returns
+    /// `None` if `claim` does not grant the disk space for them.
     fn copy_live_pairs(
         &mut self,
         merge: &Merge,
@@ -290,8 +292,8 @@ impl SegmentWriter {
             .collect();
         let mut buffer = Vec::new();
         if !claim(merge.file_bytes) {
-            // Check the estimate first. It is based on the number of pairs, not their size, so it serves only to avoid
-            // reading segments that are unlikely to fit.
+            // Try the estimated size before computing the exact size. The estimate is based on the number of pairs, not
+            // on their sizes, so it only serves to avoid reading segments that are unlikely to fit.
             if !claim(merge.live_bytes) {
                 return Ok(None);
             }
@@ -323,7 +325,8 @@ impl SegmentWriter {
         Ok(Some(written))
     }
 
-    /// Makes all segments durable and updates the catalog in `database`, which takes effect with its next flush.
+    /// Makes all segments durable and updates the catalog in `database`. The update becomes durable with the database's
+    /// next flush.
     pub(crate) fn prepare_flush(&mut self, database: &Database) -> io::Result<()> {
         let files: Vec<Arc<File>> = {
             let segments = self.segments.list.read();

@@ -1,10 +1,13 @@
-//! How the writer gets disk space: it claims what it is about to write, makes room, or waits for some.
+//! How the writer gets disk space. It claims the space before each write. If the claim fails, it frees space or waits
+//! for space.
 //!
-//! sled cannot continue after a failed write, and a restart would replay the same commits. So a commit is applied only
-//! if the flush that follows fits. Merges are optional: each runs only if it fits.
+//! sled cannot continue after a failed write, and a restart would replay the same commits and fail again. So a commit
+//! is applied only if there is disk space for the flush that follows. Merges of segments are optional: a merge runs
+//! only if there is space for it.
 //!
-//! While a commit waits for space, later ones are still accepted. If they remove what it adds, all are applied together
-//! and the pairs are never written. So a client can delete what it should not have been able to write.
+//! While a commit waits for space, later commits are still accepted. If they remove the pairs that the waiting commit
+//! adds, all these commits are applied together and the pairs are never written. So a client can delete data that was
+//! accepted although it does not fit on the disk.
 
 use super::Writer;
 use crate::StorageError;
@@ -15,11 +18,12 @@ use crate::sled::segments::Urgency;
 /// A flush is due once its commits need more than the free space divided by this.
 const FLUSH_PART: u64 = 4;
 
-/// The store's size divided by this is added to the reserve: enough to rewrite one segment, or sled's metadata.
+/// The store's size divided by this is added to the volume's reserve of free space. That is enough to rewrite one
+/// segment or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
-/// Segments are rewritten earlier if less than this is free beyond the reserve. The largest command needs about as
-/// much.
+/// Segments are rewritten more eagerly if the free space beyond the reserve is less than this. The largest command
+/// needs about this much space.
 const SHORT_BYTES: u64 = 256 << 20;
 
 impl Writer {
@@ -42,7 +46,7 @@ impl Writer {
         fits
     }
 
-    /// Keeps new data from taking the space that the store needs in order to shrink.
+    /// Adds to the volume's reserve, so that new data cannot take the space that the store needs in order to shrink.
     pub(super) fn reserve_for_upkeep(&self) {
         let bytes = self.usage.used_bytes() + self.segments.segments().bytes();
         self.shared.volume.set_upkeep_bytes(bytes / UPKEEP_PART);
@@ -61,7 +65,8 @@ impl Writer {
         None
     }
 
-    /// Blocks until some of `commits` fit, and returns their number. May append further commits from the queue.
+    /// Blocks until there is disk space for a prefix of `commits`, and returns the length of that prefix. May append
+    /// further commits from the queue to `commits`.
     pub(super) fn make_room(&mut self, commits: &mut Vec<Commit>) -> Result<usize, StorageError> {
         loop {
             if let Some(count) = self.claim_prefix(commits) {
@@ -103,7 +108,8 @@ impl Writer {
         }
     }
 
-    /// Blocks until the next flush fits. Other programs may have taken the space since it was claimed.
+    /// Blocks until there is disk space for the next flush. Other programs may have taken the space since it was
+    /// claimed.
     pub(super) fn wait_for_flush_space(&mut self) -> Result<(), StorageError> {
         let bytes = self.needed_bytes(&self.estimate);
         let mut pause = None;
@@ -131,7 +137,7 @@ impl Writer {
         if let Some(written) = merged {
             self.unflushed.add(0, written);
         }
-        // Flush, because only that returns the space of merged segments.
+        // Flush, because the files of merged segments are deleted only after a flush.
         if (merged.is_none() || urgency == Urgency::Full) && self.segments.has_replaced() {
             self.flush()?;
             return Ok(true);
