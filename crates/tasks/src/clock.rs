@@ -1,4 +1,4 @@
-//! Reads the process's clocks. `crates/state` and the data models never read one: their time is part of the log
+//! Reads the process's clocks. `crates/state` and the data models never read a clock: they take the time from the log
 //! entries.
 //!
 //! The monotonic clock is tokio's, so that a test with paused time sees the same time everywhere.

@@ -1,10 +1,11 @@
 //! Spawns every thread and task, so that a panic in any of them terminates the process.
 //!
 //! A member that has lost a background task could return wrong results or hang. Exiting is safer: the other members
-//! keep serving, and the supervisor restarts this one.
+//! keep serving, and the supervisor restarts this member.
 //!
-//! The simulation runs several members in one process. Everything spawned inside a [`Scope`] belongs to that scope:
-//! blocking work and dedicated threads become tasks there, and what would terminate the process kills only the scope.
+//! The simulation runs several members in one process. Everything spawned inside a [`Scope`] belongs to that scope.
+//! Within a scope, blocking work and dedicated threads run as tasks, and a failure that would terminate the process
+//! kills only the scope.
 
 use std::any::Any;
 use std::future::Future;
@@ -32,7 +33,7 @@ where
     spawn_boxed(name, Box::pin(future))
 }
 
-/// Takes a boxed future, so that tokio's task code is compiled once for each type of output instead of each future.
+/// Takes a boxed future, so that tokio's task code is compiled once per output type instead of once per future type.
 fn spawn_boxed<T: Send + 'static>(
     name: &'static str,
     future: BoxFuture<'static, T>,
@@ -47,7 +48,7 @@ fn spawn_boxed<T: Send + 'static>(
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    // Boxed for the same reason as futures.
+    // Box the closure, so that tokio's task code is compiled only once per output type.
     let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match Scope::current() {
         Some(scope) => scope.spawn_blocking(work),
@@ -107,7 +108,8 @@ where
     tokio::spawn(future)
 }
 
-/// Not an `async fn`: that would store `future` twice, and there is a task for every connection.
+/// Wraps `future` so that a panic in it terminates the process. This is not an `async fn`, which would store `future`
+/// twice. The size matters because there is a task for every connection.
 fn guarded<F: Future>(name: &'static str, future: F) -> impl Future<Output = F::Output> {
     AssertUnwindSafe(future).catch_unwind().then(async move |ended| match ended {
         Ok(output) => output,

@@ -1,8 +1,8 @@
 //! A scope groups tasks that run, pause and end together, like the tasks of one process.
 //!
-//! The simulation runs each member in its own scope. A task belongs to the scope in which it was spawned. While it is
-//! polled or dropped, that scope is the thread's current one, so everything it spawns belongs to the scope as well.
-//! Real members run without a scope; the cost is then one read of a thread-local variable.
+//! The simulation runs each member in its own scope. A task belongs to the scope in which it was spawned. While a task
+//! is polled or dropped, its scope is the thread's current scope, so everything that the task spawns belongs to the
+//! same scope. Real members run without a scope, and pay only for one read of a thread-local variable.
 //!
 //! **Invariant:** after [`Scope::kill`] no task of the scope is polled again, and none can start.
 

@@ -176,7 +176,8 @@ impl<T> Shared<T> {
     async fn changed(&self, seen: &mut u64) -> Result<(), Closed> {
         loop {
             let changed = self.changed.notified();
-            // Read this before the version: the last sender may change the value just before it is dropped.
+            // Check for closing before reading the version. The last sender may change the value just before it is
+            // dropped, and the opposite order could miss that change.
             let is_closed = self.senders.load(Ordering::Acquire) == 0;
             let version = self.version.load(Ordering::Acquire);
             if version != *seen {
