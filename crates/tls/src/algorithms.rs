@@ -1,8 +1,9 @@
 //! Signature algorithms: those of ring, and others that Go supports.
 //!
-//! etcd creates the key for `--auto-tls` on P-521, which ring does not support. Go accepts RSA keys of 1,024 bits or
-//! more. ring verifies keys below 2,048 bits only for PKCS #1 with SHA-256 or SHA-512. Such keys can therefore sign
-//! certificates and handshakes up to TLS 1.2, but not TLS 1.3 handshakes, which require PSS.
+//! etcd creates the key for `--auto-tls` on the curve P-521, which ring does not support. Go also accepts RSA keys of
+//! 1,024 bits or more, while ring verifies keys below 2,048 bits only for PKCS #1 with SHA-256 or SHA-512. Such short
+//! RSA keys can therefore sign certificates and handshakes up to TLS 1.2, but not TLS 1.3 handshakes, which require
+//! PSS.
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};
@@ -28,7 +29,8 @@ static RSA_SHA512: Algorithm = &Rsa {
     parameters: &signature::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY,
 };
 
-/// TLS 1.3 uses the first algorithm of a scheme, TLS 1.2 every one that matches the key.
+/// The algorithms of each signature scheme. TLS 1.3 uses only a scheme's first algorithm, while TLS 1.2 tries every
+/// algorithm that matches the key.
 pub(crate) static ALGORITHMS: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: &[
         known::ECDSA_P256_SHA256,

@@ -1,9 +1,11 @@
-//! Verifies certificates against the trusted ones, with the same rules as Go's `Certificate.Verify`.
+//! Verifies a certificate against the trusted certificates, with the same rules as Go's `Certificate.Verify`.
 //!
-//! webpki finds and verifies certificate chains. But it uses only the name and the key of a trusted certificate, so an
-//! expired one would still be accepted. This module adds the missing checks. It also verifies three kinds of
-//! certificates that webpki rejects: X.509 version 1 certificates; CA certificates used as host or client certificates,
-//! which `openssl req -x509` creates; and certificates that are themselves trusted.
+//! webpki finds and verifies certificate chains. But it uses only the name and the key of a trusted certificate, so it
+//! would accept a trusted certificate that has expired. This module adds the missing checks. It also verifies three
+//! kinds of certificates that webpki rejects:
+//! - X.509 version 1 certificates.
+//! - CA certificates that are used as host or client certificates. `openssl req -x509` creates such certificates.
+//! - Certificates that are themselves trusted.
 
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error, ExtendedKeyPurpose};
@@ -14,8 +16,8 @@ use crate::algorithms::ALGORITHMS;
 use crate::certificate::{Certificate, Unusable};
 use crate::refusal::refused;
 
-/// The maximum number of signatures to verify for a certificate, as in Go, because a client can send many CA
-/// certificates with the same name.
+/// The maximum number of signatures to verify for one certificate, as in Go. The limit is needed because a client can
+/// send many CA certificates with the same name.
 const SIGNATURES_MAX: u32 = 100;
 
 /// The purpose of a certificate.
@@ -99,7 +101,7 @@ impl Authorities {
     /// with it.
     ///
     /// # Errors
-    /// If it cannot, with the reason.
+    /// If `leaf` cannot be used. The error gives the reason.
     pub fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -146,7 +148,8 @@ impl Authorities {
         })
     }
 
-    /// The reason why a trusted certificate that issued `leaf` or one of `intermediates` cannot be used.
+    /// Looks for a trusted certificate that issued `leaf` or one of `intermediates` but cannot be used, and returns the
+    /// reason.
     fn unusable_issuer(
         &self,
         leaf: &CertificateDer<'_>,
@@ -201,7 +204,7 @@ fn verify_by_webpki(
     Ok(())
 }
 
-/// The search for a chain from a certificate that webpki rejects to a trusted one.
+/// Searches for a chain to a trusted certificate, starting at a certificate that webpki rejects.
 struct ChainSearch<'a> {
     usable: &'a [&'a Authority],
     intermediates: Vec<Certificate>,

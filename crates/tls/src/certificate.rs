@@ -86,8 +86,8 @@ impl CertificateInfo {
 /// The fields of a certificate that are needed to verify it.
 #[derive(Debug, Clone)]
 pub(crate) struct Certificate {
-    /// Whether it has X.509 version 1, which has no extensions. `openssl x509 -req` of OpenSSL 3.0 creates these by
-    /// default.
+    /// Whether this is an X.509 version 1 certificate, which has no extensions. In OpenSSL 3.0, `openssl x509 -req`
+    /// creates such certificates by default.
     pub(crate) is_version_1: bool,
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
@@ -180,8 +180,8 @@ impl Certificate {
         purposes.is_none_or(|all| all.contains(&purpose) || all.contains(&ANYTHING))
     }
 
-    /// Checks whether the certificate can sign others for `purpose`. Trusted certificates of version 1 can, although
-    /// they cannot be marked as CAs.
+    /// Checks whether the certificate can sign other certificates for `purpose`. A trusted version 1 certificate can
+    /// sign, although version 1 has no way to mark it as a CA.
     pub(crate) fn check_issuer(&self, purpose: ObjectIdentifier, now: u64) -> Result<(), Unusable> {
         let is_authority = self.is_authority() || self.is_version_1;
         if !is_authority || !self.may_sign_certificates {
@@ -242,7 +242,7 @@ pub(crate) fn public_key(
 
 /// The serial numbers in a certificate revocation list in DER, in the form of [`CertificateInfo::serial`].
 ///
-/// As in etcd, its issuer, date and signature are not verified, because the file comes from the operator.
+/// As in etcd, the list's issuer, date and signature are not verified, because the file comes from the operator.
 pub fn revoked(list: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
     let list = CertificateList::<Raw>::from_der(list).ok()?.tbs_cert_list;
     let revoked = list.revoked_certificates.unwrap_or_default();

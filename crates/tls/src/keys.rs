@@ -35,7 +35,8 @@ pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, KeyError> {
     PrivateKeyDer::from_pem_slice(pem).map_err(|_| KeyError::Missing)
 }
 
-/// Converts a key on P-256 or P-384 to PKCS #8 with its public key, as ring requires. `None` for other keys.
+/// Converts a P-256 or P-384 key to the form that ring requires: PKCS #8 that includes the public key. Returns `None`
+/// for other keys.
 pub fn elliptic_pkcs8(key: &PrivateKeyDer<'_>) -> Option<PrivatePkcs8KeyDer<'static>> {
     let der = key.secret_der();
     let p256 = p256::SecretKey::from_der(der).ok().map(|key| key.to_pkcs8_der());
@@ -54,7 +55,7 @@ pub fn certified(
 ) -> Result<CertifiedKey, Error> {
     let key = Keys.load_private_key(key)?;
     let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
-    // Compare the public keys here. rustls does so too, but cannot decode certificates of X.509 version 1.
+    // Compare the public keys here instead of leaving that to rustls, which cannot decode X.509 version 1 certificates.
     let public = certificate::public_key(leaf);
     if key.public_key().is_some_and(|own| public != Some(own)) {
         return Err(InconsistentKeys::KeyMismatch.into());

@@ -1,8 +1,8 @@
 //! Certificates and private keys with the same rules as Go's `crypto/tls`, based on rustls and webpki.
 //!
-//! etcd users have certificates and keys that Go accepts. This crate supports those that webpki or ring do not, for
-//! members and `quoratectl`. Like Go, and unlike webpki, it also requires that a trusted certificate is itself valid
-//! and may sign others.
+//! etcd users have certificates and keys that Go accepts, but webpki or ring reject some of them. This crate adds
+//! support for these certificates and keys to members and `quoratectl`. Like Go, and unlike webpki, it also requires
+//! that a trusted certificate is itself valid and is allowed to sign other certificates.
 //!
 //! | file | content |
 //! |---|---|

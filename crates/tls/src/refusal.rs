@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustls::{CertificateError, Error, OtherError};
 
-/// A reason that rustls has no error for. Its `Debug` output is the plain text, because rustls formats it that way.
+/// A reason for which rustls has no error variant. Its `Debug` output is the plain text, because rustls uses `Debug` to
+/// format it.
 #[derive(Clone, PartialEq, Eq)]
 struct Reason(String);
 

@@ -6,7 +6,8 @@ use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::{Decode, Encode, Tag, Tagged};
 
-/// The attributes that the RFC names. Java writes others as numbers with their encoded values.
+/// The attributes that have a name in the RFC. Java writes any other attribute as its numeric OID and its encoded
+/// value.
 const NAMES: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),

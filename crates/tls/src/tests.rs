@@ -220,7 +220,7 @@ fn certificates_of_version_1_are_accepted() {
     verify(&trusted, &old, std::slice::from_ref(&between)).unwrap();
     verify(&trusted, &old, &vec![own; 300]).unwrap_err();
 
-    // As in Go, a trusted certificate of version 1 may sign others, and an intermediate one may not.
+    // As in Go, a version 1 certificate may sign other certificates if it is trusted, but not if it is an intermediate.
     let root = edited(&trusted, issuer.key(), as_version_1);
     verify(&root, &leaf, &[]).unwrap();
     let between = edited(&between, issuer.key(), as_version_1);
@@ -344,7 +344,7 @@ fn keys_without_public_key_and_on_p521_are_supported() {
     }
 }
 
-/// The texts are those of `X500Principal.getName()`.
+/// The expected texts are the output of Java's `X500Principal.getName()`.
 #[test]
 fn subjects_are_written_like_javas() {
     let subject_of = |parts: &[(DnType, DnValue)]| {
