@@ -1,7 +1,7 @@
 //! Why the log cannot be opened or written.
 //!
-//! Each message names the file, the problem and the remedy, because operators read it. The errors can be cloned: one
-//! failed flush is reported to every waiting caller.
+//! Each message names the file, the problem and the remedy, because operators read it. The errors can be cloned,
+//! because one failed flush is reported to every waiting caller.
 
 use std::io;
 use std::sync::Arc;
@@ -59,7 +59,8 @@ pub enum WalError {
         /// The newest format that this release reads.
         known: u32,
     },
-    /// A later release added content that this release must not ignore, without changing the format version.
+    /// A later release added content without changing the format version. This release does not know the content and
+    /// must not ignore it.
     #[error(
         "log segment {file} contains {what} at byte {offset} that this release does not know. Start \
          the release that wrote it, or a later one"

@@ -1,5 +1,5 @@
-//! What format 2 adds: records that clients cannot forge, and detection of a lost newest segment. Also: how content of
-//! later releases is refused.
+//! Tests of the two additions in format 2: records that clients cannot forge, and detection of a lost newest segment.
+//! Also tests that content written by later releases is refused.
 
 use super::fuzz_tests::{SALT, file, sample};
 use super::record::{self, RecordHeader, SegmentKey};
@@ -21,9 +21,9 @@ fn format_of_newest(disk: &SimDisk) -> u8 {
     disk.files()[&Segment::name(newest(disk))][8]
 }
 
-/// A value filled with records for the next segments, forged as a client that knows the ids could forge them. Each
-/// claims that the log has durable records that it does not actually contain. One of the eight alignments matches the
-/// log's.
+/// Builds a value that is filled with forged records for the next segments, as a client that knows the cluster and
+/// member ids could. Each forged record claims that the log has durable records that it does not actually contain. The
+/// records are written at all eight alignments, so that one alignment matches the log's.
 fn forgeries(bytes: usize, next_lsn: u64, newest: u64) -> Vec<u8> {
     let mut out = vec![0; 4];
     for number in 0.. {
@@ -68,8 +68,8 @@ fn attack(format: u32) -> Result<(), WalError> {
     Ok(())
 }
 
-/// Regression, security: a client with write access could keep every member from restarting. Recovery mistook values in
-/// a reused file after the end of the log for durable records.
+/// Security regression: a client with write access could keep every member from restarting. A reused file still held
+/// old values after the end of the log, and recovery mistook these values for durable records.
 #[test]
 fn forged_records_are_ignored() {
     let refused = attack(1);
@@ -152,7 +152,8 @@ fn format_change_on_full_disk() {
     assert_eq!(open(&disk).unwrap().1.next, 2);
 }
 
-/// A record kind or header content of a later release is not a torn write. The log is refused and left unchanged.
+/// An unknown record kind or unknown header content from a later release is not treated as a torn write. The log is
+/// refused and left unchanged.
 #[test]
 fn newer_content_is_refused() {
     for salt in [0, SALT] {

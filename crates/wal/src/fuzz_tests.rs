@@ -1,4 +1,5 @@
-//! Recovery of logs with valid checksums and arbitrary numbers, and of tails that imitate records.
+//! Tests recovery with logs that have valid checksums but arbitrary field values, and with log tails that imitate
+//! records.
 
 use std::sync::Arc;
 
@@ -165,8 +166,9 @@ fn fake_head(payload_bytes: usize, lsn: u64, salt: u64) -> Vec<u8> {
     bytes
 }
 
-/// Regression: a client filled a segment with headers of long records. When the file was reused, they followed the end
-/// of the log, and recovery read each claimed record to its end. With a segment of 64 MiB, starting took hours.
+/// Regression: a client filled a segment with values that looked like headers of long records. When the file was
+/// reused, these fake headers lay after the end of the log, and recovery read each claimed record to its end. With a
+/// segment of 64 MiB, starting took hours.
 #[test]
 fn fake_long_records_are_skipped_quickly() {
     const TAIL_BYTES: usize = 8 << 20;

@@ -18,13 +18,13 @@
 //! Guarantees:
 //! - A callback with `Ok` means that its records and all earlier ones are durable.
 //! - After a crash the log is an exact prefix of what was submitted, and contains everything that was reported durable.
-//!   Damage to a durable record is an error when the log is opened, never a shorter log. The one exception, common to
-//!   all logs: damage that leaves no later batch intact looks like a torn write.
-//! - No submitted payload can pass for a record, wherever it ends up on disk. This guarantee and the newest-segment
-//!   marker exist from format 2 on, see [`Wal::use_format`].
+//!   Damage to a durable record makes the open fail; it never silently shortens the log. There is one exception, common
+//!   to all logs: damage looks like a torn write if no intact batch follows it.
+//! - No submitted payload can be mistaken for a record, wherever it ends up on disk. This guarantee and the
+//!   newest-segment marker exist from format 2 on, see [`Wal::use_format`].
 //! - A failed write or flush is fatal for the log, and the member must exit ([`WalObserver::failed`]).
 //! - A full disk is not a failure. The pool reports [`WalObserver::space_low`] while the current segment still has
-//!   space. Once it is full, submissions wait for space, as they do for a disk that hangs.
+//!   space. Once that segment is full, submissions wait for space, just as they wait for a stalled disk.
 //!
 //! Files:
 //! - `writer`: the thread that writes and flushes. `recovery`: opens and replays a log.
@@ -86,8 +86,8 @@ pub const LOG_RECORD_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Once this many bytes are queued, [`Wal::wait_queue_space`] waits. Usually reached only if the disk is full or hangs.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Called once: on the writer thread or, if the log has already failed or was closed, by [`Wal::submit`]. Must not
-/// block.
+/// Called exactly once, normally on the writer thread. If the log has already failed or was closed, [`Wal::submit`]
+/// calls it directly. Must not block.
 pub type Callback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// How and where to open a log.
@@ -157,8 +157,8 @@ pub struct FlushStats {
 pub trait WalObserver: Send + Sync + 'static {
     /// A flush succeeded.
     fn flushed(&self, _flushed: FlushStats) {}
-    /// Called with `true` once there is no disk space for the next segment, or little for the state, and with `false`
-    /// once there is enough again.
+    /// Called with `true` once the disk has no space for the next segment or little space for the state. Called with
+    /// `false` once there is enough space again.
     fn space_low(&self, _low: bool) {}
     /// The log failed permanently, and the process must exit.
     fn failed(&self, _error: &WalError) {}
@@ -233,7 +233,7 @@ struct Queue {
 
 impl Queue {
     fn has_work(&self) -> bool {
-        // The committed position is only a hint and never causes a flush of its own, except for a last one on close.
+        // The committed position is only a hint, so it triggers a flush only when the log is closed.
         let batch = &self.batch;
         let is_last = self.closed && batch.committed.is_some();
         !batch.ops.is_empty() || !batch.callbacks.is_empty() || is_last
@@ -361,8 +361,8 @@ impl Wal {
     ) -> Result<Self, WalError> {
         let dir = options.disk.path("");
         let names = options.disk.list().map_err(|error| WalError::io("list", &dir, error))?;
-        // Sync the directory first: a killed process may have left renames that are not durable. After a power loss,
-        // data written to such a file would be found under its old name.
+        // Sync the directory first: a killed process may have left renames that are not durable. If a power loss undid
+        // such a rename, data written to the file would be found under the file's old name.
         options.disk.sync_dir().map_err(|error| WalError::io("flush", &dir, error))?;
         fail::fail_point!("log_after_names");
         let recovered = recovery::recover(options, &names, &mut visit)?;
@@ -442,9 +442,9 @@ impl Wal {
         self.shared.queue.lock().batch.committed = Some(payload);
     }
 
-    /// Writes new records in segments of `format`, starting with the next record or, on a full disk, once there is
-    /// space for a new segment. Existing segments keep their format, and the format never goes back. A release that
-    /// does not know `format` cannot open the log after that. Does no IO.
+    /// Switches to `format` by starting a new segment with the next record. On a full disk, the switch waits until
+    /// there is space for that segment. Existing segments keep their format, and the format is never lowered. After the
+    /// switch, a release that does not know `format` cannot open the log. Does no IO.
     pub fn use_format(&self, format: u32) {
         assert!(format <= FORMAT_MAX, "this release does not know format {format} of the log");
         self.shared.format.fetch_max(format, Ordering::Relaxed);
@@ -511,13 +511,13 @@ impl Wal {
         self.pool.begin_close();
     }
 
-    /// True while there is no disk space for the next segment, or little for the state.
+    /// True while the disk has no space for the next segment or little space for the state.
     pub fn space_low(&self) -> bool {
         self.pool.space_low()
     }
 
-    /// Reads retained entries from `start` up to, but not including, `end`. All of them must be durable. Stops once
-    /// `bytes_max`, which must not be 0, is reached, but returns at least one entry if `start` is retained.
+    /// Reads the retained entries in `start..end`, which must all be durable. Stops once it has read `bytes_max` bytes,
+    /// but returns at least one entry if `start` is retained. `bytes_max` must not be 0.
     pub fn read(
         &self,
         start: u64,

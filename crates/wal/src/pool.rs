@@ -3,9 +3,10 @@
 //! This runs on its own thread, so that neither zero-filling 64 MiB nor unlinking a file delays an acknowledgement. A
 //! full disk is noticed here first: `space_low` warns while the writer still has space in its current segment.
 //!
-//! Files are charged to the member's disk space account. A spare file is optional: it is smaller if space is short, and
-//! is given up if the state needs its space. Only the file that the writer is waiting for may use the reserve, because
-//! the deletions that free space have to pass through the log.
+//! Files are charged to the member's disk space account. A spare file is optional: it is made smaller if space is
+//! short, and is deleted if the member's state needs the space. Only a file that the writer is already waiting for may
+//! use the disk's reserve. That exception is needed because even the deletions that free space must first be written to
+//! the log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,7 +43,7 @@ pub(super) struct SpareFile {
     pub(super) bytes: u64,
 }
 
-/// What an old segment was turned into.
+/// Whether an old segment was renamed to a spare file or removed.
 enum Disposed {
     Reused(SpareFile),
     Removed,
@@ -77,8 +78,8 @@ pub(super) struct SegmentPool {
 }
 
 impl Wal {
-    /// Whether there is space for commands that add data. Without a file for the next segment, only small ones are
-    /// accepted, and they leave half of the current segment to deletions.
+    /// Whether the log has space for a command that adds data. While there is no file for the next segment, only small
+    /// commands are accepted, and only until the current segment is half full. The other half is kept for deletions.
     pub fn accepts(&self, is_small: bool) -> bool {
         !self.pool.is_spare_missing()
             || is_small && self.shared.is_half_empty.load(Ordering::Relaxed)
@@ -320,7 +321,8 @@ impl SegmentPool {
         if self.account.is_low() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Disposes of old segments and of spare files that there is no room for, then creates one if there is none.
+    /// Disposes of old segments, and removes spare files if disk space is low. Then creates a spare file if none is
+    /// left.
     fn work(&self) -> io::Result<()> {
         let has_spare = self
             .dispose_all()
@@ -331,7 +333,7 @@ impl SegmentPool {
         let has_refused = self.account.state.take_refusal() | self.account.log.take_refusal();
         let low = worked.is_err() || has_refused;
         let was_low = {
-            // Take the lock, or a writer that has just checked the flag would miss the signal.
+            // Take the lock before notifying, or a writer that has just checked the flag would miss the notification.
             let _state = self.state.lock();
             self.space_low.swap(low, Ordering::Relaxed)
         };
@@ -357,8 +359,9 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Renames or removes the oldest unused segment; false if there is none. If a flush failed after the previous
-    /// rename or removal, that operation is not repeated, because the old name no longer exists.
+    /// Renames or removes the oldest unused segment; returns false if there is none. If the directory flush after the
+    /// previous rename or removal failed, that rename or removal is not repeated, because the old name no longer
+    /// exists.
     fn release_oldest(&self) -> io::Result<bool> {
         let mut state = self.state.lock();
         if state.disposed.is_some() {
@@ -391,7 +394,8 @@ impl SegmentPool {
         Ok(true)
     }
 
-    /// Removes all spare files but one while space is low, and the last one as well while the state waits for space.
+    /// Removes all but one spare file while disk space is low. Also removes the last spare file while the state is
+    /// waiting for space.
     fn give_up_spares(&self) -> io::Result<()> {
         let volume = &self.account.log;
         while self.has_thread() && volume.is_low() {
@@ -458,8 +462,9 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Writes zeroes instead of only allocating space, so that flushes never have to convert extents. Fails if the
-    /// state or other programs take the space in the meantime. The next attempt then fails before it writes anything.
+    /// Creates a zero-filled file. It writes the zeroes instead of only allocating space, so that later flushes never
+    /// have to convert unwritten extents. Fails if the state or other programs take the space in the meantime. The next
+    /// attempt then fails before it writes anything.
     fn zero_filled(
         &self,
         name: &str,
@@ -476,7 +481,7 @@ impl SegmentPool {
             let count = (bytes - at).min(zeroes.len() as u64);
             file.write_at(&zeroes[..count as usize], at)?;
             at += count;
-            // Flush in small portions, so that the flushes of the log do not queue behind this one.
+            // Sync in small portions, so that the log's own flushes do not queue behind one long sync of this file.
             if at % SYNC_BYTES == 0 || at == bytes {
                 file.sync()?;
                 if !claim.try_resize(bytes - at) {

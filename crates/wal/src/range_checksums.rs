@@ -2,8 +2,9 @@
 //!
 //! Beyond the end of the log, recovery looks at every offset where a record could begin. A client can fill a segment
 //! with values that look like headers of long records. Reading each such record to its end would delay startup by
-//! hours. But a CRC is linear: the checksum of a range follows from those of the two prefixes that end at its bounds,
-//! and one prefix checksum is kept every 4 KiB.
+//! hours. This module avoids the reads by using the linearity of a CRC: the checksum of the range `a..b` can be
+//! computed from the checksums of the prefixes that end at `a` and at `b`. One prefix checksum is stored for every 4
+//! KiB.
 
 use super::error::WalError;
 use super::record::RecordHeader;
@@ -20,7 +21,7 @@ pub(super) struct RangeChecksums<'a> {
     scanner: Scanner<'a>,
     seed: u32,
     base: u64,
-    /// The checksum of the bytes from `base` to each step.
+    /// The checksums of the prefixes that start at `base`, one for every `STEP_BYTES` bytes.
     steps: Vec<u32>,
     zero_shift: ZeroShift,
 }
@@ -68,10 +69,10 @@ impl<'a> RangeChecksums<'a> {
     }
 }
 
-/// Shifts a checksum by a number of zero bytes, without the inversions of CRC-32C. That is linear: the result is the
-/// XOR of the results for each bit that is set.
+/// Advances a checksum over a run of zero bytes, without the initial and final inversion of CRC-32C. This operation is
+/// linear: its result is the XOR of the results for each set bit of the checksum.
 struct ZeroShift {
-    /// The result for each bit, after 1, 2, 4, 8, … zeroes.
+    /// The result for each single bit after 1, 2, 4, 8, … zero bytes.
     powers: Vec<[u32; 32]>,
 }
 

@@ -8,11 +8,12 @@
 //! The checksum comes last, so the four bytes before *any* record are the checksum of its predecessor. Therefore a
 //! reader can start in the middle, and recovery can recognise valid records after a damaged one.
 //!
-//! **Invariant:** old content of a reused segment file never passes for a record, even if a client chose it. For that,
-//! each checksum depends on the segment's [`SegmentKey`], and the mark is part of that key.
+//! **Invariant:** the old content of a reused segment file is never mistaken for a record, even if a client chose that
+//! content. To ensure this, both the checksum and the `mark` field of each record depend on the segment's
+//! [`SegmentKey`].
 //!
 //! A later release may add kinds of records without a new format. A release that finds a valid record of an unknown
-//! kind must refuse the log: this is not a torn write.
+//! kind must refuse the log instead of treating the record as a torn write.
 
 /// Size of a record's header in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
@@ -83,8 +84,9 @@ pub(super) struct SegmentKey {
 impl SegmentKey {
     /// The key of a segment, with a random `salt`.
     ///
-    /// In format 1 the salt is 0, so a client that knows the ids can forge records. Guessing all 56 bits of salt is
-    /// infeasible; the 32 bits of a checksum would not be enough, because a segment has space for millions of attempts.
+    /// In format 1 the salt is 0, so a client that knows the cluster and member ids can forge records. With a salt, the
+    /// client would have to guess 56 bits, which is infeasible. The 32 bits of the checksum alone would not be enough,
+    /// because a segment has space for millions of guesses.
     pub(super) fn new(sequence: u64, identity: Identity, salt: u64) -> Self {
         let crc = crc32c::crc32c(&sequence.to_le_bytes());
         let crc = crc32c::crc32c_append(crc, &identity.cluster_id.to_le_bytes());
@@ -143,8 +145,8 @@ fn checksum(seed: u32, previous: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(seed ^ previous, body)
 }
 
-/// Appends a record to `out` and returns its checksum. The payload consists of two parts, `previous` is the checksum of
-/// the record before.
+/// Appends a record to `out` and returns its checksum. The payload is given in two parts. `previous` is the checksum of
+/// the preceding record.
 pub(super) fn encode(
     out: &mut Vec<u8>,
     header: &RecordHeader,

@@ -1,9 +1,10 @@
 //! Opens a log: replays valid records, truncates a torn tail, and refuses damage to durable records.
 //!
-//! Records are acknowledged only after a flush, and a batch is written only after the previous one was flushed. So a
-//! crash can tear nothing but the last batch. Each record contains the number of the last record that was durable when
-//! it was written. This distinguishes damage from a torn write: an unreadable record at or below this number is lost
-//! data, while one above it is assumed to belong to a batch that was never acknowledged.
+//! Records are acknowledged only after a flush, and a batch is written only after the previous batch was flushed. So a
+//! crash can tear only the last batch. Each record contains its *durable LSN*: the number of the last record that was
+//! durable at the time of writing. Recovery uses it to distinguish damage from a torn write. If a later record's
+//! durable LSN covers an unreadable record, data was lost. Otherwise the unreadable record is assumed to belong to a
+//! batch that was never acknowledged.
 //!
 //! A refused log is left unchanged, because it may have been written by a later release.
 
@@ -25,10 +26,10 @@ use super::{Options, Record, newest_marker};
 /// Minimum number of bytes to zero when the tail is truncated. Must cover the header of the torn record.
 const TRUNCATED_BYTES_MIN: u64 = 64 * 1024;
 
-/// Block size for writing records again.
+/// The block size in which `rewrite` copies records.
 const REWRITE_BYTES: usize = 1 << 20;
 
-/// Longer records after the end of the log are verified with [`RangeChecksums`] instead of being read.
+/// After the end of the log, a record longer than this is verified with [`RangeChecksums`] instead of being read.
 const READ_WHOLE_BYTES_MAX: usize = 4096;
 
 /// Receives each replayed record.
@@ -113,7 +114,7 @@ struct Replay<'a, 'b> {
     unconfirmed_from: u64,
     /// Entries below this index were in segments that no longer exist. They must have been purged.
     removed_next: u64,
-    /// The last segment that certainly had a marker; 0 if there is none.
+    /// The last segment that the newest-segment marker is known to have named; 0 if there is none.
     marked_min: u64,
     first: Arc<Segment>,
 }
@@ -243,8 +244,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         Ok(())
     }
 
-    /// Records that `segment` must have had a marker, since a marker is durable before the segment's first record is
-    /// written.
+    /// Records that the newest-segment marker must have reached `segment`. The marker is made durable before a
+    /// segment's first record is written.
     fn expect_marker(&mut self, segment: &Segment) {
         if segment.format >= FORMAT_SALTED {
             self.marked_min = segment.sequence;
@@ -280,8 +281,9 @@ impl<'a, 'b> Replay<'a, 'b> {
 
 /// Writes the bytes between two offsets again, unchanged.
 ///
-/// After a failed flush, the page cache still contains the data but marks it as clean. A restarted member reads it from
-/// there, and another flush would write nothing.
+/// After a failed flush, the page cache still contains the data but marks it as clean. A restarted member reads the
+/// data from the cache, and another flush would write nothing. Writing the bytes again makes the pages dirty, so that
+/// the next flush stores them.
 fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), WalError> {
     let mut bytes = vec![0; REWRITE_BYTES.min((to - from) as usize)];
     let mut at = from;
@@ -295,7 +297,7 @@ fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), WalError> {
 }
 
 /// Truncates a torn tail after the last valid record, and makes the end of the log durable. Refuses the log if a later
-/// record proves that the unreadable one was durable.
+/// record proves that the first unreadable record was durable.
 fn truncate_tail(segment: &Segment, offset: u64, next_lsn: u64) -> Result<(), WalError> {
     let mut scanner = Scanner::new(segment);
     let has_torn_record = scanner.head(offset)?.is_some_and(|head| head.lsn == next_lsn);
@@ -325,7 +327,7 @@ fn truncate_tail(segment: &Segment, offset: u64, next_lsn: u64) -> Result<(), Wa
         segment.file.write_at(&zeroes, offset).map_err(|error| segment.io("truncate", error))?;
         fail::fail_point!("cut_after_write");
     }
-    // Sync, because after a crash of the process alone, valid records may exist only in the page cache.
+    // Sync the segment: if only the process crashed, valid records may exist only in the page cache.
     segment.file.sync().map_err(|error| segment.io("flush", error))?;
     fail::fail_point!("cut_after_flush");
     Ok(())

@@ -1,19 +1,19 @@
 //! A segment: one preallocated file of the log, with a header and records.
 //!
-//! The header contains a full checkpoint, so all older segments can be removed once their entries are purged. It is
-//! durable *before* the file gets its final name. So a file named like a segment always has a valid header; an invalid
-//! one means damage, not a crash.
+//! The header contains a full checkpoint, so all older segments can be removed once their entries are purged. The
+//! header is made durable *before* the file gets its final name. So a file with a segment's name always has a valid
+//! header, and an invalid header indicates damage, not a crash.
 //!
 //! ```text
 //! 0       8        12      16              72     80                                      4092
 //! | magic | format | bytes | seven numbers | salt | vote | committed | purged | 0 … 0 | crc |
 //! ```
 //!
-//! Format 1 has no salt, and what follows it starts 8 bytes earlier. A log may contain segments of both formats, the
-//! older ones first.
+//! Format 1 has no salt, so the later fields start 8 bytes earlier. A log may contain segments of both formats; those
+//! of format 1 come first.
 //!
-//! A later release may use the zeroes without a new format version. A release that finds unknown content there must
-//! refuse the log, because it would not copy that content to new segments.
+//! A later release may store new fields in the zero padding without a new format version. A release that finds unknown
+//! content there must refuse the log, because it would not copy that content to new segments.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Finds retained entries: the list of segments and a sparse index into them.
 //!
-//! An index point holds the offset of one entry; the entries up to the next point follow it in the same segment. There
-//! is a point for the first entry of each segment, for the first entry after a truncation, and about every 64 KiB. A
-//! truncation removes points, so a reader that follows them never finds an entry that was overwritten later.
+//! An index point holds the offset of one entry. The entries up to the next point follow that entry in the same
+//! segment. There is a point for the first entry of each segment, for the first entry after a truncation, and about
+//! every 64 KiB. A truncation removes the points of the truncated entries, so a reader that starts from a point never
+//! finds an entry that was overwritten later.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -91,8 +92,8 @@ impl SegmentIndex {
         unused
     }
 
-    /// The segment and offset from which to read entry `index`, and the index after the last entry that can be read
-    /// contiguously from there.
+    /// Locates entry `index`. Returns the segment and the offset at which to start reading, and the index after the
+    /// last entry that can be read contiguously from that offset.
     pub(super) fn locate(&self, index: u64) -> Option<(Arc<Segment>, u64, u64)> {
         let after = self.points.partition_point(|point| point.index <= index);
         let point = self.points.get(after.checked_sub(1)?)?;
@@ -110,7 +111,7 @@ impl SegmentIndex {
         self.points.front().map(|point| point.position)
     }
 
-    /// The entry of the first index point at or after `position`.
+    /// The log index of the first index point at or after `position`.
     pub(super) fn index_at(&self, position: u64) -> Option<u64> {
         let at = self.points.partition_point(|point| point.position < position);
         self.points.get(at).map(|point| point.index)

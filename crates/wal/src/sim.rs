@@ -27,9 +27,9 @@ const SECTOR: usize = 512;
 pub enum Loss {
     /// All of them.
     Everything,
-    /// None: only the process was killed.
+    /// No writes are lost, because only the process was killed.
     Nothing,
-    /// Each sector with a probability of one half.
+    /// Each sector is lost with a probability of one half.
     Random,
 }
 
@@ -189,8 +189,8 @@ impl SimDisk {
         self.0.lock().fail_flush_at = Some(operation);
     }
 
-    /// Fails the first flush of the directory at or after this operation. The flush after it makes all name changes
-    /// durable.
+    /// Fails the first flush of the directory at or after this operation. The next flush of the directory then makes
+    /// all name changes durable.
     pub fn fail_sync_dir_at(&self, operation: u64) {
         self.0.lock().fail_sync_dir_at = Some(operation);
     }

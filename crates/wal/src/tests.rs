@@ -262,8 +262,8 @@ fn ten_groups(format: u32) -> (SimDisk, String) {
     (disk, Segment::name(1))
 }
 
-/// Flips one bit at each position of the log. Before the last flushed batch, the log is refused with the name of the
-/// file and an offset before the damage. Within the last batch, the damage looks like a torn write.
+/// Flips one bit at each position of the log. If the bit precedes the last flushed batch, the log is refused, and the
+/// error names the file and an offset before the damage. Within the last batch, the damage looks like a torn write.
 #[test]
 fn flipped_bit_is_refused() {
     for format in [1, 2] {
@@ -424,7 +424,8 @@ impl WalObserver for Flushes {
     }
 }
 
-/// Regression: the write time counted only writes during the flush, although all writes precede it.
+/// Regression: the reported write time included only writes made during the flush, although all writes happen before
+/// the flush.
 #[test]
 fn write_time_includes_all_writes() {
     let flushes = Arc::new(Flushes::default());
@@ -503,7 +504,7 @@ fn spare_file_leaves_free_space() {
     drop(wal);
 }
 
-/// A log with threads that draws on `volume`.
+/// Opens a log that runs on threads and charges its disk space to `volume`.
 fn open_on(disk: &SimDisk, volume: &Arc<Volume>, segment_bytes: u64) -> (Wal, Arc<Watch>) {
     let watch = Arc::new(Watch::default());
     let options = Options {
@@ -560,7 +561,8 @@ fn promised_space_is_not_free() {
     assert!(wal.space_low());
 }
 
-/// The state gets the space of the spare file, and deletions still pass through the log.
+/// While the state waits for disk space, it gets the space of the spare file, and deletions can still be written to the
+/// log.
 #[test]
 fn log_continues_in_small_files_while_the_state_waits() {
     const MIB: u64 = 1 << 20;
@@ -622,7 +624,7 @@ fn failed_directory_flush_is_retried() {
         let before = disk.operations();
         disk.fail_sync_dir_at(before + fails_after);
         commit(&wal, vec![Op::purge(0, Bytes::new())]).unwrap();
-        // One write and its flush; for each old segment, one name change and its flush.
+        // The expected operations are one write and its flush, plus one name change and its flush for each old segment.
         assert!(disk.operations() > before + fails_after, "the flush of the directory has failed");
         commit(&wal, vec![entry(2, 3000)]).unwrap();
         commit(&wal, vec![entry(3, 3000)]).unwrap();
@@ -667,7 +669,8 @@ fn recovery_rewrites_cached_records() {
     assert_eq!(open(&disk).unwrap().1.next, 4);
 }
 
-/// `begin_close` fails writes that wait for space. Otherwise Raft would wait for its vote, and the member never stop.
+/// `begin_close` fails writes that wait for space. Otherwise Raft would keep waiting for its vote to be written, and
+/// the member would never stop.
 #[test]
 fn stop_on_full_disk() {
     let disk = SimDisk::new();
@@ -702,8 +705,8 @@ fn entry_larger_than_segment() {
     assert!(Wal::check_size(LOG_RECORD_BYTES_MAX + 1).is_err());
 }
 
-/// The bytes on disk match the fixtures of all formats, which every later release must read. `QUORATE_BLESS=1` writes a
-/// missing fixture. An existing one never changes.
+/// The bytes on disk match the fixtures of all formats, which every later release must be able to read.
+/// `QUORATE_BLESS=1` writes a missing fixture, but never changes an existing fixture.
 #[test]
 fn formats_match_fixtures() {
     for format in 1..=FORMAT_MAX {

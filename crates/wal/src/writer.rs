@@ -1,8 +1,8 @@
 //! The writer thread: takes everything that is queued, writes it, flushes once and runs the callbacks.
 //!
-//! There is no timer. The next batch accumulates while a flush is running, so batches grow with the load and a single
-//! write never waits. Callbacks run newest first: openraft's are watermarks, so the newest one wakes openraft and the
-//! older ones change nothing.
+//! There is no timer. The next batch accumulates while a flush is running, so batches grow with the load and a lone
+//! write never waits. Callbacks run newest first. openraft's callbacks only advance a watermark, so the newest callback
+//! wakes openraft and the older callbacks have no effect.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
@@ -113,7 +113,7 @@ impl Writer {
         self.pool.close();
     }
 
-    /// The size of the file that the next segment needs, if `batch` does not fit into the current one.
+    /// The file size needed for the next segment; `None` if `batch` fits into the current segment.
     fn wanted_bytes(&self, batch: &Batch) -> Option<u64> {
         let bytes = |op: &Op| record::record_bytes(op.payload_bytes()) as u64;
         let largest = batch.ops.iter().map(bytes).max().unwrap_or(0);
@@ -274,8 +274,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether to start a new segment, although the current one has space, because new segments have a newer format. On
-    /// a full disk the current segment is used up first.
+    /// Whether to start a new segment early in order to switch to a newer format. On a full disk, the current segment
+    /// is used up first.
     fn should_change_format(&self, record_bytes: u64) -> bool {
         self.cursor.segment.format < self.shared.format.load(Ordering::Relaxed)
             && self.pool.has_room(SEGMENT_HEADER_BYTES as u64 + record_bytes)
