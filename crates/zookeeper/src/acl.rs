@@ -14,8 +14,8 @@ use crate::jute::Jute;
 
 /// The maximum number of entries in an ACL, because every access to the node searches them. A longer ACL is invalid.
 const ACL_LEN_MAX: usize = 1000;
-/// If a client has more identities than this, they are sorted and searched instead of being compared with every entry
-/// of an ACL.
+/// If a client has more identities than this and the ACL has more entries than this, a permission check looks the
+/// entries up in a sorted set of the identities. Otherwise it compares each identity with every entry.
 const IDS_COMPARED_MAX: usize = 8;
 
 /// The permissions in an ACL's entry.
@@ -67,8 +67,8 @@ impl Id {
         }
     }
 
-    /// Whether `auth` in an ACL includes this identity. `auth` covers every identity that the client has authenticated
-    /// as, but not its address.
+    /// Whether an ACL entry with the scheme `auth` includes this identity. Such an entry stands for every identity that
+    /// the client has authenticated as, but not for the client's address.
     fn is_authenticated(&self) -> bool {
         matches!(self.scheme.as_str(), "digest" | "sasl" | "x509")
     }
@@ -119,8 +119,8 @@ fn network(text: &str) -> Option<(IpAddr, u32)> {
     (bits <= bits_max).then_some((address, bits))
 }
 
-/// Like [`network`], for a text that it has accepted. Skips the leading zeros of the prefix length: there may be a
-/// million, and every access to a node parses them.
+/// Like [`network`], but for a text that is known to be valid. Skips the leading zeros of the prefix length, because
+/// there may be a million of them and this function runs on every access to a node.
 fn valid_network(text: &str) -> Option<(IpAddr, u32)> {
     match text.split_once('/') {
         Some((address, bits)) if bits.len() > 3 => {
@@ -240,14 +240,14 @@ impl Size {
     }
 }
 
-/// An upper bound of the size of what [`resolve`] returns, computed without copying anything.
+/// An upper bound of the size of the list that [`resolve`] returns, computed without copying anything.
 pub(crate) fn resolved_size(list: &[Acl], ids: &[Id]) -> Size {
     let given = Size::of(list.iter().map(|acl| &acl.id).filter(|id| id.scheme != "auth"));
     let copies = copied_size(list, ids);
     Size { entries: given.entries + copies.entries, bytes: given.bytes + copies.bytes }
 }
 
-/// An upper bound of the size of the entries by which [`resolve`] replaces `auth`.
+/// An upper bound of the size of the entries that [`resolve`] inserts in place of `auth` entries.
 pub(crate) fn copied_size(list: &[Acl], ids: &[Id]) -> Size {
     let count = list.iter().filter(|acl| acl.id.scheme == "auth").count() as u64;
     if count == 0 {
@@ -287,7 +287,7 @@ pub(crate) fn resolve<'a>(list: &'a [Acl], ids: &[Id]) -> Result<Cow<'a, [Acl]>,
     if resolved.is_empty() { Err(Code::InvalidAcl) } else { Ok(Cow::Owned(resolved)) }
 }
 
-/// The list as a client without the permission ADMIN sees it: without the hashes of passwords.
+/// The list with its password hashes hidden, as it is shown to a client that lacks the ADMIN permission.
 pub(crate) fn without_hashes(list: &[Acl]) -> Vec<Acl> {
     let mut shown = list.to_vec();
     for acl in shown.iter_mut().filter(|acl| acl.id.scheme == "digest") {

@@ -81,7 +81,7 @@ impl Code {
         self as i32
     }
 
-    /// The code with this number, as a client reads it; one that is not listed here counts as a lost connection.
+    /// The code with this number, as a client interprets it. An unknown number counts as a lost connection.
     pub fn from_number(number: i32) -> Code {
         let known = ALL.into_iter().find(|code| code.number() == number);
         known.unwrap_or(Code::ConnectionLoss)

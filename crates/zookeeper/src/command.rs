@@ -15,14 +15,15 @@ pub struct Caller {
     pub session: i64,
     /// The epoch of the connection, from the [`Grant`](crate::Grant) that established it.
     pub epoch: i32,
-    /// The identities of the connection: its address as `ip`, and those that it has authenticated as. `super` passes
-    /// every check.
+    /// The identities of the connection: its address in the scheme `ip`, and every identity that it has authenticated
+    /// as. The identity `super` passes every check.
     pub ids: Vec<Id>,
     /// The server's settings.
     pub rules: Rules,
 }
 
-/// The settings that affect requests. A command contains them, so that all members apply the same ones.
+/// The settings that affect requests. They are part of the command, so that all members apply it with the same
+/// settings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
     /// `skipACL`: all clients may do everything.
@@ -32,7 +33,7 @@ pub struct Rules {
     /// `extendedTypesEnabled`: clients may create TTL nodes.
     pub allows_ttl: bool,
     /// The limit for [`Figures::size_bytes`](crate::Figures::size_bytes). It must be `None` below feature level 3,
-    /// because release 0.3.0 cannot read it. A command without it is applied as in that release.
+    /// because release 0.3.0 cannot decode this field. A command without a limit is applied exactly as in that release.
     pub bytes_max: Option<u64>,
 }
 
@@ -78,13 +79,14 @@ impl Jute<'_> for Caller {
 /// A change of the tree or its sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command<'a> {
-    /// The first command of each leader's term. Sets the clock, raises the zxid above any that clients can have seen,
-    /// and restarts the timeout of every session.
+    /// The first command of each leader's term. Sets the clock, raises the zxid above every zxid that a client may have
+    /// seen, and restarts the timeout of every session.
     StartTerm {
         /// The leader's wall clock in Unix milliseconds.
         unix_ms: i64,
     },
-    /// From level 3 on: sets the clock within a term, after the wall clock and the cluster's clock have diverged.
+    /// Sets the clock within a term, after the wall clock and the cluster's clock have diverged. Requires feature level
+    /// 3.
     SetClock {
         /// The leader's wall clock in Unix milliseconds.
         unix_ms: i64,
@@ -114,7 +116,8 @@ pub enum Command<'a> {
         /// The epoch of the connection.
         epoch: i32,
     },
-    /// Expires a session if its timeout has passed, or continues to delete its ephemeral nodes.
+    /// Expires a session if its timeout has passed. If the session is already closing, deletes more of its ephemeral
+    /// nodes.
     ExpireSession(i64),
     /// Requests of one connection, in order.
     Write {
@@ -123,7 +126,7 @@ pub enum Command<'a> {
         /// The requests. Each gets its own reply and, except for [`Write::Read`], its own zxid.
         writes: Vec<Write<'a>>,
     },
-    /// Deletes a container or TTL node if it is still due.
+    /// Deletes a container or TTL node if it is still due for deletion.
     DeleteIdle {
         /// The path of the node.
         path: &'a str,

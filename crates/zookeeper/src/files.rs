@@ -1,7 +1,7 @@
-//! Container and TTL nodes in the files of a ZooKeeper server.
+//! Finds container and TTL nodes in the files of a ZooKeeper server.
 //!
-//! Clients see them as ordinary nodes. Only the snapshots and transaction logs, which are in `version-2` under the data
-//! directory, distinguish them.
+//! To clients, these nodes look like ordinary nodes. Their kind is recorded only in the snapshots and transaction logs,
+//! which are in `version-2` under the data directory.
 //!
 //! ```text
 //! snapshot: "ZKSN" version database │ sessions │ ACL lists │ nodes (the root is ""), then "/" as the end
@@ -15,9 +15,9 @@ use crate::request::op;
 const SNAPSHOT: &[u8] = b"ZKSN";
 const LOG: &[u8] = b"ZKLG";
 
-/// The owner of a container in a snapshot.
+/// The `ephemeralOwner` value that marks a container node in a snapshot.
 const CONTAINER_OWNER: i64 = i64::MIN;
-/// The first byte in the owner of a TTL node. The next two are 0, and the rest is the TTL in milliseconds.
+/// The first byte of a TTL node's `ephemeralOwner`. The next two bytes are 0, and the rest is the TTL in milliseconds.
 const TTL_OWNER: i64 = 0xff;
 const TTL_BITS: u32 = 40;
 
@@ -52,8 +52,8 @@ pub struct IdleNode {
     pub kind: IdleKind,
 }
 
-/// The container and TTL nodes in a snapshot or log, which may still be growing. `None` if the file is neither, or is
-/// compressed.
+/// The container and TTL nodes in a snapshot or transaction log. The file may still be growing. Returns `None` if the
+/// file is neither a snapshot nor a log, or if it is compressed.
 pub fn idle_nodes(file: &[u8]) -> Option<Vec<IdleNode>> {
     let (magic, rest) = file.split_at_checked(4)?;
     let from = &mut &*rest;

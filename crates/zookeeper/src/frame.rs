@@ -1,4 +1,4 @@
-//! Frames, and the two messages without a header that establish a session.
+//! Length-prefixed frames, and the two handshake messages that establish a session. These two messages have no header.
 
 use crate::jute::{Jute, length};
 
@@ -14,7 +14,7 @@ pub fn frame_len(head: [u8; 4], bytes_max: usize) -> Option<usize> {
     usize::try_from(i32::from_be_bytes(head)).ok().filter(|len| *len <= bytes_max)
 }
 
-/// Appends what `write` writes, preceded by its length.
+/// Appends a frame: the bytes that `write` produces, preceded by their length.
 pub(crate) fn put(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -66,7 +66,8 @@ impl ConnectRequest {
     }
 }
 
-/// The response to a [`ConnectRequest`]. The default value refuses the session; the connection is closed after it.
+/// The response to a [`ConnectRequest`]. The default value refuses the session, and the connection is closed after such
+/// a refusal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectResponse {
     /// The negotiated session timeout in milliseconds; 0 if the session was refused.

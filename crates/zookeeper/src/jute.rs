@@ -1,7 +1,7 @@
 //! jute, ZooKeeper's serialization: big-endian numbers, a length before text and bytes, a count before lists.
 //!
-//! Commands in the log use it as well, so there is one decoder to trust. It reads any input without panicking, and
-//! allocates no more than a small multiple of the input's length.
+//! Commands in the log use jute as well, so only one decoder has to be trusted. The decoder reads any input without
+//! panicking, and allocates no more than a small multiple of the input's length.
 
 /// A type with an encoding in jute.
 pub(crate) trait Jute<'a>: Sized {
@@ -63,7 +63,7 @@ pub(crate) fn length(len: usize) -> i32 {
     i32::try_from(len).expect("requests and listings are shorter than 2 GiB")
 }
 
-/// A buffer; `None` is null, which differs from an empty one.
+/// A byte buffer. `None` is null, which differs from an empty buffer.
 impl<'a> Jute<'a> for Option<&'a [u8]> {
     fn read(from: &mut &'a [u8]) -> Option<Self> {
         let len = i32::read(from)?;

@@ -1,4 +1,5 @@
-//! ZooKeeper's tree, sessions and watches as a function of commands and time, and its protocol.
+//! ZooKeeper's protocol and data model. The tree, sessions and watches form a deterministic state machine that is
+//! driven by commands and time.
 //!
 //! The API is that of ZooKeeper 3.9. The crate has no clock, task or socket: the server decodes frames, writes commands
 //! to the log, applies them on every member, and sends the results.
@@ -48,23 +49,24 @@
 //!
 //! # Sessions
 //!
-//! A session has an epoch, which rises with each connection. A request carries the epoch of its connection, so the
-//! requests of an old connection are refused once the new one was accepted. [`Refusal`] describes how a refused
-//! connection is closed. The timeout is measured by the cluster's clock, and starts again with each leader's term.
+//! A session has an epoch, which increases each time the client connects. A request carries the epoch of its
+//! connection, so the requests of an old connection are refused once a new connection has been accepted. [`Refusal`]
+//! describes how a refused connection is closed. The session timeout is measured by the cluster's clock, and restarts
+//! with each leader's term.
 //!
-//! When a session ends, its ephemeral nodes are deleted at one zxid in the same entry. If it has more than 4,000, the
-//! rest are deleted in further steps, because an entry must not take long. Until the last one is gone the session is
-//! *closing*: it refuses all requests and `due_sessions` returns it. The end of the session is reported with
-//! [`Notice::SessionEnded`], and only then is `closeSession` answered.
+//! When a session ends, its ephemeral nodes are deleted in the same log entry, all with the same zxid. If the session
+//! has more than 4,000 ephemeral nodes, the rest are deleted in further steps, because applying an entry must not take
+//! long. Until its last node is deleted, the session is *closing*: its requests are refused, and `due_sessions` returns
+//! it. The end of the session is reported with [`Notice::SessionEnded`], and only then is `closeSession` answered.
 //!
 //! # Order
 //!
-//! - Notices of an entry are reported to the [`Watches`] before its replies are sent.
+//! - The notices of a log entry (the changes that it made) are reported to the [`Watches`] before its replies are sent.
 //! - A reply to a read is sent after the notices up to its zxid were reported.
-//! - A connection has one [`Write`](Command::Write) in the log at a time. A read waits for the writes before it. A
-//!   read between two writes may be included in their command, which saves a second command.
-//! - `last_zxid_seen` is compared with [`Tree::zxid`] after the session's command was applied. By then, the first
-//!   command of the term has certainly been applied, too, and has raised the zxid.
+//! - A connection has at most one [`Write`](Command::Write) command in flight. A read waits for the writes before it. A
+//!   read between two writes may be included in the same command as the writes, which saves a second command.
+//! - `last_zxid_seen` is compared with [`Tree::zxid`] after the command that creates or moves the session was applied.
+//!   By then, the first command of the term has certainly been applied, too, and has raised the zxid.
 //!
 //! # Differences from ZooKeeper
 //!

@@ -1,8 +1,8 @@
 //! The names of a node's children, each with the index of the child's node.
 //!
-//! Names are stored in order in pages of about a kilobyte, without an allocation for each. Pages never change: an
-//! insertion or removal replaces one. A listing therefore only copies the pointers to pages, about one for forty names,
-//! and is encoded as a consistent snapshot after the tree is unlocked.
+//! Names are stored in order in pages of about a kilobyte, which avoids an allocation per name. Pages are immutable: an
+//! insertion or removal replaces a page. A listing therefore only has to copy the page pointers, about one per forty
+//! names. The copy is a consistent snapshot, and can be encoded after the tree is unlocked.
 //!
 //! ```text
 //! page:  index u32 │ length u32 │ name │ index │ length │ name …
@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use crate::jute::{Jute, length};
 
-/// A page is split if it has more bytes than this, unless it has a single name. With the counters of its `Arc`, a full
-/// page takes 1024 bytes; the allocator would round a larger one up to 1280.
+/// A page is split if it has more bytes than this, unless it holds a single name. Including the reference counts of its
+/// `Arc`, a full page takes 1024 bytes. The allocator would round a larger page up to 1280 bytes.
 const PAGE_BYTES: usize = 1024 - 2 * size_of::<usize>();
 const HEAD_BYTES: usize = 8;
 
@@ -61,7 +61,7 @@ impl Names {
         self.len
     }
 
-    /// The page that has `name` or would get it.
+    /// The page that contains `name`, or into which `name` would be inserted.
     fn page_of(&self, name: &str) -> usize {
         if self.pages.last().is_some_and(|last| first_name(last) <= name.as_bytes()) {
             return self.pages.len() - 1;
@@ -92,14 +92,14 @@ impl Names {
         let place = next.map_or(page.len(), |next| next.at);
         let is_last = at + 1 == self.pages.len() && place == page.len();
         if is_last && page.len() + added.len() > PAGE_BYTES {
-            // Start a new page instead of splitting. Sequential nodes are created in name order, so their pages stay
-            // full.
+            // When appending to a full last page, start a new page instead of splitting. Sequential nodes are created
+            // in name order, so this keeps their pages full.
             return self.pages.push(added.into());
         }
         let joined = [&page[..place], &added, &page[place..]].concat();
         let half = joined.len() / 2;
-        // Splits before or after the middle entry, so that a very long name gets its own page, and is not copied with
-        // each change of its neighbours.
+        // Split before or after the middle entry. A very long name thus gets its own page, and is not copied whenever
+        // one of its neighbours changes.
         let middle = entries(&joined).find(|entry| entry.end() >= half);
         let split = middle.map(|it| if it.end() < joined.len() { it.end() } else { it.at });
         match split.filter(|split| joined.len() > PAGE_BYTES && *split > 0) {
@@ -157,7 +157,7 @@ pub struct Children {
 }
 
 impl Children {
-    /// How many there are.
+    /// The number of names.
     pub fn len(&self) -> usize {
         self.len as usize
     }
@@ -167,7 +167,7 @@ impl Children {
         self.pages.iter().map(|page| page.len()).sum()
     }
 
-    /// Whether there are none.
+    /// Whether there are no names.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -1,4 +1,4 @@
-//! What an entry of the log changed, for watches and connections.
+//! Notices tell watches and connections about the changes that a log entry has made.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ pub enum Notice {
         /// The epoch of the new connection.
         epoch: i32,
     },
-    /// A session was closed or has expired, and its last ephemeral node is gone. A pending `closeSession` is answered
-    /// now, then the connection is closed.
+    /// A session was closed or has expired, and its last ephemeral node is deleted. On this notice, the server answers
+    /// a pending `closeSession` and then closes the connection.
     SessionEnded {
         /// The session.
         session: i64,
@@ -67,14 +67,15 @@ pub struct Event<'a> {
     pub kind: EventKind,
     /// The watched path, or one below a recursive watch.
     pub path: &'a str,
-    /// The zxid of the change; -1 if it is from before the client reconnected.
+    /// The zxid of the change; -1 if the change happened before the client reconnected.
     pub zxid: i64,
     /// The ACL that decides which clients may receive it; empty if permissions were already checked.
     pub acl: &'a [Acl],
 }
 
 impl Event<'_> {
-    /// Whether a client with the identities `ids` may receive it. A one-shot watch is removed either way.
+    /// Whether a client with the identities `ids` may receive the event. A one-shot watch is removed even if the client
+    /// may not.
     pub fn is_visible_to(&self, ids: &[Id]) -> bool {
         self.acl.is_empty() || acl::permits(self.acl, permission::READ, ids)
     }

@@ -1,4 +1,5 @@
-//! What clients send after the session is established: a header, then the record of the operation.
+//! The requests that clients send once the session is established. Each has a header, followed by the operation's
+//! record.
 
 use crate::Code;
 use crate::acl::{self, Acl, Id};
@@ -38,7 +39,7 @@ pub mod op {
     pub const CLOSE_SESSION: i32 = -11;
     /// A Quorate extension. ZooKeeper's numbers end at 107, and ClickHouse Keeper's begin at 500.
     pub const RAISE_COUNTERS: i32 = 20_001;
-    /// A failed operation among the results of a `multi`, and the end of a list of operations.
+    /// Marks a failed operation among the results of a `multi`. Also marks the end of a list of operations.
     pub const ERROR: i32 = -1;
 }
 
@@ -50,13 +51,13 @@ pub mod flag {
     pub const EPHEMERAL: i32 = 1;
     /// A number is appended to the name.
     pub const SEQUENTIAL: i32 = 2;
-    /// Both.
+    /// Both ephemeral and sequential.
     pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
     /// The node is deleted once its last child is deleted.
     pub const CONTAINER: i32 = 4;
     /// The node is deleted when it has no children and was not modified for its TTL.
     pub const TTL: i32 = 5;
-    /// The same, with a number appended to the name.
+    /// A TTL node with a number appended to its name.
     pub const TTL_SEQUENTIAL: i32 = 6;
 }
 
@@ -93,11 +94,12 @@ pub enum Write<'a> {
     /// Fails unless the node has this version. Only in a `multi`.
     Check { path: &'a str, version: i32 },
     /// Raises the version of a node to at least `version`, and the number of the next sequential child to at least
-    /// `creates`. For copies of a ZooKeeper ensemble; not in a `multi`.
+    /// `creates`. Used when copying the data of a ZooKeeper ensemble. Not allowed in a `multi`.
     RaiseCounters { path: &'a str, version: i32, creates: i64 },
     /// All operations are executed, or none.
     Multi(Vec<Write<'a>>),
-    /// A read between writes of the same session, so that one command can contain them all. Not in a `multi`.
+    /// A read between two writes of the same session. This lets a single command contain the writes and the read. Not
+    /// allowed in a `multi`.
     Read(Read<'a>),
 }
 
@@ -246,9 +248,9 @@ impl<'a> Jute<'a> for Write<'a> {
     }
 }
 
-/// Precedes each operation and result of a `multi`, and ends the `multi`.
+/// The header that precedes each operation and each result of a `multi`. A final header ends the list.
 pub(crate) struct MultiHeader {
-    /// The operation; [`op::ERROR`] for one that failed, and at the end.
+    /// The opcode. It is [`op::ERROR`] for a failed operation and in the final header.
     pub(crate) op: i32,
     pub(crate) is_end: bool,
     pub(crate) error: i32,
@@ -293,7 +295,7 @@ fn take_operations<'a, T>(
     }
 }
 
-/// A request that only reads the tree. `watch` leaves a one-shot watch.
+/// A request that only reads the tree. If `watch` is true, the request also sets a one-shot watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of ZooKeeper's records")]
 pub enum Read<'a> {
@@ -384,11 +386,11 @@ impl<'a> Read<'a> {
 pub struct SetWatches<'a> {
     /// The last zxid that the client saw.
     pub relative_zxid: i64,
-    /// Paths with watches of `getData`, and of `exists` if the node was there.
+    /// Paths with watches set by `getData`, or by an `exists` that found the node.
     pub data: Vec<&'a str>,
-    /// Paths with watches of `exists` that found no node.
+    /// Paths with watches set by an `exists` that found no node.
     pub exist: Vec<&'a str>,
-    /// Paths with watches of `getChildren`.
+    /// Paths with watches set by `getChildren`.
     pub child: Vec<&'a str>,
     /// Paths with persistent watches; only in `setWatches2`.
     pub persistent: Vec<&'a str>,
@@ -404,7 +406,7 @@ pub enum Request<'a> {
     Write(Write<'a>),
     /// Served by the member that the client is connected to.
     Read(Read<'a>),
-    /// Waits until the member has applied what was committed before.
+    /// Waits until the member has applied all entries that were committed before this request.
     Sync { path: &'a str },
     /// A heartbeat.
     Ping,

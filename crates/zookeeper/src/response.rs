@@ -76,7 +76,7 @@ impl Jute<'_> for Stat {
     }
 }
 
-/// The record of a successful reply. Borrowed data is in the tree.
+/// The record of a successful reply. Node data may be borrowed from the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of ZooKeeper's records")]
 pub enum Response<'t> {
@@ -293,8 +293,9 @@ impl Reply<'_> {
         });
     }
 
-    /// Appends the reply to the `sasl` request `xid` that has failed with `code`. Unlike other errors, it has a record
-    /// with a null token: the Java client reads the token first, and reconnects if there is none.
+    /// Appends the reply to the `sasl` request `xid`, which has failed with `code`. Unlike other error replies, this
+    /// reply includes a record, which holds a null token. The Java client reads the token first, and reconnects if the
+    /// token is missing.
     pub fn encode_sasl_failure(xid: i32, code: Code, out: &mut Vec<u8>) {
         frame::put(out, |out| {
             xid.put(out);
@@ -330,8 +331,8 @@ pub enum EventKind {
     ChildrenChanged = 4,
 }
 
-/// Appends a notification as a frame with its length. `zxid` is that of the change, or -1 if it is from before the
-/// client reconnected.
+/// Appends a notification as a frame with its length. `zxid` is the zxid of the change, or -1 if the change happened
+/// before the client reconnected.
 pub(crate) fn encode_notification(kind: EventKind, path: &str, zxid: i64, out: &mut Vec<u8>) {
     frame::put(out, |out| {
         NOTIFICATION_XID.put(out);

@@ -1,8 +1,8 @@
 //! The watches of a set of connections, such as those of one worker thread.
 //!
-//! The table is not replicated, and watches end with their connection. A watch stores the zxid of the state that it was
-//! set on and ignores changes up to that zxid. So a request can read the tree first and set its watch afterwards, while
-//! notices are still queued.
+//! The table of watches is not replicated, and a watch ends when its connection closes. A watch stores the zxid of the
+//! state that it was set on, and ignores changes up to that zxid. So a request can read the tree first and set its
+//! watch afterwards, even if notices of earlier changes are still queued.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,15 +19,15 @@ use crate::tree::Tree;
 /// What a connection watches at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Watch {
-    /// The node, once.
+    /// A one-shot watch on the node.
     Data,
-    /// A node that does not exist yet, once.
+    /// A one-shot watch on a node that does not exist yet.
     Exist,
-    /// The node and its children, once.
+    /// A one-shot watch on the node's list of children and on the node's deletion.
     Child,
-    /// The node and its children.
+    /// A persistent watch on the node and its list of children.
     Persistent,
-    /// The node and all below it, without [`EventKind::ChildrenChanged`].
+    /// A persistent watch on the node and all its descendants. It does not report [`EventKind::ChildrenChanged`].
     Recursive,
 }
 
@@ -102,7 +102,7 @@ struct Watched {
     path_bytes: usize,
 }
 
-/// Watches by path. Connections have numbers that the caller chooses.
+/// Watches by path. The caller identifies each connection by a number of its choice.
 ///
 /// Setting, finding or removing a connection's watch does not scan the other watchers of its path.
 #[derive(Debug, Default)]
@@ -113,8 +113,8 @@ pub struct Watches {
     /// The zxid of each watch, by the number of its path and by its connection.
     watchers: BTreeMap<(u64, u64, Watch), i64>,
     connections: HashMap<u64, Watched>,
-    /// The number of recursive watches, by the length of their paths. Hashing every ancestor of a deep path would take
-    /// quadratic time.
+    /// The number of recursive watches for each path length. A change looks up only those ancestors whose path has one
+    /// of these lengths, because hashing every ancestor of a deep path would take quadratic time.
     recursive: BTreeMap<usize, usize>,
 }
 
@@ -124,12 +124,13 @@ impl Watches {
         self.watchers.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.watchers.is_empty()
     }
 
-    /// The approximate memory of a connection's watches. A path that others watch too counts for each of them.
+    /// The approximate memory of a connection's watches. A path that several connections watch is counted in full for
+    /// each connection.
     pub fn bytes_of(&self, connection: u64) -> usize {
         let watched = self.connections.get(&connection);
         watched.map_or(0, |it| it.path_bytes + it.paths.len() * WATCH_BYTES)
@@ -144,7 +145,7 @@ impl Watches {
             self.paths.insert(Arc::clone(&path), self.last_path);
             (path, self.last_path)
         });
-        // An earlier watch stays as it is, because it may still have to report earlier changes.
+        // Keep an existing watch and its zxid, because it may still have to report earlier changes.
         let Entry::Vacant(place) = self.watchers.entry((number, connection, watch)) else { return };
         place.insert(zxid);
         if watch == Watch::Recursive {
@@ -178,7 +179,7 @@ impl Watches {
         self.paths.get(path).map(|number| self.watchers(*number, connections)).into_iter().flatten()
     }
 
-    /// Sets the watch that `read` requested. `result` is its response, from the state at `zxid`.
+    /// Sets the watch that `read` requested. `result` is the response to `read`, computed from the state at `zxid`.
     pub fn add_for(
         &mut self,
         connection: u64,
@@ -196,8 +197,8 @@ impl Watches {
         self.add(connection, path, watch, zxid);
     }
 
-    /// Restores the watches of a client that reconnected. Returns the events that the watches have missed, and sets the
-    /// remaining watches.
+    /// Restores the watches of a client that reconnected. If a watch has missed an event, that event is returned. All
+    /// other watches are set again.
     pub fn restore<'a>(
         &mut self,
         connection: u64,
@@ -239,14 +240,14 @@ impl Watches {
                 || self.watchable_ancestors(&change.path).any(is_watched))
     }
 
-    /// The ancestors of `path` that are as long as the path of some recursive watch.
+    /// The ancestors of `path` whose paths have the same length as the path of some recursive watch.
     fn watchable_ancestors<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
         let lens = self.recursive.range(1..path.len().max(1)).map(|(len, _)| *len);
         lens.filter(|len| *len == 1 || path.as_bytes()[*len] == b'/').map(|len| &path[..len])
     }
 
     /// Reports a change once to each connection that watches it, and removes the one-shot watches that fired. The
-    /// caller sends the event to those that [may see it](Event::is_visible_to).
+    /// caller sends the event only to the connections that [may see it](Event::is_visible_to).
     pub fn report(&mut self, change: &Change, deliver: &mut dyn FnMut(u64, &Event<'_>)) {
         if self.is_empty() {
             return;
@@ -332,7 +333,7 @@ impl Watches {
         if has { Ok(()) } else { Err(Code::NoWatcher) }
     }
 
-    /// `removeWatches`. The client generates the event for it.
+    /// Handles `removeWatches`. The server sends no event for the removal; the client generates that event itself.
     ///
     /// # Errors
     /// As [`Watches::check`].
@@ -347,7 +348,8 @@ impl Watches {
         self.close_some(connection, usize::MAX);
     }
 
-    /// Removes the watches of a closed connection at up to `paths_max` paths. Returns whether none is left.
+    /// Removes the watches of a closed connection from at most `paths_max` paths. Returns whether all its watches are
+    /// gone.
     pub fn close_some(&mut self, connection: u64, paths_max: usize) -> bool {
         let paths = self.connections.get(&connection).into_iter().flat_map(|it| &it.paths);
         for path in paths.take(paths_max).cloned().collect::<Vec<_>>() {
@@ -356,9 +358,9 @@ impl Watches {
         !self.connections.contains_key(&connection)
     }
 
-    /// Reports what one-shot watches missed after notices were lost, for example because the member installed a
-    /// snapshot. Returns the connections with persistent watches, which have to be closed, because their events are
-    /// lost.
+    /// Reports the events that one-shot watches have missed because notices were lost, for example when the member
+    /// installed a snapshot. Returns the connections with persistent watches. The caller has to close these
+    /// connections, because their missed events cannot be recovered.
     pub fn catch_up(&mut self, tree: &Tree, deliver: &mut dyn FnMut(u64, &Event<'_>)) -> Vec<u64> {
         let mut lost = BTreeSet::new();
         let paths: BTreeSet<_> = self.paths.keys().cloned().collect();

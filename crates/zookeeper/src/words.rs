@@ -1,4 +1,4 @@
-//! The texts of the four-letter words, which monitoring reads from the client port.
+//! The responses to ZooKeeper's four-letter words, the commands that monitoring tools send to the client port.
 //!
 //! A word is recognized only as the first four bytes of a connection. The server responds and closes the connection.
 

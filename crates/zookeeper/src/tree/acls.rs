@@ -16,7 +16,7 @@ pub(super) const READ_ONLY: u32 = 1;
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) list: AclList,
-    /// How many nodes have it.
+    /// The number of nodes that use this list.
     nodes: u64,
     size: Size,
     pub(super) record: Option<Stored>,
@@ -53,7 +53,7 @@ impl Default for Acls {
         };
         for (number, permissions) in [(OPEN, permission::ALL), (READ_ONLY, permission::READ)] {
             acls.insert(number, acl::anyone(permissions), None);
-            // An extra reference, so that these two always exist.
+            // Add an extra reference, so that the two predefined lists are never removed.
             acls.add_node(number);
         }
         acls
@@ -69,7 +69,8 @@ impl Acls {
         self.lists.insert(number, Shared { list, nodes: 0, size, record });
     }
 
-    /// The number of a list. A new one is removed at the end of the entry unless a node has it by then.
+    /// Returns the number of `list`, adding the list if it is new. A new list is removed at the end of the log entry
+    /// unless a node uses it by then.
     pub(super) fn number(&mut self, list: &[Acl]) -> u32 {
         if let Some(&number) = self.numbers.get(list) {
             return number;
@@ -88,7 +89,7 @@ impl Acls {
         self.size
     }
 
-    /// The bytes by which the size grows if a node gets `list` instead of the list `number`.
+    /// The number of bytes by which the total size grows if a node replaces its current list, `number`, with `list`.
     pub(super) fn growth(&self, number: u32, list: &[Acl]) -> u64 {
         let known = self.numbers.get(list).and_then(|number| self.lists.get(*number));
         if known.is_some_and(|shared| shared.nodes > 0) {
@@ -133,7 +134,8 @@ impl Acls {
         shared.record
     }
 
-    /// The numbers of the lists that may have to be written or removed, in order, each with whether it is in use.
+    /// Takes the numbers of the lists that may have to be written or removed, in order. Each number comes with a flag
+    /// that says whether the list is in use.
     pub(super) fn take_changed(&mut self) -> Vec<(u32, bool)> {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();

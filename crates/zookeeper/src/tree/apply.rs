@@ -11,16 +11,16 @@ use crate::notice::Notice;
 use crate::request::Write;
 use crate::response::{Reply, Response};
 
-/// The maximum number of ephemeral nodes that one command deletes; fewer if their paths are very long. A session with
-/// more stays in the closing state until further commands have deleted the rest.
+/// The maximum number of ephemeral nodes that one command deletes. A command deletes fewer nodes if their paths are
+/// very long. A session with more nodes stays in the closing state until further commands have deleted the rest.
 pub(super) const EPHEMERALS_AT_ONCE: usize = 4000;
 /// The maximum size of the data and ACLs that the reads in one command return. Once it is exceeded, the rest of the
 /// command is not executed.
 const DATA_READ_MAX: usize = 1024 * 1024;
 /// The memory that an ACL entry takes besides its strings. It is a constant, so that all members apply the same limit.
 const ACL_ENTRY_BYTES: usize = 100;
-/// The width of the counter in a zxid's low bits; the high bits hold the Unix time at which the leader's term began.
-/// The counter is wide enough for a million changes per millisecond.
+/// The number of low bits of a zxid that hold a counter. The high bits hold the Unix time at which the leader's term
+/// began. The counter is wide enough for a million changes per millisecond.
 const ZXID_TIME_SHIFT: u32 = 20;
 /// A wall clock beyond the year 2109 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: i64 = 1 << 42;
@@ -41,25 +41,26 @@ pub struct Grant {
 /// Why a command of a session was refused as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// The session has ended, or the password is wrong. A client that connects gets the default
-    /// [`ConnectResponse`](crate::ConnectResponse); one that was connected is disconnected without a reply.
+    /// The session has ended, or the password is wrong. A connecting client gets the default
+    /// [`ConnectResponse`](crate::ConnectResponse). A client that was already connected is disconnected without a
+    /// reply.
     Expired,
     /// The session has moved to another connection. This connection is closed without a reply.
     Moved,
     /// The session has ended, but some of its ephemeral nodes still exist. The connection is closed without a reply, so
-    /// that the client does not see the end before it is visible to others.
+    /// that the client does not learn of the session's end before other clients can see it.
     Closing,
 }
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing to reply. What happened is in the notices.
+    /// There is no reply. The notices describe the effects of the command.
     Done,
     /// The session is connected.
     Connected(Grant),
-    /// The replies to the requests, in order. There are fewer replies than requests if much data was read or
-    /// rewritten. The remaining requests were not executed, and can be sent again.
+    /// The replies to the requests, in order. There are fewer replies than requests if the command stopped early
+    /// because it had read or rewritten too much data. The remaining requests were not executed, and can be sent again.
     Replies(Vec<Reply<'static>>),
     /// Nothing was executed.
     Refused(Refusal),
@@ -111,15 +112,15 @@ impl Tree {
         result.unwrap_or_else(Outcome::Refused)
     }
 
-    /// Executes requests until their replies have more than [`DATA_READ_MAX`] bytes of data and ACLs, or until they
-    /// have touched more than [`TOUCHED_BYTES_MAX`].
+    /// Executes requests in order. Stops early once the replies contain more than [`DATA_READ_MAX`] bytes of data and
+    /// ACLs, or once the requests have rewritten or freed more than [`TOUCHED_BYTES_MAX`].
     fn write_all(&mut self, caller: &Caller, writes: &[Write<'_>]) -> Vec<Reply<'static>> {
         let mut replies = Vec::with_capacity(writes.len());
         let mut data_read = 0;
         let mut touched = 0;
         for write in writes {
-            // Enforce `TOUCHED_BYTES_MAX` only if the command has a size limit. Commands of release 0.3.0 have none,
-            // and that release does not stop here.
+            // Enforce `TOUCHED_BYTES_MAX` only if the command has `bytes_max`. Commands from release 0.3.0 lack that
+            // field and must be applied as in that release, which does not stop early here.
             let has_touched_enough =
                 touched > TOUCHED_BYTES_MAX && caller.rules.bytes_max.is_some();
             if data_read > DATA_READ_MAX || has_touched_enough {
@@ -221,7 +222,8 @@ impl Tree {
         if caller.session == 0 { Ok(()) } else { self.check_session(caller.session, caller.epoch) }
     }
 
-    /// Deletes the next ephemeral nodes of a session at one zxid, and the session itself with the last one.
+    /// Deletes the next batch of a session's ephemeral nodes, all with the same zxid. Once no nodes remain, deletes the
+    /// session as well.
     fn end_session(&mut self, id: i64) -> Outcome {
         let Some(session) = self.sessions.get(id) else { return Outcome::Done };
         self.facts.zxid += 1;

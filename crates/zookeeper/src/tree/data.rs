@@ -23,9 +23,9 @@ pub struct Tree {
     /// Containers and TTL nodes without children, ordered by the earliest Unix time at which they may be deleted.
     pub(super) idle: BTreeSet<(i64, u32)>,
     pub(super) ephemerals: usize,
-    /// The lengths of all paths.
+    /// The total length of all paths.
     pub(super) path_bytes: i64,
-    /// The lengths of all names.
+    /// The total length of all names.
     pub(super) name_bytes: u64,
     /// The time of the entry on the cluster's clock.
     pub(super) clock_ms: u64,
@@ -75,7 +75,7 @@ impl Tree {
         self.packed(index).unpack()
     }
 
-    /// The directory of a node, without unpacking the rest.
+    /// The directory of a node. Does not unpack the node's other fields.
     pub(super) fn directory(&self, index: u32) -> Option<&Directory> {
         self.packed(index).directory()
     }

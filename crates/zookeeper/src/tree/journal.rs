@@ -1,4 +1,5 @@
-//! The journal of an entry: each object that it changed is written once.
+//! Builds the journal of a log entry: the records to add to and remove from the storage. Each changed object is written
+//! once.
 
 use quorate_data_model::{DataModel, Journal, Stored, Writer};
 
@@ -30,7 +31,8 @@ impl Tree {
     }
 
     fn write_nodes(&mut self, mut nodes: Vec<(u32, Edge)>, records: &mut Writer) {
-        // An index can occur several times, even for different nodes. Only its last edge is written.
+        // An index can occur several times, even for different nodes, because indexes are reused. Write only its last
+        // occurrence.
         nodes.sort_by_key(|(index, _)| *index);
         let mut nodes = nodes.into_iter().peekable();
         while let Some((index, edge)) = nodes.next() {

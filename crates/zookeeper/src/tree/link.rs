@@ -12,8 +12,9 @@ use super::undo::Undo;
 /// [`first_paths`] stops once the paths reach this total size.
 const PATHS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The first `paths` up to [`PATHS_BYTES_MAX`], and at least one. A name can be a megabyte long, so the paths of a few
-/// thousand nodes below it would take gigabytes.
+/// Collects `paths` until their total size reaches [`PATHS_BYTES_MAX`]; the first path is always included. The limit is
+/// needed because a node's name can be a megabyte long, so the paths of a few thousand nodes below that node would take
+/// gigabytes.
 pub(super) fn first_paths(paths: impl Iterator<Item = String>) -> Vec<String> {
     let mut bytes = 0;
     let is_within = |path: &String| {
@@ -32,7 +33,7 @@ pub(super) struct Located {
 }
 
 impl Tree {
-    /// Finds a node. The root has the paths `/` and, as the parent of others, "".
+    /// Finds the node at `path`. Both `/` and "" refer to the root; "" occurs as the parent path of top-level nodes.
     pub(super) fn locate(&self, path: &str) -> Option<Located> {
         let mut at = Located { index: ROOT, parent: ROOT };
         if matches!(path, "" | "/") {
@@ -117,7 +118,7 @@ impl Tree {
         self.note(|| Undo::Link(index, edge, node));
     }
 
-    /// Replaces what `setData` changes.
+    /// Replaces a node's content, which is the part that `setData` changes.
     pub(super) fn set_content(&mut self, index: u32, edge: Edge, content: Content) {
         let before = self.replace_content(index, &edge, content);
         self.pending.nodes.push((index, edge.clone()));
@@ -141,7 +142,8 @@ impl Tree {
         self.acls.add_node(node.acl);
         let Node { owner, czxid, .. } = node;
         if owner.ttl_ms().is_some() {
-            // Give a TTL node a directory, because the leader needs its path when it is due.
+            // Give a TTL node a directory, which records the node's parent and name. The leader needs the path to
+            // delete the node when it expires.
             packed.open_directory(|| Directory::new(edge.clone(), czxid));
         }
         if let Some(session) = owner.session() {
@@ -189,7 +191,7 @@ impl Tree {
         before
     }
 
-    /// Adds to the usage of all nodes above `edge`.
+    /// Adds `nodes` and `bytes` to the subtree usage of every node above `edge`.
     fn count_above(&mut self, edge: &Edge, nodes: i64, bytes: i64) {
         let mut path_len = 1 + edge.name.len();
         let mut at = edge.parent;

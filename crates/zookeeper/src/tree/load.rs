@@ -1,7 +1,7 @@
 //! Rebuilds a tree from its records.
 //!
-//! Records come in the order of their slots, so the last record of an object wins. Data that has no records of its own
-//! is derived at the end.
+//! Records are loaded in the order of their slots (their positions in the storage), so an object's last record wins.
+//! Data that has no records of its own is derived at the end.
 
 use quorate_data_model::{Slot, Stored};
 
@@ -47,7 +47,7 @@ impl Tree {
         };
         for index in 0..SYSTEM_NODES {
             let acl = if index == CONFIG { READ_ONLY } else { OPEN };
-            // At its start, ZooKeeper sets the ACL of this node, and stores -1 as its version.
+            // On startup, ZooKeeper sets the ACL of this node and stores -1 as the ACL version.
             let aversion = if index == CONFIG { -1 } else { 0 };
             let node = Node { data: Some(&[]), acl, aversion, ..Node::default() };
             tree.nodes.insert(index, PackedNode::new(&node));
@@ -140,8 +140,9 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has used up a slot, except those
-    /// that were created and deleted by the same log entry.
+    /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has used up a slot, so
+    /// `next_slot` bounds these numbers. The bound has a margin for nodes and ACLs that were created and deleted by the
+    /// same log entry, which use no slot.
     fn is_number(&self, index: u32) -> bool {
         let numbers = self.tree.facts.next_slot + u64::from(SYSTEM_NODES + CREATED_AT_ONCE_MAX);
         u64::from(index) < numbers

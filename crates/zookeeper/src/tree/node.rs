@@ -12,7 +12,7 @@ pub(super) const SYSTEM: u32 = 1;
 pub(super) const QUOTA: u32 = 2;
 /// `/zookeeper/config`.
 pub(super) const CONFIG: u32 = 3;
-/// Nodes below this number always exist, and have no record before they are changed.
+/// Nodes with a number below this always exist. They have no record until they are first changed.
 pub(super) const SYSTEM_NODES: u32 = 4;
 
 /// The edge that leads to a node: the number of its parent, and the node's name.
@@ -35,8 +35,8 @@ impl Owner {
     /// The node is deleted once its last child is deleted.
     pub(super) const CONTAINER: Owner = Owner(i64::MIN);
 
-    /// The node is deleted when it has no children and was not modified for this long. `None` if `ttl_ms` is out of
-    /// range.
+    /// The owner value of a TTL node, which is deleted when it has no children and was not modified for `ttl_ms`.
+    /// Returns `None` if `ttl_ms` is out of range.
     pub(super) fn with_ttl(ttl_ms: i64) -> Option<Owner> {
         (1..=TTL_MS_MAX).contains(&ttl_ms).then_some(Owner(TTL_BITS | ttl_ms))
     }
@@ -96,8 +96,8 @@ impl Node<'_> {
     }
 }
 
-/// The properties of a node that change when its children are created or deleted. They have a record of their own, so
-/// that the node's data is not written again.
+/// The properties of a node that change when its children are created or deleted. They are stored in a separate record,
+/// so that changing them does not rewrite the node's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Counters {
     /// How many children were ever created: the next sequence number.
@@ -114,7 +114,7 @@ pub(super) struct Usage {
     pub(super) bytes: i64,
 }
 
-/// The part of a node that exists only if it has or had children, or has a TTL.
+/// The part of a node that exists only if the node has a TTL or has ever had children.
 #[derive(Debug)]
 pub(super) struct Directory {
     /// The edge that leads to this node.
@@ -127,7 +127,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// For a node without children that was created by `czxid`.
+    /// Creates the directory for a childless node that was created at the zxid `czxid`.
     pub(super) fn new(edge: Edge, czxid: i64) -> Directory {
         Directory {
             edge,

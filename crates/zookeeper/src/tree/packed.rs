@@ -1,7 +1,7 @@
 //! Znodes as they are kept in memory: packed, because there may be millions.
 //!
-//! A node's fields and data share an allocation, in the encoding of records. Only a node that has or had children, or
-//! has a TTL, has a [`Directory`].
+//! A node's fields and data share one allocation, and use the same encoding as its stored record. A node has a
+//! [`Directory`] only if it has a TTL or has ever had children.
 
 use super::node::{Directory, Node};
 use super::record::{put_fields, put_stored, take_fields, take_stored};
@@ -64,7 +64,7 @@ impl PackedNode {
         }
     }
 
-    /// Replaces everything but the directory, and returns what was there.
+    /// Replaces the node's content but keeps its directory. Returns the previous content.
     pub(super) fn replace(&mut self, content: Content) -> Content {
         let current = match self {
             PackedNode::Leaf(content) => content,
@@ -87,7 +87,7 @@ impl PackedNode {
         }
     }
 
-    /// The node's directory, which `new` creates if there is none.
+    /// Returns the node's directory. If the node has none, calls `new` to create it.
     pub(super) fn open_directory(&mut self, new: impl FnOnce() -> Directory) -> &mut Directory {
         if let PackedNode::Leaf(content) = self {
             let content = std::mem::take(content);

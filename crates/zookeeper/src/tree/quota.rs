@@ -1,7 +1,7 @@
 //! Quotas: limits of subtrees, which clients keep in nodes below `/zookeeper/quota`.
 //!
-//! The limits of `/a` are in `/zookeeper/quota/a/zookeeper_limits`, its usage in `…/zookeeper_stats`. The tree knows
-//! the usage of every subtree, so the data of `zookeeper_stats` is generated when it is read.
+//! The limits of `/a` are in `/zookeeper/quota/a/zookeeper_limits`, and its usage is in `…/zookeeper_stats`. The tree
+//! already tracks the usage of every subtree, so the data of `zookeeper_stats` is generated on each read.
 
 use super::data::Tree;
 use super::node::{QUOTA, ROOT, Usage};
@@ -12,27 +12,28 @@ const PREFIX: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// A longer text is ignored like a malformed one, because every write below its node parses it.
+/// The maximum length of the text in `zookeeper_limits`, because every write in the limited subtree parses that text. A
+/// longer text is ignored, as if it were malformed.
 const LIMITS_BYTES_MAX: usize = 1024;
 
 /// The value of `key` in the text of a quota, such as `count=5,bytes=-1=;countHardLimit=9`.
 fn value(text: &[u8], key: &str) -> Option<i64> {
     let pairs = std::str::from_utf8(text).ok()?.split([',', ';']);
     let mut values = pairs.filter_map(|pair| pair.strip_prefix(key)?.strip_prefix('='));
-    // Ignore the extra `=` that clients write after the bytes for the sake of old parsers.
+    // Ignore the extra `=` that clients write after the `bytes` value for compatibility with old parsers.
     values.next()?.split('=').next()?.parse().ok().filter(|value| *value >= 0)
 }
 
 impl Tree {
-    /// The usage of a node and all below it.
+    /// The usage of a node and all its descendants.
     fn usage(&self, index: u32) -> Usage {
         let node = self.node(index);
         let below = node.directory.map_or(Usage::default(), |it| it.below);
         Usage { nodes: below.nodes + 1, bytes: below.bytes + node.data_len().cast_signed() as i64 }
     }
 
-    /// Fails if adding `nodes` and `bytes` at `path` exceeds a hard limit. Of several limits above a node, the closest
-    /// one applies.
+    /// Fails if adding `nodes` and `bytes` at `path` exceeds a hard limit. If several ancestors have limits, only the
+    /// closest ancestor's limits apply.
     pub(super) fn check_quota(
         &self,
         rules: Rules,
@@ -57,7 +58,7 @@ impl Tree {
             return Ok(());
         };
         let text = self.node(limits).data.unwrap_or_default();
-        // Only commands of level 3 have `bytes_max`.
+        // Enforce `LIMITS_BYTES_MAX` only from feature level 3 on, which is when commands have `bytes_max`.
         if text.len() > LIMITS_BYTES_MAX && rules.bytes_max.is_some() {
             return Ok(());
         }

@@ -12,7 +12,8 @@ use crate::response::{Response, Stat};
 /// The maximum size of the results of a `multiRead`, and of the paths that `getEphemerals` returns. Clients refuse
 /// replies above their `jute.maxbuffer`, which is 1 MB by default.
 const MULTI_BYTES_MAX: usize = 64 << 20;
-/// The maximum size of a listing. Replies have to be shorter than 2 GiB, because their length is a signed number.
+/// The maximum size of a list of children. A reply has to be shorter than 2 GiB, because its length is a signed 32-bit
+/// number.
 const LISTING_BYTES_MAX: usize = 1 << 30;
 
 /// All of `paths`; `None` if they exceed [`MULTI_BYTES_MAX`].
@@ -33,8 +34,8 @@ impl Tree {
 
     /// Answers a request that reads.
     ///
-    /// Data is borrowed, so that it can be encoded without a copy. A listing is a snapshot: turn it into an owned
-    /// response and encode it after the tree is unlocked.
+    /// The response borrows node data from the tree, so that the data can be encoded without a copy. A list of children
+    /// is a snapshot, so the caller should convert it to an owned response and encode it after unlocking the tree.
     ///
     /// # Errors
     /// The code for the reply.
@@ -136,7 +137,8 @@ impl Tree {
             ctime_ms: node.ctime_ms,
             mtime_ms: node.mtime_ms,
             version: node.version,
-            // Existing children count once, deleted ones twice. The number wraps, as in ZooKeeper.
+            // Count each creation and each deletion of a child: an existing child counts once, a deleted child twice.
+            // The number wraps around, as in ZooKeeper.
             cversion: (2 * counters.creates - children) as i32,
             aversion: node.aversion,
             ephemeral_owner: node.owner.session().unwrap_or(0),

@@ -1,7 +1,7 @@
-//! The format of records and facts.
+//! The storage format of the tree: one record per object, and the *facts*, which hold the tree-wide metadata.
 //!
-//! Numbers are varints. The first byte of a record is its kind and stays below 128, because the storage uses the
-//! highest bit.
+//! Numbers are varints. The first byte of a record is its kind. Kinds must stay below 128, because the storage uses the
+//! highest bit of that byte.
 
 use quorate_data_model::{Slot, Stored};
 
@@ -10,7 +10,7 @@ use super::sessions::Session;
 use crate::acl::Acl;
 use crate::jute::Jute;
 
-/// Everything that has no record of its own.
+/// The tree-wide metadata, which belongs to no object and so has no record of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Facts {
     /// The slot of the next record.
@@ -46,7 +46,8 @@ impl Facts {
     pub(super) fn decode(mut from: &[u8]) -> Option<Facts> {
         let from = &mut from;
         Some(Facts {
-            // Bound the slot, because storage keys cannot hold slots from 2^63 on.
+            // Reject slots of 2^62 or more. The slot is part of a record's storage key, and the storage requires its
+            // two highest bits to be zero.
             next_slot: take_number(from).filter(|slot| (1..1 << 62).contains(slot))?,
             zxid: take_signed(from).filter(|zxid| *zxid >= 0)?,
             clock_offset_ms: take_signed(from)?,

@@ -1,7 +1,8 @@
 //! Sessions and their expiry.
 //!
-//! Heartbeats are frequent, so they do not rewrite the record of each session. The sessions that an entry renews share
-//! one record, which is removed once all of them were renewed again or have ended.
+//! Heartbeats are frequent, so they do not rewrite the record of each session. Instead, all sessions that a log entry
+//! renews share one renewal record. That record is removed once each of these sessions has been renewed again or has
+//! ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +15,12 @@ use crate::frame::Password;
 #[derive(Debug, Clone)]
 pub(super) struct Session {
     pub(super) timeout_ms: u32,
-    /// Rises with each connection.
+    /// Increases each time the client connects.
     pub(super) epoch: i32,
     pub(super) password: Password,
     /// When it was last renewed, on the cluster's clock.
     pub(super) renewed_ms: u64,
-    /// The slot of the shared record with that time; 0 if it is in the session's own record.
+    /// The slot of the shared record that stores `renewed_ms`; 0 if the session's own record stores it.
     pub(super) renewal: u64,
     /// Whether it has ended and still has ephemeral nodes.
     pub(super) is_closing: bool,
@@ -28,7 +29,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// When it expires unless it is renewed. A closing session is always due.
+    /// The time at which the session expires unless it is renewed. A closing session counts as already expired.
     fn end_ms(&self) -> u64 {
         if self.is_closing { 0 } else { self.renewed_ms + u64::from(self.timeout_ms) }
     }
@@ -38,7 +39,7 @@ impl Session {
 #[derive(Debug)]
 struct Renewal {
     record: Stored,
-    /// The number of sessions whose latest renewal this is.
+    /// The number of sessions whose latest renewal is stored in this record.
     sessions: u32,
 }
 
@@ -118,7 +119,7 @@ impl Sessions {
     /// Notes that the last renewals of `ids` are in a shared record.
     pub(super) fn set_renewal(&mut self, ids: &[i64], record: Stored) {
         let slot = record.0.main;
-        // An extra reference, so that the record stays until all sessions are counted.
+        // Start with an extra reference, so that the record is not dropped before all its sessions are counted.
         self.renewals.insert(slot, Renewal { record, sessions: 1 });
         for id in ids {
             let Some(session) = self.by_id.get_mut(id) else { continue };

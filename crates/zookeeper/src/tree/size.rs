@@ -1,12 +1,13 @@
-//! The size of the tree, its limit, and upper bounds of what a command adds to it.
+//! The size of the tree, the limit on that size, and upper bounds of the bytes that a command adds.
 //!
-//! The size counts nodes with their names and data, ACLs and sessions, approximating the size of their records. A
+//! The size counts nodes (with their names and data), ACLs and sessions. It approximates the size of their records. A
 //! command carries the limit in [`Rules::bytes_max`](crate::Rules::bytes_max), so all members refuse the same writes.
-//! Beyond the limit:
+//! Once the limit is reached, these exceptions apply:
 //!
-//! - A write that does not make the tree larger passes.
-//! - Sessions can still be opened, or no client could delete anything.
-//! - Locks and elections continue in a reserve, which only small ephemeral nodes, their containers and counters use.
+//! - A write that does not make the tree larger succeeds.
+//! - Sessions can still be opened. Otherwise no client could connect to delete data.
+//! - Locks and elections keep working, because they may use a reserve above the limit. The reserve is only for small
+//!   ephemeral nodes, container nodes and growing counters.
 
 use super::data::Tree;
 use super::node::ROOT;
@@ -14,25 +15,27 @@ use crate::acl::{self, Acl, Id};
 use crate::command::{Caller, Command};
 use crate::request::{Write, flag};
 
-/// The size of a node in addition to its name and data. No record of a node with a current zxid and time has less
-/// overhead.
+/// The size that a node counts for in addition to its name and data. With a present-day zxid and timestamp, every node
+/// record has at least this much overhead.
 const NODE_BYTES: u64 = 26;
 /// The size of a session.
 const SESSION_BYTES: u64 = 40;
 
 /// The reserve above the limit is a sixteenth of the limit, but at least this much.
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
-/// The largest node that may use the reserve, with its name and a new ACL.
+/// The maximum size of a node that may use the reserve, including its name and, if that is new, its ACL.
 const LOCK_BYTES_MAX: u64 = 1024;
-/// A session with more ephemeral nodes cannot use the reserve, so that it is left for other clients.
+/// A session with more ephemeral nodes than this cannot use the reserve, so that other clients can still use it.
 const SESSION_LOCKS_MAX: usize = 256;
-/// Up to this many ephemeral nodes can exist even if the reserve is used up, as it is after the limit was lowered.
+/// Clients can create ephemeral nodes up to this total even if the reserve is used up, which can happen after the limit
+/// was lowered.
 const GUARANTEED_LOCKS: usize = 1024;
-/// By how much `setData` may make a node grow in the reserve. Elections increment an epoch that is stored as text.
+/// The maximum number of bytes that `setData` may add to a node from the reserve. Elections need this, because they
+/// increment an epoch that is stored as text.
 const COUNTER_GROWTH_BYTES: u64 = 8;
 
-/// Once a command has rewritten or freed this much data of existing nodes, the rest of it is not executed. Otherwise a
-/// pipeline of short requests, such as `setACL` on large nodes, could copy gigabytes in one log entry.
+/// Once a command has rewritten or freed this much data of existing nodes, its remaining requests are not executed.
+/// Otherwise a pipeline of short requests, such as `setACL` on large nodes, could copy gigabytes in one log entry.
 pub(super) const TOUCHED_BYTES_MAX: u64 = 4 << 20;
 
 /// An upper bound of the fixed fields of any record, together with its key in the storage.
@@ -60,7 +63,8 @@ impl Tree {
         caller.rules.bytes_max.is_some_and(may_exceed)
     }
 
-    /// Whether the limit of `caller` forbids `write`, which was just executed in a tree of the size `before`.
+    /// Whether `write`, which was just executed, violates the size limit in the rules of `caller`. `before` is the size
+    /// of the tree before the write.
     pub(super) fn has_exceeded_limit(
         &self,
         caller: &Caller,
@@ -100,7 +104,8 @@ impl Tree {
         growth > 0 && self.size_bytes() + growth > max
     }
 
-    /// The length of the data that `write` stores again, although the request does not contain it.
+    /// The length of the existing node data that `write` has to store again although the request does not contain that
+    /// data.
     pub(super) fn rewritten_bytes(&self, write: &Write<'_>) -> u64 {
         let (Write::SetAcl { path, .. } | Write::RaiseCounters { path, .. }) = write else {
             return 0;
@@ -108,8 +113,8 @@ impl Tree {
         self.locate(path).map_or(0, |at| self.node(at.index).data_len() as u64)
     }
 
-    /// An upper bound of the bytes in the records that a command adds if it is applied to the tree as it is now. Space
-    /// that it frees is not subtracted. It is 0 for commands that only delete or read.
+    /// An upper bound of the size of the records that `command` adds if it is applied to the current tree. Freed space
+    /// is not subtracted. Returns 0 for commands that only delete or read.
     pub fn stored_bytes_max(&self, command: &Command<'_>) -> u64 {
         match command {
             Command::Write { writes, .. } if !writes.iter().any(stores) => 0,
@@ -139,8 +144,7 @@ fn stores(write: &Write<'_>) -> bool {
     write.may_grow() || matches!(write, Write::RaiseCounters { .. })
 }
 
-/// An upper bound of the bytes of records that `write` adds for its own contents, if the client has the identities
-/// `ids`.
+/// An upper bound of the size of the records that store the contents of `write`. `ids` are the client's identities.
 fn added_bytes_max(write: &Write<'_>, ids: &[Id]) -> u64 {
     let node = |path: &str, data: Option<&[u8]>| {
         RECORD_BYTES + (path.len() + data.map_or(0, <[u8]>::len)) as u64

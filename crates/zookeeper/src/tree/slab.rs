@@ -1,7 +1,7 @@
 //! A slab: stores values under small numbers.
 //!
-//! A new value gets the lowest free number. That depends only on which numbers are taken, so all members choose the
-//! same one, even after a restart. The slab grows by pages, and an empty page takes no memory.
+//! A new value gets the lowest free number. This choice depends only on which numbers are taken, so all members choose
+//! the same number, even after a restart. The slab grows by pages, and an empty page takes no memory.
 
 use std::collections::BTreeSet;
 

@@ -12,6 +12,6 @@ pub(super) enum Undo {
     Link(u32, Edge, PackedNode),
     /// Undoes `setData`.
     SetContent(u32, Edge, Content),
-    /// Undoes the change of the parent's counters by a creation or deletion.
+    /// Restores the parent's counters, which the creation or deletion of a child has changed.
     SetCounters(u32, Counters),
 }

@@ -1,4 +1,5 @@
-//! Requests that change nodes. The checks are in ZooKeeper's order, since it decides which error a client sees.
+//! Requests that change nodes. The checks run in the same order as in ZooKeeper, because the order decides which error
+//! a client sees.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::path;
 use crate::request::{Create, Write, flag, op};
 use crate::response::{EventKind, Response};
 
-/// The highest sequence number that [`Write::RaiseCounters`] can set. From 10^10 on, the names of sequential nodes have
-/// more than ten digits.
+/// The highest sequence number that [`Write::RaiseCounters`] can set. Numbers of 10^10 and above are allowed, and give
+/// sequential nodes a suffix of more than ten digits.
 const RAISED_CREATES_MAX: i64 = 1 << 40;
 
 /// The kind of node that `create` makes.
@@ -51,8 +52,8 @@ impl Mode {
     }
 }
 
-/// The version after `version`, or an error if the client expects another one. Skips -1, which stands for any version
-/// in requests.
+/// Returns the version after `version`, or an error if `version` does not match `expected`. The result skips -1, which
+/// means "any version" in requests.
 fn next_version(version: i32, expected: i32) -> Result<i32, Code> {
     if expected != -1 && expected != version {
         return Err(Code::BadVersion);
@@ -207,8 +208,8 @@ impl Tree {
         Ok(Response::Stat(self.stat(at.index)))
     }
 
-    /// Raises a node's counters to `version` and `creates`. The effect is that of repeatedly setting the same data, and
-    /// of creating and deleting children.
+    /// Raises a node's counters to `version` and `creates`. This has the same effect as repeatedly setting the same
+    /// data and repeatedly creating and deleting children.
     fn raise_counters(
         &mut self,
         caller: &Caller,

@@ -69,7 +69,7 @@ fn at_the_limit_only_writes_that_add_data_are_refused() {
     assert_eq!(member.write(&caller, multi), Ok(failed));
     assert_eq!(member.write(&caller, create("/small")), Err(Code::NodeExists));
 
-    // The same holds far above a limit that was lowered.
+    // The same holds if the limit was lowered and the tree is far above it.
     let lower = connect(&mut member, 1);
     member.write(&lower, set("/small", b"same")).unwrap();
     member.write(&lower, set_acl("/small", open_acl())).unwrap();

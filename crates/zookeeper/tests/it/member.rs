@@ -8,7 +8,7 @@ use quorate_zookeeper::{
     Response, Rules, Stat, Tree, Write, flag, op, permission,
 };
 
-/// What the storage adds to each record.
+/// The bytes that the storage adds to each record.
 const KEY_BYTES: usize = 20;
 
 /// A member: its tree and its storage.
@@ -17,12 +17,12 @@ pub(crate) struct Member {
     pub(crate) tree: Tree,
     pub(crate) records: BTreeMap<Slot, Vec<u8>>,
     pub(crate) facts: Vec<u8>,
-    /// Outdated records that are still there.
+    /// Outdated records that have not been removed yet.
     pub(crate) outdated: VecDeque<Stored>,
     /// Whether a snapshot is being read.
     pub(crate) is_pinned: bool,
     pub(crate) clock_ms: u64,
-    /// What the last entry reported.
+    /// The notices of the last entry.
     pub(crate) notices: Vec<Notice>,
 }
 

@@ -1,4 +1,4 @@
-//! Random requests, compared with a tree that is as simple as possible, and with members that restart.
+//! Sends random requests to the tree, and compares the results with a minimal model and with members that restart.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -237,7 +237,7 @@ impl Random {
     }
 }
 
-/// What one entry does to the model, with the outcomes that the tree must have.
+/// Applies one log entry to the model, and returns the outcomes that the real tree must produce.
 fn expected(
     model: &mut Model,
     caller: &Caller,

@@ -1,8 +1,9 @@
-//! Random requests to a real ZooKeeper and to the tree: replies, Stats, zxids and notifications have to be the same.
+//! Sends random requests to a real ZooKeeper and to the tree. Replies, Stats, zxids and notifications have to be the
+//! same.
 //!
-//! `ZOOKEEPER_SERVER=127.0.0.1:2181` names the server, which runs alone, is new, and was started with
-//! `-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.enforceQuota=true -Dznode.container.checkIntervalMs=100000000`.
-//! `tests/oracles.sh` starts one.
+//! `ZOOKEEPER_SERVER=127.0.0.1:2181` names the server. It must be a fresh standalone server that was started with
+//! `-Dzookeeper.extendedTypesEnabled=true`, `-Dzookeeper.enforceQuota=true` and
+//! `-Dznode.container.checkIntervalMs=100000000`. `tests/oracles.sh` starts such a server.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -60,7 +61,7 @@ impl Client {
         client
     }
 
-    /// The reply of the real server; notifications before it are kept.
+    /// Sends `request` to the real server and returns its reply. Notifications that arrive before the reply are saved.
     fn call(&mut self, request: &Request<'_>) -> Reply<'static> {
         let mut out = Vec::new();
         // ZooKeeper always responds to heartbeats with this xid.
@@ -415,7 +416,8 @@ fn a_real_zookeeper_answers_the_same() {
             comparison.set_quota();
         }
         match random.request(&paths, &data, zxid) {
-            // Send no `multi` once there is a quota: ZooKeeper's check ignores the earlier operations in it.
+            // Send no `multi` once there is a quota: ZooKeeper's quota check ignores the earlier operations of a
+            // `multi`.
             Request::Write(Write::Multi(_)) if round > QUOTA_ROUND => {
                 comparison.step(at, Request::Read(Read::GetData { path: STATS, watch: false }));
             }

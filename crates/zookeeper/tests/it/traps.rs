@@ -1,6 +1,7 @@
 //! Cases that implementations of ZooKeeper's protocol often get wrong, one per test.
 //!
-//! What depends on connections (the order of replies, closing them, heartbeats) is up to the server.
+//! Behaviour that depends on connections (reply order, closing connections, heartbeats) belongs to the server and is
+//! not tested here.
 
 use std::collections::BTreeSet;
 
@@ -372,7 +373,7 @@ fn t15_a_multi_may_use_one_path_twice() {
         panic!("{results:?}")
     };
     assert_eq!((stat.czxid, stat.mzxid, stat.version), (reply.zxid, reply.zxid, 1));
-    // ClickHouse checks in this way that a node does not exist.
+    // ClickHouse uses such a `multi` to check that a node does not exist.
     let absent = |path| Write::Multi(vec![create(path), delete(path)]);
     assert!(matches!(member.write(&caller, absent("/new")), Ok(Response::Multi(_))));
     let both = [Created, ChildrenChanged, Deleted, ChildrenChanged];
@@ -436,7 +437,7 @@ fn t19_a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
     let ephemeral = |path| create_with(path, flag::EPHEMERAL);
     member.write_all(&caller, &[create("/a"), ephemeral("/a/1"), ephemeral("/2")]);
     member.write(&other, ephemeral("/3")).unwrap();
-    // A restart of the whole cluster expires no session, however long it took.
+    // A restart of the whole cluster expires no session, however long the cluster was down.
     let mut member = member.restarted();
     member.clock_ms = 3_600_000;
     member.entry(&[Command::StartTerm { unix_ms: 0 }]);
@@ -479,7 +480,7 @@ fn t19_a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_l
     let mut steps = 1;
     while let [session] = member.tree.due_sessions(0, 9)[..] {
         assert!(!member.notices.iter().any(|it| matches!(it, Notice::SessionEnded { .. })));
-        // A late heartbeat does not change a closing session, so a restarted member computes the same.
+        // A late heartbeat does not change a closing session, so a restarted member arrives at the same state.
         member.clock_ms += 1;
         member.entry(&[Command::RenewSessions(vec![session])]);
         let mut restarted = member.restarted();
@@ -492,7 +493,7 @@ fn t19_a_session_with_very_many_ephemeral_nodes_is_reported_as_ended_after_the_l
     assert_eq!((steps, member.tree.figures().ephemerals), (3, 0));
 }
 
-/// Regression: the end of a session with 400 nodes below a path of 900 kB took half a gigabyte on every member.
+/// Regression: ending a session with 400 nodes below a path of 900 kB took half a gigabyte of memory on every member.
 #[test]
 fn t19_ephemeral_nodes_with_long_paths_are_deleted_in_steps() {
     let mut member = Member::default();
