@@ -1,4 +1,4 @@
-//! Live configuration: prints the settings under /app/, and again whenever they change.
+//! Live configuration: prints the settings under /app/ at the start and whenever they change.
 //!
 //!     cargo run --example configuration
 //!
@@ -40,7 +40,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let mut view = client.view_text("/app/").await?;
     let mut snapshot = view.current();
     loop {
-        // A snapshot is the prefix at one revision, so a transaction takes effect as a whole.
+        // A snapshot holds all keys under the prefix at one revision, so it never shows only part of a transaction.
         match snapshot.deserialize::<Settings>() {
             // This is where a service would switch to the new settings.
             Ok(settings) => println!("color={} workers={}", settings.color, settings.workers),

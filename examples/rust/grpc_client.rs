@@ -40,7 +40,7 @@ async fn increment(client: &Client, key: &str) -> Result<i64, Box<dyn Error>> {
             Ok(result) if result.succeeded => return Ok(count + 1),
             // Another client was faster and nothing was written, so it is safe to start over.
             Ok(_) => {}
-            // After a timeout or a lost connection, starting over could count twice.
+            // After a timeout or a lost connection, the write may have succeeded, so a retry could increment twice.
             Err(error) if error.is_outcome_unknown() => {
                 return Err(format!("the increment may or may not have happened: {error}").into());
             }

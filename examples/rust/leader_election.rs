@@ -2,8 +2,8 @@
 //!
 //!     cargo run --example leader_election
 //!
-//! Ctrl-C hands over at once. A leader that loses its lease exits with an error, for its supervisor to restart it.
-//! QUORATE_ENDPOINTS=HOST:PORT,... selects other members.
+//! Ctrl-C hands the leadership over at once. A leader that loses its lease exits with an error, so that its supervisor
+//! restarts it. QUORATE_ENDPOINTS=HOST:PORT,... selects other members.
 
 use std::error::Error;
 use std::pin::pin;
@@ -38,7 +38,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let Some(guard) = election.campaign_until(value, &mut interrupted).await? else {
         return Ok(());
     };
-    // Every later leader has a larger token. Send it with writes to other systems, and have them refuse smaller ones.
+    // Every later leader has a larger token. Send the token with writes to other systems, and have those systems refuse
+    // any token that is smaller than one they have already seen.
     println!("leading with token {}", guard.fencing_token());
 
     // The first branch to complete cancels the others. `lost` completes before the lease can expire.
