@@ -4,9 +4,10 @@
 //! gives it a secret key. So, as at AWS, pages of any origin can use the API, unless `--cors` lists the allowed
 //! origins.
 //!
-//! If authentication is disabled, clients on other machines are refused in protected mode. A browser on this machine
-//! sends requests for any page that it shows, including pages whose host name resolves to this machine. All such
-//! requests have the header `Origin`, so they are refused unless `--cors` lists the page's origin.
+//! If authentication is disabled, protected mode refuses clients on other machines. That does not stop web pages: a
+//! browser on this machine sends requests on behalf of any page that it shows, including pages whose host name resolves
+//! to this machine. All such requests have the header `Origin`, and they are refused unless `--cors` lists the page's
+//! origin.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ pub(super) const DISCARDED_BYTES_MAX: usize = 4 * limits::DYNAMODB_REQUEST_BYTES
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
     TooLarge,
-    /// The member has no memory for it now.
+    /// The member currently has no memory for the body.
     Busy,
     Failed(ReceiveError),
 }

@@ -17,7 +17,8 @@ pub(super) fn to_aws_error(error: DynamoDbError) -> Error {
     }
 }
 
-/// SDKs retry a request after `Throttling` and after `InternalServer`, but not after the others.
+/// Converts `error` to an AWS error. SDKs retry a request after `Throttling` and `InternalServer`, but not after the
+/// other errors.
 pub(super) fn from_member(error: &MemberError) -> Error {
     let (kind, result) = match error {
         MemberError::NoLeader

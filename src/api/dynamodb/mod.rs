@@ -5,9 +5,10 @@
 //! ```
 //! The signature covers the body. Before a large body is received, the access key and the date are checked.
 //!
-//! SDKs retry after server errors and, more slowly, after throttling errors. A throttling error means that the request
-//! was certainly not executed. In both cases, an update that increments a number takes effect once, because all
-//! attempts of a call have the same id; see `quorate_dynamodb`. Responses are not compressed: SDKs do not request it.
+//! SDKs retry after server errors and, with a longer backoff, after throttling errors. A throttling error means that
+//! the request was certainly not executed. After either kind of error, a retried update that increments a number takes
+//! effect only once, because all attempts of a call have the same id; see `quorate_dynamodb`. Responses are not
+//! compressed, because SDKs do not request compression.
 //!
 //! - `access`: clients on other machines, and web pages. `body`: receiving requests. `errors`: AWS's errors.
 //! - `signing_keys`: verifying signatures.
@@ -44,7 +45,8 @@ const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// The length of a request id, as at AWS.
 const REQUEST_ID_LEN: usize = 52;
-/// The prefixes of `X-Amz-Target`: for tables and for streams. No operation has the same name in both.
+/// The prefixes of `X-Amz-Target`, one for the tables API and one for the streams API. No operation name occurs in both
+/// APIs.
 const TARGET_PREFIXES: [&str; 2] = ["DynamoDB_20120810.", "DynamoDBStreams_20120810."];
 /// The headers with the id of a call. The AWS SDKs for PHP and Android use the second.
 const INVOCATION_HEADERS: [&str; 2] = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
@@ -143,8 +145,8 @@ impl DynamoDbApi {
         }
     }
 
-    /// Refuses a request whose body was not received. The body is discarded first: HTTP/1 clients that still send it
-    /// would see a reset connection instead of the response.
+    /// Refuses a request whose body has not been received. Reads and discards the body first. Otherwise an HTTP/1
+    /// client that is still sending would see a connection reset instead of the response.
     async fn refuse(&self, head: &Parts, body: Incoming, refusal: Error) -> Response<Body> {
         IncomingBody::new(body).discard(DISCARDED_BYTES_MAX).await;
         self.response(head, Err(refusal))
@@ -199,7 +201,8 @@ impl DynamoDbApi {
         let key = self.member.access_key(&self.client, signature.access_key()).await;
         let key = key.map_err(|error| from_member(&error))?;
         let key = key.ok_or_else(Error::unknown_access_key)?;
-        // Identify the caller by access key: it survives a password change, and is deleted with its user.
+        // Identify the caller by its access key, which survives a password change and is deleted together with its
+        // user.
         let id = signature.access_key().as_bytes().try_into();
         let credential = Credential::AccessKey(id.map_err(|_| Error::unknown_access_key())?);
         let caller = Caller::User { name: key.user.into(), credential };
@@ -235,8 +238,8 @@ fn signed_request<'a>(head: &'a Parts, headers: &'a [(&'a str, &'a str)]) -> Sig
     }
 }
 
-/// Verifies the signature of a request with `secret`, if there is one, and parses the request. Both steps are linear in
-/// the size of `body`. It is dropped afterwards, because the parsed request takes less memory.
+/// Verifies the signature of a request if `secret` is given, and parses the request. Both steps take time linear in the
+/// size of `body`. The body is dropped afterwards, because the parsed request takes less memory.
 fn parse(
     head: &Parts,
     body: Bytes,

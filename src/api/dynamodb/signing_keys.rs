@@ -1,6 +1,7 @@
 //! Caches the signing keys of a worker thread's clients.
 //!
-//! Deriving a signing key from the secret of an access key takes as long as verifying a signature with it.
+//! The cache pays off because deriving a signing key from an access key's secret takes as long as verifying a
+//! signature.
 
 use std::collections::HashMap;
 
@@ -11,7 +12,7 @@ use quorate_dynamodb::signature::{Signature, SignedRequest, SigningKey};
 /// The maximum number of cached keys. When it is reached, the cache is cleared.
 const KEYS_MAX: usize = 1000;
 
-/// A signing key, and what it was derived from.
+/// A signing key, and the inputs that it was derived from.
 struct Derived {
     secret: String,
     scope: String,
@@ -59,7 +60,7 @@ mod tests {
 
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
     const NOW: u64 = 1_767_323_045;
-    /// As botocore signs it.
+    /// The headers of a request that botocore has signed.
     const HEADERS: [(&str, &str); 5] = [
         ("x-amz-target", "DynamoDB_20120810.DescribeTable"),
         ("content-type", "application/x-amz-json-1.0"),

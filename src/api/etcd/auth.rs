@@ -22,7 +22,8 @@ use crate::pb::etcdserverpb::{
 use crate::pb::quorate::command::auth_change::Change;
 use crate::state::{Access, Auth, AuthError, Caller};
 
-/// The maximum size of a request without a valid login. RPCs with larger requests need a login anyway.
+/// The maximum size of a request from a client without a valid login. Every RPC that can have larger requests requires
+/// a login anyway.
 const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 
 /// The timeout for receiving a request without a valid login. As in etcd, there is no time limit for other requests.
@@ -36,7 +37,8 @@ pub(super) struct RequestLimit {
 }
 
 impl RequestLimit {
-    /// The error for a request that could not be received because of `status`.
+    /// Maps `status`, a failure to receive a request, to the error for the client. If the client needs a login,
+    /// `ResourceExhausted` is reported as an authentication error.
     pub(super) fn refusal(self, status: Status) -> Status {
         if self.needs_login && status.code == Code::ResourceExhausted {
             return Error::Request(AuthError::UserEmpty.into()).into();

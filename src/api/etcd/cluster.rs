@@ -23,8 +23,8 @@ impl Api {
         Some(self.member.header(0))
     }
 
-    /// The members as applied on this member. A linearizable request first waits until all committed changes are
-    /// applied.
+    /// Lists the members according to this member's applied state. A linearizable request first waits until all
+    /// committed changes are applied.
     pub(super) async fn member_list(&self, message: Bytes) -> Result<Bytes, Status> {
         let request: MemberListRequest = grpc::decode(message)?;
         if request.linearizable {
@@ -95,8 +95,8 @@ impl Api {
     /// Changes a member's peer URLs.
     pub(super) async fn member_update(&self, message: Bytes) -> Result<Bytes, Status> {
         let MemberUpdateRequest { id, peer_ur_ls } = grpc::decode(message)?;
-        // As in etcd: an unknown member is reported before an invalid URL. With the id of an existing member, an
-        // invalid URL can crash etcd; here it is refused.
+        // As in etcd, check that the member exists before validating the URLs. For an existing member, an invalid URL
+        // can crash etcd, whereas Quorate refuses it.
         if !self.member.members().iter().any(|member| member.id == id) {
             return Err(Error::Members(ChangeRefusal::NotFound).into());
         }

@@ -1,8 +1,8 @@
 //! Downgrade: pins the cluster's feature level, so that all members can be rolled back to an older release.
 //!
-//! The API is etcd's: the target has to be one minor version below the current one. The effect differs: while a
-//! downgrade is enabled, the feature level does not rise ([`crate::level`]), and every member can be replaced by an
-//! older release that supports this level.
+//! The API is the same as etcd's: the target has to be one minor version below the current version. The effect differs
+//! from etcd. While a downgrade is enabled, the feature level does not rise ([`crate::level`]), and every member can be
+//! replaced by an older release that supports this level.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! The Election service. The candidates of an election form a queue: the first one is the leader, and the value of its
-//! key identifies it.
+//! The Election service. The candidates of an election form a queue. The first candidate is the leader, and the value
+//! of its key identifies it.
 //!
 //! `LeaderKey.rev`, the create revision of the leader's key, is its fencing token; see `lock`.
 
@@ -44,8 +44,8 @@ impl Api {
             joined.entry.delete_on_drop();
             self.announce(&leader, value).await?;
         }
-        // As in etcd: a candidate remains in the queue if waiting fails, unless the client has disconnected. Unlike in
-        // etcd: a candidate that has lost its key while waiting gets an error.
+        // As in etcd, a candidate remains in the queue if waiting fails, unless the client has disconnected. Unlike in
+        // etcd, a candidate that has lost its key while waiting gets an error.
         let wait_for_turn = self.wait_for_turn(&queue, &mut joined.entry, NOT_LEADER).await;
         joined.entry.keep();
         wait_for_turn?;
@@ -76,7 +76,7 @@ impl Api {
     pub(super) async fn resign(&self, message: Bytes) -> Result<Bytes, Status> {
         let ResignRequest { leader } = grpc::decode(message)?;
         let LeaderKey { key, rev, .. } = leader.ok_or_else(missing_leader)?;
-        // As in etcd: succeeds if the caller is no longer the leader.
+        // As in etcd, resigning succeeds even if the caller is no longer the leader.
         let (_, revision) = self.write_txn(if_created(key.clone(), rev, delete(key))).await?;
         let header = Some(self.member.header(revision));
         Ok(grpc::encode(&ResignResponse { header }))

@@ -2,7 +2,7 @@
 //!
 //! The state returns key-value pairs in encoded form, so encoding a response only writes a header and copies the pairs.
 //! Field numbers are those of `proto/etcd/rpc.proto`. If the state has omitted pairs because the response would be too
-//! large, the result is an error with the full size.
+//! large, encoding fails with an error that reports the size of the full response.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -92,7 +92,7 @@ pub(crate) fn txn(
     finish(frame, omitted_from_txn(result), bytes_max)
 }
 
-/// Completes the frame. Fails if the message including omitted bytes is too large.
+/// Completes the frame. Fails if the message plus `omitted_bytes` exceeds `bytes_max`.
 fn finish(frame: FrameBuilder, omitted_bytes: usize, bytes_max: usize) -> Result<Bytes, Status> {
     let frame = frame.finish();
     check_response_size(frame.len() - PREFIX_BYTES + omitted_bytes, bytes_max)?;
@@ -233,7 +233,7 @@ fn put_txn(out: &mut BytesMut, result: &TxnResult) {
     }
 }
 
-/// Appends field 1 of every response.
+/// Appends the response header, which is field 1 of every response.
 pub(super) fn put_header(out: &mut impl BufMut, header: &ResponseHeader) {
     put_key(out, 1);
     encode_varint(header.encoded_len() as u64, out);

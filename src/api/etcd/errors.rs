@@ -31,7 +31,7 @@ impl From<Error> for Status {
             Error::NotLeader
             | Error::BadLeaderTransferee
             | Error::NotCapable
-            // clientv3 tries the next endpoint only for this code and text.
+            // Keep etcd's code and text here: clientv3 tries the next endpoint only if both match.
             | Error::NotSupportedForLearner
             | Error::Members(_) => Code::FailedPrecondition,
             // etcd declares these errors with other codes or with none, but sends them as Unknown.
@@ -45,7 +45,7 @@ impl From<Error> for Status {
     }
 }
 
-/// The code of an error that is the same on every member.
+/// The gRPC code of a deterministic error, which every member computes alike.
 fn request_error_code(error: &RequestError) -> Code {
     match error {
         RequestError::EmptyKey

@@ -1,4 +1,5 @@
-//! The History service, and `Operate/Features`, which tells whether the cluster's feature level fully supports it.
+//! The History service. Also `Operate/Features`, which tells a client whether the cluster's feature level fully
+//! supports the History service.
 
 use bytes::Bytes;
 

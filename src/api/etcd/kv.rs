@@ -43,7 +43,7 @@ impl Api {
         Ok(result)
     }
 
-    /// Executes a Txn: through the log, unless it only reads.
+    /// Executes a Txn. It goes through the log unless it is read-only.
     pub(super) async fn txn(&self, message: Bytes, memory: &mut Charge) -> Result<Bytes, Status> {
         let request: TxnRequest = grpc::decode(message)?;
         if check::txn_depth(&request) > limits::TXN_DEPTH_MAX {
@@ -54,7 +54,7 @@ impl Api {
             return self.write(Body::Txn(request)).await;
         }
         let bytes_max = self.response_bytes_max();
-        // Boxed, because its future is large and would enlarge the future of every call.
+        // Box this future, because it is large and would otherwise enlarge the future of every call.
         let read = Box::pin(self.member.read_txn(&self.client, &request, bytes_max, memory));
         let (result, revision) = read.await?;
         self.check_auth_revision()?;
@@ -81,8 +81,8 @@ impl Api {
         encode::range(&self.member.header(revision), &result, bytes_max)
     }
 
-    /// As in etcd: refuses a read if users and roles have changed meanwhile, or if the client's JWT is newer than the
-    /// users and roles that this member knows.
+    /// As in etcd, refuses a read if users or roles have changed since the client's JWT was issued. Also refuses the
+    /// read if the JWT is newer than this member's users and roles.
     fn check_auth_revision(&self) -> Result<(), Status> {
         let Caller::User { credential: Credential::Revision(revision), .. } = self.client.caller()
         else {
@@ -166,8 +166,8 @@ impl Api {
         }
     }
 
-    /// Sends a range that is sorted by a field other than the key. It has to be held in memory, so its size is limited
-    /// to that of one message.
+    /// Sends a range that is sorted by a field other than the key. The whole range has to be held in memory, so it is
+    /// limited to the maximum size of one message.
     async fn send_sorted(
         &self,
         request: &RangeRequest,
@@ -209,8 +209,8 @@ fn next_part_keys(keys: i64, bytes: usize, bytes_max: usize) -> i64 {
     }
 }
 
-/// As in etcd: only ranges in the order of keys and without revision filters can be streamed. Another sort target is
-/// accepted if no order is given.
+/// Checks that the range can be streamed. As in etcd, it must be in ascending key order and have no revision filters. A
+/// sort target other than the key is accepted only if the request gives no sort order.
 fn check_streamable(request: &RangeRequest) -> Result<(), Status> {
     let is_ascending_key = request.sort_order == SortOrder::Ascend as i32
         && request.sort_target == SortTarget::Key as i32;

@@ -1,4 +1,5 @@
-//! The Lease service. Grants and revocations go through the log, keep-alives to the lessor.
+//! The Lease service. Grants and revocations go through the log. Keep-alives go to the lessor, which tracks when leases
+//! expire.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -90,7 +91,8 @@ struct KeepAliveStream {
 
 /// A response that is not sent yet.
 struct PendingResponse {
-    /// As in etcd: the revision is taken before the renewal, so it never exceeds the revision of a later expiry.
+    /// As in etcd, the header's revision is read before the renewal, so it never exceeds the revision at which the
+    /// lease later expires.
     header: ResponseHeader,
     id: i64,
     keep_alive: KeepAlive,
@@ -156,8 +158,8 @@ impl KeepAliveStream {
         self.responses.finish(status);
     }
 
-    /// Handles a request together with those that have already arrived. Returns the final status if no more requests are
-    /// to be read.
+    /// Handles a request and all further requests that have already arrived. Returns the final status if the stream
+    /// should read no more requests.
     async fn handle_requests<B: RequestBody>(
         &mut self,
         first: Bytes,
@@ -184,7 +186,7 @@ impl KeepAliveStream {
             next = requests.next().now_or_never();
         };
         if self.api.member.is_auth_enabled() {
-            // Boxed, so that calls without authentication do not pay for its size.
+            // Box this future, so that it does not enlarge the future of streams without authentication.
             match Box::pin(self.api.current_client()).await {
                 Ok(client) => self.api.client = client,
                 Err(status) => return Some(status),
@@ -198,7 +200,7 @@ impl KeepAliveStream {
         refusal.map(Status::from).or(ended)
     }
 
-    /// Sends the responses that are ready, up to the first one that is not.
+    /// Sends the ready responses in order, and stops at the first response that is not ready.
     fn send_ready(&mut self) -> Result<(), Status> {
         while let Some(first) = self.pending.front_mut() {
             let ttl = match &mut first.keep_alive {

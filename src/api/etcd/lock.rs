@@ -1,7 +1,7 @@
-//! The Lock service: the first entry in the queue of a name holds the lock.
+//! The Lock service. Each lock name has a queue of waiters, and the first entry in the queue holds the lock.
 //!
-//! Lock returns when the caller holds the lock, which can take any time. Unlock deletes the key that Lock returned. A
-//! lock lasts as long as its lease is kept alive.
+//! The Lock RPC returns once the caller holds the lock, which can take arbitrarily long. Unlock deletes the key that
+//! Lock returned. A lock lasts as long as its lease is kept alive.
 //!
 //! # The fencing token
 //!
@@ -27,7 +27,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::state::check;
 
-/// etcd's error for a waiter whose key was deleted, explicitly or with its lease, and not created again.
+/// etcd's error for a waiter whose key was deleted, either explicitly or together with its lease, and was not created
+/// again.
 const EXPIRED: &str = "mutex: session is expired";
 
 impl Api {
@@ -44,7 +45,7 @@ impl Api {
         Ok(grpc::encode(&LockResponse { header, key }))
     }
 
-    /// As in etcd: deletes any key.
+    /// Releases a lock by deleting its key. As in etcd, it deletes the given key even if that is not a lock's key.
     pub(super) async fn unlock(&self, message: Bytes) -> Result<Bytes, Status> {
         let UnlockRequest { key } = grpc::decode(message)?;
         let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };

@@ -93,7 +93,7 @@ impl Api {
         }
         errors.extend(self.member.alarms().iter().map(|AlarmMember { member_id, alarm }| {
             let name = AlarmType::try_from(*alarm).map_or("", |alarm| alarm.as_str_name());
-            // As Go prints a message: a zero field is omitted.
+            // Omit a field whose value is zero, as Go does when it prints a message.
             let member =
                 if *member_id == 0 { String::new() } else { format!("memberID:{member_id} ") };
             format!("{member}alarm:{name}")
@@ -102,7 +102,7 @@ impl Api {
             header: Some(self.member.latest_header()),
             version: release::ETCD_VERSION.to_owned(),
             db_size: size.cast_signed(),
-            // The storage frees space by itself, so all of it counts as in use.
+            // The storage frees unused space by itself, so its whole size is reported as in use.
             db_size_in_use: size.cast_signed(),
             db_size_quota: self.member.options().quota_bytes,
             leader: leader.unwrap_or(0),
@@ -222,14 +222,15 @@ impl Api {
         Ok(())
     }
 
-    /// Makes the storage free unused space now instead of later. As in etcd: no header.
+    /// Makes the storage free its unused space immediately. As in etcd, the response has no header.
     pub(super) async fn defragment(&self, message: Bytes) -> Result<Bytes, Status> {
         let _: DefragmentRequest = grpc::decode(message)?;
         self.member.defragment().await?;
         Ok(grpc::encode(&DefragmentResponse { header: None }))
     }
 
-    /// grpc.health.v1 Check: the server as a whole (an empty service name) is serving. There are no other services.
+    /// grpc.health.v1 Check: reports that the server as a whole, which has the empty service name, is serving. There
+    /// are no other services.
     pub(super) fn health_check(message: Bytes) -> Result<Bytes, Status> {
         let request: HealthCheckRequest = grpc::decode(message)?;
         if !request.service.is_empty() {

@@ -34,8 +34,8 @@ macro_rules! methods {
     };
 }
 
-// Sorted by frequency, because lookups are linear. The paths are those of etcd 3.7. Three lease RPCs also have the
-// paths of two earlier etcd releases.
+// Sorted by call frequency, because a lookup is a linear search. The gateway paths are those of etcd 3.7. Three lease
+// RPCs also have the paths of two earlier etcd releases.
 methods! {
     Range Unary PerRequest "etcdserverpb.KV" "Range" ["kv/range"],
     Put Unary PerRequest "etcdserverpb.KV" "Put" ["kv/put"],
@@ -176,7 +176,7 @@ macro_rules! auth_change {
 impl Api {
     /// Handles a unary call. Returns the response message with its prefix.
     ///
-    /// Rare methods are boxed, so that they do not enlarge the future of every call.
+    /// The futures of rarely used methods are boxed, so that they do not enlarge the future of every call.
     pub(super) async fn handle_unary(
         &self,
         method: Method,

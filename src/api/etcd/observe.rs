@@ -1,8 +1,8 @@
-//! Observe of the Election service: a stream of leaders and the values that they proclaim.
+//! The Observe RPC of the Election service: a stream of leaders and the values that they proclaim.
 //!
-//! The stream sends the current leader, then each new value of its key until the key is deleted, then the next leader.
-//! As in etcd, a leader may be skipped if it resigned before it was read, and the stream ends without an error if a
-//! lost quorum or a missing permission prevents reading the leader.
+//! The stream sends the current leader, then each new value of the leader's key until the key is deleted, and then the
+//! next leader. As in etcd, a leader may be skipped if it resigns before the stream reads it. Also as in etcd, the
+//! stream ends without an error if a lost quorum or a missing permission prevents reading the leader.
 
 use bytes::Bytes;
 use prost::Message;
@@ -88,7 +88,7 @@ impl Observer {
         }
     }
 
-    /// Waits for the first candidate after `revision` and follows it.
+    /// Waits for the first candidate after `revision`, and then sends its values as `follow` does.
     async fn first_put(&mut self, revision: i64) -> Result<(), Disconnected> {
         let Some(stream) = self.watch(self.queue.keys(), revision) else { return Ok(()) };
         loop {

@@ -1,4 +1,4 @@
-//! Calls with the metadata `quorate-request-id`, whose writes take effect once however often they are sent.
+//! Idempotent writes: a write with the metadata `quorate-request-id` takes effect only once, however often it is sent.
 
 use bytes::Bytes;
 
@@ -11,8 +11,8 @@ use crate::memory::Charge;
 const ID_BYTES_MAX: usize = 128;
 
 impl Api {
-    /// Handles a unary call with a request id. All methods but the five writes ignore the id, so that a client can add
-    /// one to every call.
+    /// Handles a unary call with a request id. Only the five write methods below use the id. All other methods ignore
+    /// it, so a client can add an id to every call.
     pub(super) async fn handle_once(
         &self,
         id: &[u8],
@@ -20,7 +20,7 @@ impl Api {
         message: Bytes,
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
-        // These names are hashed into the log, so they must not change between releases.
+        // These names are part of a hash that is stored in the log, so they must not change between releases.
         let name: &[u8] = match method {
             Method::Put => b"Put",
             Method::DeleteRange => b"DeleteRange",

@@ -60,7 +60,7 @@ impl Api {
                 let is_authenticated = call.credentials.are_given() && method.is_bidi();
                 if self.member.is_auth_enabled() || is_authenticated {
                     self.wait_apply_idle(method).await;
-                    // Boxed, so that calls without authentication do not pay for its size.
+                    // Box this future, so that it does not enlarge the future of calls without authentication.
                     let authenticated = async {
                         let api = self.authenticated(call, method).await?;
                         api.handle(call, method, body, memory).await
@@ -108,7 +108,8 @@ impl Api {
         }
     }
 
-    /// Opens a bidirectional stream. The handler gets the requests and the sender; the connection gets the queue.
+    /// Opens a bidirectional stream. Returns the requests and the response sender for the handler, and the response
+    /// queue for the connection.
     pub(super) fn open<B: RequestBody>(
         &self,
         call: &Call,
@@ -165,8 +166,8 @@ impl Api {
         Ok(())
     }
 
-    /// Completes when a stream must be aborted: its deadline has passed, or it requires a leader and this member is out
-    /// of service.
+    /// Completes when a stream must be aborted. That happens when its deadline has passed, or when the stream requires
+    /// a leader and this member is out of service.
     pub(super) fn interrupted(&self, call: &Call) -> impl Future<Output = Status> + Send + use<> {
         let member = Arc::clone(&self.member);
         let deadlines = Arc::clone(&self.deadlines);
@@ -182,10 +183,11 @@ impl Api {
         }
     }
 
-    /// Waits, without blocking this thread's other clients, while the state is locked to apply an expensive entry.
+    /// Waits while the state is locked because an expensive entry is being applied. The wait is asynchronous, so this
+    /// thread's other clients are not blocked.
     pub(super) async fn wait_apply_idle(&self, method: Method) {
-        // These methods do not wait, because they never lock the state synchronously. A write that waited here could be
-        // queued behind the next expensive entry.
+        // These methods need not wait, because they never lock the state synchronously. Waiting would also delay
+        // writes: a write that waited here could end up queued behind the next expensive entry.
         let needs_no_lock = matches!(
             method,
             Method::Status
@@ -228,7 +230,8 @@ impl Api {
         };
         self.metrics.received(method.number(), message.len());
         self.wait_apply_idle(method).await;
-        // Check again: permissions may have changed, because a client can take any time to send its request.
+        // Check the permission again. A client can take arbitrarily long to send its request, and permissions may have
+        // changed in the meantime.
         self.check_permission(method)?;
         self.check_learner(method, &message)?;
         self.check_leader(call, is_stream)?;

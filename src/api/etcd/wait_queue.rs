@@ -1,12 +1,12 @@
 //! The queue of waiters for a lock or an election.
 //!
-//! An entry is the key `<name>/<lease in hex>`. Entries are ordered by create revision, and the first one holds the
-//! lock or leads. The layout is etcd's, so that the recipes in its client libraries share the queue with these
-//! services.
+//! An entry is the key `<name>/<lease in hex>`. Entries are ordered by create revision, and the first entry holds the
+//! lock or is the leader. The layout is the same as etcd's, so the lock and election recipes in etcd's client libraries
+//! share the queue with the Lock and Election services.
 //!
-//! A waiter watches only the key created before its own. When that is deleted, it reads the queue again, because the
-//! deleted entry may not have been the first one. Deleting an entry therefore wakes a single waiter, regardless of the
-//! queue's length.
+//! A waiter watches only its predecessor, the key created just before its own. When the predecessor is deleted, the
+//! waiter reads the queue again, because other entries may still be ahead of it. Deleting an entry therefore wakes a
+//! single waiter, regardless of the queue's length.
 //!
 //! ```text
 //!   name/a  (rev 5, first) ◀── name/c (rev 6) ◀── name/b (rev 9)      each watches its predecessor
@@ -86,7 +86,7 @@ pub(super) struct QueueEntry {
     pub(super) create_revision: i64,
     deletes_on_drop: bool,
     follows_new_key: bool,
-    /// Whether the entry became first after its client had lost the permission for the queue.
+    /// Whether the client had lost its permission for the queue by the time its entry became first.
     is_denied: bool,
 }
 
@@ -96,14 +96,14 @@ impl QueueEntry {
         self.deletes_on_drop = true;
     }
 
-    /// For locks, as in etcd: a waiting call does not fail if its key is deleted and then recreated by another call
-    /// with the same lease. Unlike in etcd, the call then waits until the new entry is first.
+    /// Makes a waiting Lock call continue if its key is deleted and then recreated by another call with the same lease.
+    /// etcd does not fail such a call either. Unlike in etcd, the call then waits until the new entry is first.
     pub(super) fn follows_new_key(&mut self) {
         self.follows_new_key = true;
     }
 
-    /// Keeps the key until it is deleted explicitly or with its lease. The key of a waiter that has lost its permission
-    /// is still deleted, or it would block all other waiters.
+    /// Keeps the key until it is deleted explicitly or together with its lease. As an exception, the key of a waiter
+    /// that has lost its permission is deleted, because it would block all other waiters.
     pub(super) fn keep(mut self) {
         self.deletes_on_drop &= self.is_denied;
     }
@@ -170,8 +170,8 @@ impl Api {
         self.member.permits(&self.client, access).map_err(to_client_status)?;
         let api = self.clone();
         let joining = api.join_at(queue.key(lease), lease, value);
-        // Join in a separate task, which completes even if the client disconnects. Its result is then dropped, which
-        // deletes the entry if it is new.
+        // Join in a separate task, which runs to completion even if the client disconnects. After a disconnect, the
+        // task's result is dropped, and that deletes the entry if the task created it.
         let joined = tasks::spawn("join-queue", joining).await;
         joined.map_err(|disconnected| Status::new(Code::Unavailable, disconnected.to_string()))?
     }
@@ -213,8 +213,8 @@ impl Api {
             self.member.wait_apply_idle().await;
             match self.member.queue_position(queue.range(), &entry.key, entry.create_revision) {
                 QueuePosition::First(revision) if !needs_barrier => {
-                    // Check the permission again: the client may have lost it while waiting. As for a watcher, a JWT
-                    // that is merely older than the last change of permissions is accepted.
+                    // Check the permission again: the client may have lost it while waiting. As with watchers, a JWT is
+                    // not refused merely because it predates the last change of permissions.
                     let permitted =
                         self.member.permits(&self.client, Access::Watched(queue.range()));
                     entry.is_denied = permitted.is_err();
@@ -230,8 +230,8 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Enable the deletion only now that the entry is known not to be first. An entry from an earlier
-                    // call may hold the lock, and must then outlive this call.
+                    // Enable deletion on drop only here, where the entry is known not to be first. An entry that an
+                    // earlier call created may hold the lock, and must then outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;
@@ -295,8 +295,8 @@ pub(super) fn delete(key: Bytes) -> Request {
     Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
 }
 
-/// Converts an error. In etcd, these services call their own member through clientv3, which recognizes most errors by
-/// their text and replaces their codes with `Unknown`.
+/// Converts an error to the status that etcd would return. In etcd, the Lock and Election services call their own
+/// member through clientv3, which recognizes most errors by their text and replaces their codes with `Unknown`.
 pub(super) fn to_client_status(error: Error) -> Status {
     let is_unknown_text =
         matches!(error, Error::TimeoutApplied | Error::TimeoutNoLeader | Error::Storage(_));

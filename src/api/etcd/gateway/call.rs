@@ -20,11 +20,11 @@ use crate::member::Error;
 use crate::memory::{Charge, Consumer};
 use crate::pb::describe;
 
-/// The maximum size of a JSON body, as a multiple of the largest message: base64 and field names make JSON longer.
-/// Above it, the request is refused or the stream is closed.
+/// The maximum size of a JSON body, as a multiple of the maximum message size. JSON is longer than protobuf because of
+/// base64 and field names. Above this limit, the request is refused or the stream is closed.
 const JSON_BYTES_PER_BYTE: usize = 4;
 
-/// The maximum size in bytes of a JSON value on a stream that will be refused.
+/// The maximum size in bytes of a JSON value on a stream whose call is going to be refused.
 const REFUSED_BYTES_MAX: usize = 64 * 1024;
 
 /// The body of a refused request is still read and discarded up to this size.
@@ -91,7 +91,8 @@ impl Gateway {
                 }
                 Err(_) => {
                     body.discard(DISCARDED_BYTES_MAX).await;
-                    // Send no message: the API refuses the call for the same reason before it reads one.
+                    // Make the call without a message. The API refuses it for the same reason as `admit` did, before it
+                    // would read the message.
                     CallBody::One(None)
                 }
             }

@@ -1,8 +1,8 @@
 //! Converts JSON requests directly to encoded protobuf messages.
 //!
-//! The mapping is ProtoJSON: fields can have their name in the `.proto` file or their JSON name, 64-bit numbers can be
-//! strings, bytes are base64 in either alphabet, and unknown fields are ignored. Positions and texts of errors are
-//! those of Go's `protojson`.
+//! The mapping is ProtoJSON. A field can be given by its name in the `.proto` file or by its JSON name, 64-bit numbers
+//! can be strings, bytes are base64 in the standard or URL-safe alphabet, and unknown fields are ignored. Errors have
+//! the same positions and texts as in Go's `protojson`.
 //!
 //! **Invariant:** the input is a single complete JSON value, as found by [`super::scanner`].
 
@@ -64,7 +64,7 @@ impl<'j> Reader<'j> {
         if !self.consume(b'{') {
             return Err(self.unexpected());
         }
-        // Bit sets of the fields that have occurred (`seen`), and of those that have a value (`set`).
+        // Two bit sets of fields: `seen` has the fields that have occurred, and `set` has the fields that have a value.
         let mut seen = 0_u64;
         let mut set = 0_u64;
         loop {
@@ -189,7 +189,7 @@ impl<'j> Reader<'j> {
         Ok(())
     }
 
-    /// Reads a value that is not an object or array. Of an object or array, reads only the first byte.
+    /// Reads a scalar value. If the value is an object or array, reads only its opening bracket.
     fn scalar(&mut self) -> Result<Scalar<'j>, String> {
         match self.peek() {
             b'"' => Ok(Scalar::Text(self.string()?)),
@@ -338,8 +338,8 @@ fn first_number(text: &str) -> &[u8] {
 /// Length of an escape sequence `\u1234`.
 const ESCAPE_BYTES: usize = 6;
 
-/// Decodes the escape sequence at the start of `bytes`. Returns the character and the length of the sequence, or the
-/// invalid part.
+/// Decodes the escape sequence at the start of `bytes`. Returns the character and the length of the sequence. The error
+/// holds the invalid bytes.
 fn escaped(bytes: &[u8]) -> Result<(char, usize), &[u8]> {
     let simple = match bytes[1] {
         b'b' => '\u{8}',
@@ -402,7 +402,7 @@ fn integer(word: &[u8]) -> Option<(bool, u64)> {
     if digits.is_empty() {
         return Some((false, 0));
     }
-    // The number of zeros to append, or if negative, of digits to remove.
+    // A positive exponent is the number of zeros to append; a negative one gives the number of digits to remove.
     let exponent: i32 = exponent.parse().ok()?;
     let longer = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
     let size = if longer >= 0 {
@@ -416,8 +416,8 @@ fn integer(word: &[u8]) -> Option<(bool, u64)> {
     Some((is_negative, size))
 }
 
-/// Decodes base64 like Go: in either alphabet, with complete padding or none, and ignoring leftover bits after the last
-/// byte.
+/// Decodes base64 like Go. Accepts the standard and the URL-safe alphabet, requires padding to be either complete or
+/// absent, and ignores leftover bits after the last byte.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurposeConfig = PAD.with_decode_allow_trailing_bits(true);
     const UNPADDED: GeneralPurposeConfig = LENIENT

@@ -11,7 +11,7 @@ use crate::api::grpc::{Code, Status};
 const PREFIX: &str = "grpc-metadata-";
 const TIMEOUT: &str = "grpc-timeout";
 
-/// Marks calls of the gateway, which cannot be authenticated by a certificate.
+/// Marks a call as coming from the gateway. Such calls cannot be authenticated by a certificate.
 const MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// The metadata for a request with the headers `fields`.

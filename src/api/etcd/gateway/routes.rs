@@ -35,7 +35,7 @@ mod tests {
         });
         let found: Vec<&str> = found.collect();
         let all = describe::METHODS.iter().map(|method| method.path);
-        // As in etcd.
+        // As in etcd, only RangeStream has no path.
         let missing: Vec<&str> = all.filter(|path| !found.contains(path)).collect();
         assert_eq!(missing, ["/etcdserverpb.KV/RangeStream"]);
     }

@@ -1,8 +1,8 @@
 //! Splits a body into JSON values.
 //!
-//! A request has one value, a stream of requests any number of them in sequence. Each byte is examined once, and the
-//! scanner's state is kept between the parts of a body, so a body that arrives in many parts takes no extra work. The
-//! syntax and the error messages are those of Go's `encoding/json`, which etcd uses.
+//! The body of a unary request has one value, and the body of a request stream has any number of values in sequence.
+//! The scanner keeps its state between the parts of a body and examines each byte once, so a body that arrives in many
+//! parts takes no extra work. The syntax and the error messages are those of Go's `encoding/json`, which etcd uses.
 
 use bytes::{Bytes, BytesMut};
 
@@ -32,7 +32,7 @@ impl Values {
     /// The next complete value, if there is one.
     ///
     /// # Errors
-    /// The value is invalid; the text is Go's. No value follows an error.
+    /// If the value is invalid. The error has the same text as in Go. No more values are returned after an error.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, String> {
         while let Some(&byte) = self.buffer.get(self.seen) {
             match self.scanner.step(byte)? {
@@ -52,8 +52,8 @@ impl Values {
         Ok(None)
     }
 
-    /// The next value, once the body has ended. The end also completes a trailing number, because no more digits can
-    /// follow.
+    /// The next value, once the body has ended. A number at the very end of the body then counts as complete, because
+    /// no more digits can follow.
     ///
     /// # Errors
     /// As for [`Values::next`], or the body ends within a value.

@@ -35,7 +35,7 @@ pub(super) struct JsonRequests {
     pub(super) body: Option<TextBody>,
     pub(super) values: Values,
     pub(super) message: &'static Message,
-    /// Largest value. A larger one ends the stream of requests.
+    /// The maximum size of a JSON value. A larger value ends the stream of requests.
     pub(super) bytes_max: usize,
     /// The charge for `values`.
     pub(super) memory: Charge,

@@ -1,7 +1,8 @@
 //! Converts encoded protobuf messages directly to JSON.
 //!
-//! The mapping is ProtoJSON with etcd's options: fields have their names in the `.proto` files, and default values are
-//! omitted. Go inserts whitespace that varies between builds, so that no client depends on it. This module writes none.
+//! The mapping is ProtoJSON with etcd's options: fields are named as in the `.proto` files, and default values are
+//! omitted. Go deliberately inserts whitespace that varies between builds, so that no client can depend on it. This
+//! module writes no whitespace.
 //!
 //! **Invariant:** the fields of the encoded message are in the order of their numbers.
 

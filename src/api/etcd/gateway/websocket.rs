@@ -1,8 +1,9 @@
 //! The gateway over WebSocket (RFC 6455), which is the only way for browsers to send requests while they receive
 //! responses.
 //!
-//! Each message of the client is a part of the request body, and each line of the response is a message to the client.
-//! Because web pages cannot set headers here, the token can be sent as `Sec-WebSocket-Protocol: Bearer, TOKEN`.
+//! Each WebSocket message from the client is a part of the request body, and each line of the response is sent as one
+//! message. Because web pages cannot set headers on a WebSocket request, the token can be sent as
+//! `Sec-WebSocket-Protocol: Bearer, TOKEN`.
 //!
 //! Unlike in etcd, cookies are not accepted as tokens: browsers send them with requests from any page.
 
@@ -38,8 +39,8 @@ const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 const BEARER: &str = "Bearer";
 
-/// The number of queued messages in each direction. If the queue is full, the sender waits. A message can have many
-/// megabytes, so a longer queue would let a client that does not read occupy a lot of memory.
+/// The maximum number of queued messages in each direction. If the queue is full, the sender waits. A message can be
+/// many megabytes long, so with a longer queue, a client that stops reading could tie up a lot of memory.
 const QUEUED_MAX: usize = 1;
 
 /// How long a client that has sent a Close frame may take to read the Close frame sent in reply.
@@ -154,7 +155,7 @@ async fn serve(
         while let Some((opcode, payload)) = queue.recv().await {
             let line = payload.strip_suffix(b"\n").filter(|_| opcode == Opcode::Text);
             let frame = frame(opcode, line.unwrap_or(&payload[..]));
-            // Frees the memory before writing, which can take as long as the client likes.
+            // Free the payload before writing, because a slow client can delay the write indefinitely.
             drop(payload);
             let frame = Charge::new(&consumer).attach(frame.into());
             let sent = writer.write_all(&frame).await;
@@ -223,8 +224,8 @@ async fn receive(
         while let Some(taken) = take_frame(&mut buffer, bytes_max).transpose() {
             let is_taken = match taken {
                 Ok((Opcode::Text | Opcode::Binary | Opcode::Continuation, payload, is_last)) => {
-                    // As in etcd: each message is followed by a line feed, which also ends a number. If the call has
-                    // ended, messages are ignored until the client has received its result.
+                    // As in etcd, append a line feed to each message, which also terminates a trailing JSON number. If
+                    // the call has ended, ignore messages until the client has received the call's result.
                     if sender.send(payload).await.is_ok() && is_last {
                         sender.send("\n".into()).await.ok();
                     }
