@@ -22,6 +22,10 @@ const SLOW: Duration = Duration::from_millis(10);
 /// The pause lets requests that were waiting for the state reach the log.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
+/// The maximum duration of a [`Rest`]. It is below the request timeout, so that a command does not time out only because
+/// its share rests.
+const REST_MAX: Duration = Duration::from_secs(4);
+
 /// The maximum number of groups of expensive commands that a follower has in flight.
 const FORWARDED_MAX: usize = 16;
 
@@ -29,6 +33,15 @@ const FORWARDED_MAX: usize = 16;
 pub(super) enum Waiting {
     Local(QueuedCommand),
     Forwarded(ForwardedGroup),
+}
+
+/// A period in which the shares of a long entry get no turn. It lasts a quarter of the entry's apply time.
+///
+/// Followers may finish the entry later than the leader, and their clients' writes need the state before they can be
+/// proposed. Without the rest, the next long entry would be in the log before those writes.
+struct Rest {
+    shares: Vec<Share>,
+    until: Instant,
 }
 
 #[derive(Default)]
@@ -42,6 +55,9 @@ pub(super) struct SeparateQueue {
     /// The longest apply time of any entry since the last expensive entry was started.
     longest_apply: Duration,
     paused_until: Option<Instant>,
+    rest: Option<Rest>,
+    /// Whether the last expensive entry started while other shares were resting.
+    started_during_rest: bool,
 }
 
 impl SeparateQueue {
@@ -97,9 +113,15 @@ impl SeparateQueue {
         self.longest_apply = self.longest_apply.max(took);
     }
 
-    /// When the pause after a slow entry ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.
+    /// When the current pause or rest ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.
     pub(super) fn paused_until(&self) -> Option<Instant> {
-        self.paused_until
+        self.paused_until.or(self.rest.as_ref().map(|rest| rest.until))
+    }
+
+    /// The shares that have expensive commands and are not resting, in the order of their turns.
+    fn ready_shares(&self) -> impl Iterator<Item = Share> {
+        let resting = self.rest.as_ref().map_or(&[][..], |rest| &rest.shares);
+        self.expensive.shares().filter(|share| !resting.contains(share))
     }
 
     /// Fills `entry` with the renewals or expensive commands that are due. Returns the shares of the expensive commands
@@ -112,6 +134,7 @@ impl SeparateQueue {
         now: Instant,
     ) -> Option<Vec<Share>> {
         self.paused_until.take_if(|until| *until <= now);
+        self.rest.take_if(|rest| rest.until <= now);
         if self.renewals.len() > 0 {
             while !entry.is_full()
                 && let Some(renewal) = self.renewals.pop()
@@ -124,7 +147,8 @@ impl SeparateQueue {
         if self.in_flight.len() >= in_flight_max || self.paused_until.is_some() {
             return None;
         }
-        let first = self.expensive.shares().find(|share| !self.in_flight.contains(share))?;
+        let first = self.ready_shares().find(|share| !self.in_flight.contains(share))?;
+        self.started_during_rest = self.rest.is_some();
         let was_slow = std::mem::take(&mut self.longest_apply) >= SLOW;
         let shares = if is_leader && !was_slow {
             self.fill_with_all(entry)
@@ -139,7 +163,7 @@ impl SeparateQueue {
     fn fill_with_all(&mut self, entry: &mut EntryBuilder) -> Vec<Share> {
         let mut shares = Vec::new();
         loop {
-            let Some(share) = self.expensive.shares().next() else { return shares };
+            let Some(share) = self.ready_shares().next() else { return shares };
             if !self.take(entry, share) {
                 return shares;
             }
@@ -192,8 +216,16 @@ impl SeparateQueue {
             // End this share's turn, so that shares that have arrived meanwhile go first.
             self.expensive.end_turn(*share);
         }
-        if is_leader && !shares.is_empty() && self.longest_apply >= PAUSE_MAX {
-            self.paused_until = Some(now + (self.longest_apply / 4).min(PAUSE_MAX));
+        if !is_leader || shares.is_empty() || self.longest_apply < PAUSE_MAX {
+            return;
+        }
+        let quarter = (self.longest_apply / 4).min(REST_MAX);
+        if quarter <= PAUSE_MAX || self.started_during_rest {
+            // Pause all shares. Otherwise, two shares with long entries could alternate without a gap.
+            self.paused_until = Some(now + quarter);
+        } else {
+            self.paused_until = Some(now + PAUSE_MAX);
+            self.rest = Some(Rest { shares: shares.to_vec(), until: now + quarter });
         }
     }
 }
