@@ -86,8 +86,9 @@ impl ZooKeeperApi {
             return answer(name, json!({ "error": words::NOT_SERVING.trim_end() }));
         }
         self.member.wait_apply_idle().await;
-        if self.member.is_auth_enabled() && !is_allowed_without_login(command, from) {
-            let error = "This command lists paths. While authentication is enabled, only this machine may use it.";
+        let is_restricted = self.member.is_auth_enabled() || self.config.restricts_clients();
+        if is_restricted && !is_allowed_without_login(command, from) {
+            let error = "This command lists paths. While clients need a login, only this machine may use it.";
             return answer(command, json!({ "error": error }));
         }
         answer(command, self.describe(command))

@@ -28,6 +28,11 @@ fn is_trusted(id: &Id) -> bool {
 }
 
 impl ServerConfig {
+    /// Whether clients on other machines need a login or a certificate.
+    pub(super) fn restricts_clients(&self) -> bool {
+        self.is_protected || self.settings.required_schemes().is_some()
+    }
+
     /// Whether a client with the identities `ids` may send requests other than those that authenticate it.
     fn admits(&self, ids: &[Id]) -> bool {
         let has_one_of = |schemes: &[&str]| ids.iter().any(|id| schemes.contains(&&*id.scheme));
@@ -150,7 +155,8 @@ mod tests {
         assert!(!config.admits(&unverified) && config.never_admits(&unverified));
         config.settings.login_config = Some("jaas.conf".into());
         assert!(!config.admits(&unverified) && !config.never_admits(&unverified));
+        assert!(config.restricts_clients());
         config.is_protected = false;
-        assert!(config.admits(&unverified));
+        assert!(config.admits(&unverified) && !config.restricts_clients());
     }
 }

@@ -34,9 +34,7 @@ pub(super) async fn answer(
     }
     member.wait_apply_idle().await;
     let config = &api.config;
-    let is_restricted = member.is_auth_enabled()
-        || config.is_protected
-        || config.settings.required_schemes().is_some();
+    let is_restricted = member.is_auth_enabled() || config.restricts_clients();
     if matches!(word, "dump" | "wchc" | "wchp") && !is_known && is_restricted {
         return words::refuse(word);
     }
