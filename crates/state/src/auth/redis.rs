@@ -211,8 +211,7 @@ impl RequiredAccess {
                 is_prefix: true,
                 ..RequiredAccess::default()
             },
-            // A permission for any key is enough for DBSIZE, because INFO shows the same number to all users. At level
-            // 1, DBSIZE requires the permission for all keys.
+            // From level 2 on, a permission for any key is enough, because INFO shows the same number to all users.
             "dbsize" if rules >= Rules::Level2 => RequiredAccess::to_any_key(),
             "keys" | "scan" | "randomkey" | "dbsize" => {
                 let pattern = pattern_of_keys(spec.name, arguments);
