@@ -14,8 +14,10 @@
 //! The results of commands do not pass through openraft. Every member applies every entry, computes every result and
 //! reports it to its [`Observer`], which knows the waiting clients.
 //!
-//! **Invariants:** an entry is applied only after it is durable on this member's disk; a write is retried only if it
-//! certainly reached no log; every call between members carries the identity of both, and the receiver checks it.
+//! **Invariants:**
+//! - An entry is applied only after it is durable on this member's disk.
+//! - A write is retried only if it certainly reached no log.
+//! - Every call between members carries the identities of the caller and the receiver, and the receiver checks them.
 //!
 //! # Files
 //!
@@ -125,12 +127,12 @@ pub use state_lock::{RedisTotals, StateLock, StateSummary, ZooKeeperTotals};
 /// The replicated state on the storage backend that this member uses.
 pub type Store = State<Box<dyn Backend>>;
 
-/// Identifies a group of commands, so that the member that collected it recognises the results.
+/// Identifies a group of commands, so that the member that batched the commands can recognise their results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupId {
     /// The member whose clients are waiting.
     pub origin: u64,
-    /// Distinguishes process runs of the origin.
+    /// Distinguishes the processes of the member `origin` across restarts.
     pub epoch: u64,
     /// Number of the group within the epoch.
     pub sequence: u64,
@@ -140,8 +142,8 @@ pub struct GroupId {
 ///
 /// Called on the raft thread, or on the thread that applies a long entry or installs a snapshot. Must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// Whether requests on this member await the outcomes of a group. If no request does, the outcomes omit the data
-    /// that only a client would read.
+    /// Whether any request on this member is waiting for the outcomes of `group`. If no request is waiting, the
+    /// outcomes omit the data that only a client would read.
     fn awaits(&self, group: GroupId) -> bool;
     /// The memory that the outcomes of the next entry may take.
     fn outcome_bytes_max(&self) -> usize;
@@ -149,12 +151,12 @@ pub trait Observer: Send + Sync + 'static {
     fn workers_yielded(&self) -> BoxFuture<'static, ()>;
     /// A group was applied. `outcomes` has one element per command.
     fn applied(&self, group: GroupId, outcomes: Vec<Applied>);
-    /// The events of one entry, in order. Called after the outcomes of the entry's commands are reported.
+    /// Reports the events of one entry, in order. Called after the outcomes of the entry's commands are reported.
     fn changed(&self, events: Vec<Event>);
     /// Reports that one entry changed too many keys to list its events. The events up to `revision` can be read from
     /// the history.
     fn events_omitted(&self, revision: i64);
-    /// Notifications about Redis keys that one entry changed. Called before its outcomes are reported.
+    /// Reports the Redis keys that one entry changed. Called before the outcomes of the entry's commands are reported.
     fn redis_notices(&self, notices: Vec<quorate_redis::Notice>);
     /// Reports what one entry changed in ZooKeeper's tree. Called while the state is still locked, so no reader has
     /// seen the change yet.

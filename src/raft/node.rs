@@ -48,7 +48,7 @@ pub struct NodeParts {
     pub peers: Arc<Peers>,
     /// Receives what is applied.
     pub observer: Arc<dyn Observer>,
-    /// Whether the disk shows an earlier start.
+    /// Whether the data on disk shows that this member has started before.
     pub is_restart: bool,
     /// What this member reports to other members about an entry that crashes members.
     pub entry_status: Arc<EntryStatus>,
@@ -97,9 +97,9 @@ pub struct Node {
     pub(super) membership_change: tokio::sync::Mutex<AppendRate>,
     member_id: u64,
     /// Set if this member restarts as the sole voter. If its disk was restored from an old copy, there may be other
-    /// voters that it does not know about. So it delays its campaign to give such voters time to call it. They call
-    /// whether or not they have a leader: a leader sends heartbeats, and a member without a leader contacts all other
-    /// members.
+    /// voters that it does not know about. So it delays its campaign to give such voters time to call it. Such a voter
+    /// calls whether or not it has a leader: a leader sends heartbeats, and a member without a leader contacts all
+    /// other members.
     pub(super) delays_campaign: bool,
     pub(super) purge_point: Arc<PurgePoint>,
     pub(super) options: NodeOptions,
@@ -277,7 +277,7 @@ impl Node {
         self.replica.clock.timestamp(leadership.term, clock::now(), clock::unix_ms)
     }
 
-    /// The time of day for a new entry; 0 below the feature level that stores it.
+    /// The time of day for a new entry; 0 if the cluster's feature level is too low to store times of day.
     pub fn time_of_day_ms(&self) -> u64 {
         let is_stored = self.peers().version().cluster_version().level >= crate::level::V0_4;
         if is_stored { self.replica.time_of_day.unix_ms() } else { 0 }
@@ -426,14 +426,14 @@ impl Node {
         applied: &Notify,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // Do not forward to a leader that has gone silent: the request might still arrive, so its outcome would be
-        // unknown. The caller waits and retries instead.
+        // Do not forward to a leader that has gone silent. The request might or might not reach it, so the outcome
+        // would be unknown. The caller waits and retries instead.
         let leader = self.leader().filter(|leader| *leader == to.member && !self.is_leader());
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
         let version = self.peers.version();
         if version.supported_by(leader).unwrap_or_default() < version.cluster_version().level {
-            // Do not forward to a leader below the cluster's feature level: it would drop unknown fields, and is about
-            // to stop anyway.
+            // Do not forward to a leader whose release does not support the cluster's feature level. It would drop
+            // unknown fields, and is about to stop anyway.
             return Err(WriteError::NotAppended);
         }
         let left = deadline.saturating_duration_since(clock::now());
@@ -491,7 +491,7 @@ impl Node {
     /// Stops the node and waits until its last write is on disk, unless the disk is full.
     pub async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        // Stop waiting for disk space first: openraft may be blocked on writing its vote.
+        // First make the log stop waiting for disk space, because openraft may be blocked on writing its vote.
         self.replica.log.begin_close();
         self.replica.disk.state.close();
         if let Err(error) = self.raft.shutdown().await {

@@ -1,7 +1,8 @@
 //! Encodes and decodes large groups on another thread.
 //!
 //! Encoding and decoding a command with millions of arguments takes about a second. On the raft thread, that would
-//! delay heartbeats and cause an election. The new leader could not renew leases until it had applied the command.
+//! delay heartbeats and cause an election. The new leader would then be unable to renew leases until it had applied the
+//! command.
 
 use bytes::Bytes;
 use prost::Message;
@@ -61,7 +62,7 @@ async fn on_other_thread<T: Send + 'static>(
 ) -> Result<T, WriteError> {
     let mut lent = std::mem::take(proposal);
     let done = tasks::spawn_blocking(move || (work(&mut lent), lent)).await;
-    // The task can only fail when the member is stopping: a panic exits the process.
+    // The task can fail only when the member is stopping. It cannot fail by a panic, because a panic exits the process.
     let (result, returned) = done.map_err(|_| WriteError::Stopped)?;
     *proposal = returned;
     Ok(result)

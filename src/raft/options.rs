@@ -17,7 +17,7 @@ pub struct NodeOptions {
     pub catchup_entries: u64,
     /// `--snapshot-count`: number of entries between two checkpoints.
     pub snapshot_count: u64,
-    /// Size in bytes at which the log is purged. Up to half of it is then kept for slow followers.
+    /// The size in bytes at which the log is purged. A purge keeps up to half of this size for slow followers.
     pub log_retained_bytes_max: u64,
     /// `--strict-reconfig-check`: whether to refuse membership changes that endanger the majority.
     pub strict_reconfig_check: bool,
@@ -53,7 +53,8 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         election_timeout_min: (election * 3 / 8).max(2),
         election_timeout_max,
         enable_pre_vote: Some(true),
-        // Enabled once the member has every entry that may be committed, see `recovery/rejoin.rs`.
+        // Elections are enabled later, once this member has every entry that may be committed; see
+        // `recovery/rejoin.rs`.
         enable_elect: false,
         // A restarted leader must not resume its term: it may have lost unflushed entries, and would reuse their ids.
         enable_leader_restore: Some(false),
@@ -61,7 +62,7 @@ pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         api_channel_size: Some(8192),
-        // Large, because this queue grows during an expensive entry, and openraft stops responding while it is full.
+        // Use a large queue: it grows while an expensive entry is applied, and openraft stops responding if it is full.
         state_machine_channel_size: Some(65_536),
         snapshot_policy: SnapshotPolicy::Never,
         // `checkpoint_and_purge` decides about purging, based on bytes and entries.

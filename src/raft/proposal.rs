@@ -1,4 +1,5 @@
-//! The payload of a log entry: a proposal. From level 1 on, it is prefixed with the feature level that it requires.
+//! The payload of a log entry: a proposal. From feature level 1 on, the proposal is prefixed with the level that it
+//! requires.
 //!
 //! ```text
 //! level 0             <Proposal>
@@ -73,7 +74,8 @@ impl EncodedGroups {
 }
 
 /// Decodes the proposal of entry `index` for a release that supports levels up to `known`. `level_after` returns the
-/// cluster's level after a `RaiseLevel` command; the level is unchanged if a downgrade was enabled in the meantime.
+/// cluster's level after a `RaiseLevel` command. Such a command leaves the level unchanged if a downgrade was enabled
+/// after the command was proposed.
 ///
 /// # Errors
 /// If the entry is malformed, requires a level above `known`, or raises the cluster's level above `known`.
@@ -170,7 +172,7 @@ mod tests {
     }
 
     /// Regression: a downgrade was enabled while the leader was writing an entry that raises the level. The entry had
-    /// no effect, but a member that had returned to the older release stopped there.
+    /// no effect, but a member that had returned to the older release stopped at that entry.
     #[test]
     fn ineffective_raise_is_accepted() {
         let late = raise_to(2);

@@ -1,9 +1,9 @@
 //! The read index: the index that must be applied before a linearizable read, and its confirmation by a majority.
 //!
 //! A read may use any state that contains every write acknowledged before the read began. The leader's committed index
-//! covers those writes, provided that the member was still the leader at some moment after the read began (Ongaro's
-//! dissertation, section 6.4). The exchange that confirms this is called a *read round*. There are three ways to prove
-//! leadership, cheapest first:
+//! covers those writes, provided that the leader was still in office at some moment after the read began (Ongaro's
+//! dissertation, section 6.4). The exchange that confirms the leadership is called a *read round*. There are three ways
+//! to prove leadership, cheapest first:
 //!
 //! 1. This member is the only member and has applied everything that it acknowledged. No round is needed; see
 //!    [`SoleMember`](super::SoleMember).
@@ -13,8 +13,8 @@
 //! 3. Otherwise the leader confirms its leadership with a round of heartbeats.
 //!
 //! **Invariant:** each voter looks up its vote after the read began. The leader reads the vote and the committed index
-//! from openraft, which alone knows what is committed. Followers use their last saved vote, which is safe because a
-//! newer vote is saved before any response mentions it.
+//! from openraft, because only openraft knows which entries are committed. A follower uses its last saved vote. That is
+//! safe because a follower saves a new vote before it sends any response that mentions the new vote.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -196,7 +196,8 @@ impl Node {
             let holds = self.replica().log.saved_vote().is_some_and(|own| holds(&own));
             return Ok(ConfirmReply { sequence: request.sequence, holds, read_index: None });
         }
-        // The request is from a follower of this leader. If the two are a majority, the reply carries the read index.
+        // The request is from a follower of this leader. If leader and follower form a majority, reply with the read
+        // index.
         let read = self.raft().with_raft_state(move |state| {
             let holds = holds(state.vote_ref());
             let unconfirmed = if holds { UnconfirmedIndex::of(me, state) } else { None };

@@ -45,13 +45,13 @@ pub struct Replica {
     /// The storage that a snapshot replaced, until its files are removed.
     pub(crate) replaced_backend: Mutex<Option<Weak<Box<dyn Backend>>>>,
     backlog_limit: BacklogLimit,
-    /// Retains log for members that are receiving a snapshot.
+    /// Keeps log entries from being purged while members that are receiving a snapshot still need them.
     pub(crate) log_pins: Arc<LogPins>,
     applied: watch::Sender<u64>,
     pub(crate) applied_leaders: AppliedLeaders,
     /// The state is durable up to this index at least, so the log may be purged up to here.
     checkpointed: AtomicU64,
-    /// The last entry that was sent to other members without the incarnation of the cluster.
+    /// The last entry that may have been sent to other members without the cluster's incarnation id.
     last_unidentified_index: AtomicU64,
     /// See [`Replica::auth_revision`].
     auth_revision: AtomicU64,
@@ -114,7 +114,8 @@ impl Replica {
         self.backlog_limit.wait(|| self.state.backlog_bytes()).await;
     }
 
-    /// Marks the files with `cluster_version`, before anything is written or sent that depends on it.
+    /// Marks the files with `cluster_version`. Must be called before any data that requires this version is written or
+    /// sent.
     pub(crate) async fn record_version(
         self: &Arc<Self>,
         cluster_version: ClusterVersion,
@@ -155,8 +156,8 @@ impl Replica {
     /// Whether a member that acknowledged entry `index` certainly belongs to this incarnation of the cluster.
     ///
     /// The first entries of two incarnations can have the same leader, term and index. A member of the other
-    /// incarnation would acknowledge such entries, believing that it already has them. So only an entry that was sent
-    /// together with the incarnation id counts.
+    /// incarnation would acknowledge such entries, believing that it already has them. So an acknowledgement counts as
+    /// proof only if its entry was sent together with the incarnation id.
     pub(crate) fn identifies_incarnation(&self, index: u64) -> bool {
         !self.lacks_incarnation() && index > self.last_unidentified_index.load(Ordering::Acquire)
     }
@@ -224,7 +225,8 @@ impl Replica {
     /// Reserves the disk space for a command that stores at most `bytes`: for its copy in the log, and for the data in
     /// the storage. `None` if the command has to be refused. Makes no system call.
     ///
-    /// The reservation must be held until the command is applied. From then on the storage accounts for its data.
+    /// The reservation must be held until the command is applied. From then on, the storage accounts for the command's
+    /// data.
     pub fn reserve_disk(&self, bytes: u64) -> Option<DiskReservation> {
         self.log.accepts(bytes <= SMALL_COMMAND_BYTES).then(|| self.disk.reserve(bytes))?
     }

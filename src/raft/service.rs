@@ -489,9 +489,9 @@ impl Node {
     /// Refuses a leader whose log contradicts what is committed here.
     ///
     /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
-    /// the leader belongs to another incarnation of the cluster, which goes unnoticed until both sides have an
-    /// incarnation id. Without this check, the member would keep its own old entries and append the other incarnation's
-    /// entries to them.
+    /// the leader belongs to another incarnation of the cluster. The comparison of incarnation ids detects such a
+    /// leader only once both sides have an id. Without this additional check, the member would keep its own old entries
+    /// and append the other incarnation's entries to them.
     ///
     /// # Errors
     /// If there is a contradiction, which is also logged.
@@ -502,7 +502,7 @@ impl Node {
     ) -> Result<(), Status> {
         let log = &self.replica().log;
         if log.saved_vote().is_some_and(|vote| vote > request.vote) {
-            // An outdated leader. openraft rejects it.
+            // The leader is outdated, so leave it to openraft to reject the request.
             return Ok(());
         }
         let entries = request.entries.iter().map(|entry| entry.log_id);
@@ -528,7 +528,7 @@ struct AppendRequests {
 }
 
 impl AppendRequests {
-    /// The next request. `None` ends the stream, and the leader opens another.
+    /// Returns the next request. `None` ends the stream, and the leader then opens a new stream.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         let message = match self.messages.message().await {
             Ok(message) => message?,
@@ -556,9 +556,9 @@ impl AppendRequests {
         let log = &self.node.replica().log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if !self.has_committed {
-            // Cap the commit index, because openraft keeps it even if it refuses the entries. If the leader's disk is
-            // old, this log may end before the leader's commit index. Entries that are later appended up to that index
-            // would then never be applied.
+            // Cap the commit index, because openraft adopts it even if openraft refuses the request's entries. If the
+            // leader's disk is old, this member's log may end before the leader's commit index. Entries that are later
+            // appended up to that index would then never be applied.
             request.leader_commit = request.leader_commit.min(log.committed());
         }
         self.node.leader_contact().record();

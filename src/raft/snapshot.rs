@@ -1,4 +1,5 @@
-//! Snapshots: sent and received as a stream, without a copy of the data and with a few MiB of memory on each side.
+//! Snapshots. They are sent and received as a stream, so neither side makes a copy of the data or needs more than a few
+//! MiB of memory.
 //!
 //! The leader streams its state in frames with checksums. A large state is sent as blocks of the storage's files, which
 //! neither side has to decode. Otherwise the frames contain records, which members of all releases understand. In both
@@ -36,7 +37,7 @@ use crate::{clock, limits, tasks};
 
 /// What openraft handles as a snapshot.
 pub enum SnapshotData {
-    /// A checkpoint: the log up to it may be purged, and there is no data to send.
+    /// A checkpoint. The log may be purged up to its position, and there is no data to send.
     Checkpoint,
     /// On the leader: a view of the state at one revision.
     Outgoing(Box<OutgoingSnapshot>),
@@ -95,7 +96,8 @@ impl<T: Send + 'static> Drop for DropInBackground<T> {
     }
 }
 
-/// Makes everything applied so far durable. The result tells openraft how far the log may be purged.
+/// Makes the state durable, including all entries applied so far. The result tells openraft how far the log may be
+/// purged.
 pub(crate) async fn checkpoint(replica: &Arc<Replica>) -> Result<Snapshot, io::Error> {
     let (meta, backend) = {
         let state = replica.state.read_async().await;

@@ -31,7 +31,7 @@ struct EffectiveMembership {
     /// The entry that contains the membership.
     index: u64,
     is_sole_member: bool,
-    /// The term of this member's last vote if it voted for itself.
+    /// The term of this member's last vote, provided that the vote was for this member itself.
     own_candidacy: Option<u64>,
 }
 
@@ -69,7 +69,7 @@ impl SoleMember {
         membership.is_known = true;
         membership.index = stored.log_id().as_ref().map_or(0, |log_id| log_id.index());
         let voters: BTreeSet<u64> = stored.voter_ids().collect();
-        // Learners count as well, because a learner may apply a committed entry before this member does.
+        // Count learners as members, too, because a learner may apply a committed entry before this member does.
         let has_one_member = stored.nodes().count() == 1;
         membership.is_sole_member =
             has_one_member && voters.len() == 1 && voters.contains(&self.member_id);

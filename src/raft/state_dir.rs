@@ -1,4 +1,4 @@
-//! Where a member stores its state: the current storage, and staged ones for incoming snapshots.
+//! Where a member stores its state: the current storage, and staged storages that receive incoming snapshots.
 
 use std::io;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ pub trait StateDir: Send + Sync + 'static {
     /// replaced storage is still in use.
     ///
     /// # Errors
-    /// If the disk fails. In this case, the next start deletes them.
+    /// If the disk fails. In this case, the replaced storages are deleted at the next start.
     fn remove_replaced(&self) -> Result<(), StorageError>;
 }
 

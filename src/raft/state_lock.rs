@@ -5,8 +5,9 @@
 //! read lock for a long time. Heartbeats, votes and read confirmations continue in both cases, because code on the raft
 //! thread takes the lock with [`StateLock::read_async`] and [`StateLock::write_async`], or uses the [`StateSummary`].
 //!
-//! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. Once the
-//! writer has waited for a while, new client reads wait for it; see [`StateLock::read_for_client`].
+//! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. To prevent
+//! that, once the writer has waited for a while, new client reads wait for the writer; see
+//! [`StateLock::read_for_client`].
 //!
 //! | thread | lock the state with |
 //! |---|---|
@@ -260,7 +261,8 @@ impl StateLock {
         !self.is_busy() && self.starved_writers.load(Ordering::Acquire) == 0
     }
 
-    /// Waits until [`StateLock::is_readable`]. The caller must not hold the lock, because the writer would wait for it.
+    /// Waits until [`StateLock::is_readable`]. The caller must not hold the lock, or it would deadlock with a writer
+    /// that is waiting for the lock.
     pub async fn wait_readable(&self) {
         while !self.is_readable() {
             let idle = self.idle.notified();
@@ -328,7 +330,7 @@ impl StateLock {
         }
     }
 
-    /// Replaces the state and returns the old one. Calls `replaced` before anyone can read the new one.
+    /// Replaces the state and returns the old state. Calls `replaced` before anyone can read the new state.
     pub(super) fn replace(&self, state: Store, replaced: impl FnOnce()) -> Store {
         let mut current = self.state.write();
         *self.backend.lock() = Arc::clone(state.backend());

@@ -120,8 +120,8 @@ impl StateMachine {
             }
             self.replica.state.begin_long_apply(&state)
         };
-        // Let tasks that have just found the state idle finish their reads. Otherwise they would block on the lock for
-        // as long as the entry takes, and stall their worker threads and all keep-alives on those threads.
+        // Let tasks that have just found the state idle finish their reads. Otherwise they would block on the lock
+        // until the entry is applied. That would stall their worker threads, and all keep-alives on those threads.
         drop(tokio::time::timeout(WORKERS_TIMEOUT, self.replica.observer.workers_yielded()).await);
         let replica = Arc::clone(&self.replica);
         let applied = tasks::spawn_blocking(move || {
@@ -135,9 +135,9 @@ impl StateMachine {
     /// Applies the first entry of a leader's term.
     async fn apply_blank(&self, at: Position) -> io::Result<()> {
         let mut state = self.replica.state.write_async().await;
-        // Exclude the time without a leader from the cluster clock. While leases exist, a leader writes timestamps
-        // regularly. So if the last timestamp is older than expected, the cluster had no leader, and clients could not
-        // renew their leases.
+        // Exclude the time without a leader from the cluster clock, because clients could not renew their leases during
+        // that time. While leases exist, a leader writes timestamps regularly. So if the last timestamp is older than
+        // expected, the cluster has had no leader since about then.
         if at.leader == self.replica.peers.member_id() && state.leases().next().is_some() {
             let age_ms_max = 2 * limits::LEASE_STAMP_INTERVAL.as_millis() as u64;
             self.replica.clock.limit(state.time_unix_ms() + age_ms_max, clock::now());
@@ -227,8 +227,8 @@ fn apply_commands(
             events.append(&mut applied.events);
         }
     }
-    // Deliver notices before results, so that a client blocked on a key is served before the client that added the
-    // element continues.
+    // Deliver notices before results. That way, a client that is blocked on a key is served before the client that
+    // added an element to the key can continue.
     if !notices.is_empty() {
         replica.observer.redis_notices(notices);
     }

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 
 use crate::clock;
 
-/// The last time of day on which the members' wall clocks agreed, plus the monotonic time that has elapsed since. So a
-/// jump of this member's wall clock has no effect unless the other members confirm it.
+/// Computes the time of day as the last time on which the members' wall clocks agreed, plus the monotonic time that has
+/// elapsed since. So a jump of this member's wall clock has no effect unless the other members' clocks jump, too.
 #[derive(Debug, Default)]
 pub(crate) struct TimeOfDay {
     agreed: Mutex<Option<(Instant, u64)>>,

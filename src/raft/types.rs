@@ -13,7 +13,7 @@ pub struct MemberNode {
     pub peer_urls: Vec<String>,
     /// The member was added as a voter, but is a learner until it has caught up. Clients see it as a voter.
     pub votes_when_ready: bool,
-    /// The member that is removed when this one becomes a voter; 0 for none.
+    /// The id of the member that is removed when this member becomes a voter; 0 if this member replaces no other.
     pub replaces: u64,
 }
 

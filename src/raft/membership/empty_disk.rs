@@ -2,9 +2,9 @@
 //!
 //! A member that lost its data has forgotten its votes and the entries that it acknowledged. If it ran again with the
 //! same id, it could help to elect a leader that lacks acknowledged entries. So a member without data first asks the
-//! other members whether it has run before. etcd does that as well, but trusts the response of any single member. Here,
-//! a member that has a log reports the caller as new only after confirming with a majority that its own data is
-//! current.
+//! other members whether it has run before. etcd asks as well, but trusts the response of any single member. In
+//! Quorate, a responding member that has a log first confirms with a majority that its own data is current. Only then
+//! does it report the caller as new.
 //!
 //! Members of a new cluster have no log and respond that they are *blank*. If some members do not respond, the caller
 //! waits for a timeout and then accepts a majority of blank responses, because a new cluster may start while a minority
@@ -14,15 +14,15 @@
 //! timeout. The cluster that they then form has a different incarnation id (the random id that a cluster gets when it
 //! is formed); see `peers/version.rs`.
 //!
-//! Members may have imported data to start with, a [`BaseSnapshot`]. The cluster starts from the newest base snapshot.
-//! Only the member that owns that snapshot makes this decision. The other members wait until the owner has made the
-//! snapshot the state of the cluster. If any member has a base snapshot, only members that have one count towards the
-//! majority. The reason is that every acknowledged write of an etcd cluster is stored on a majority of its members, so
-//! a majority of the base snapshots contains all those writes.
+//! A member may start with imported data, called its [`BaseSnapshot`]. The cluster starts from the newest base
+//! snapshot. Only the member that owns that snapshot decides to start from it. The other members wait until the owner
+//! has made the snapshot the state of the cluster. If any member has a base snapshot, only members with a base snapshot
+//! count towards the majority. The reason is that etcd stores every acknowledged write on a majority of its members. So
+//! only the base snapshots of a majority are certain to include all acknowledged writes.
 //!
 //! **Invariant:** two members that can reach each other do not decide differently. Each request describes the caller's
-//! base snapshot. A member decides only after it has taken all callers so far into account, and it reports its decision
-//! to later callers.
+//! base snapshot. Before a member decides, it takes into account every request that it has received. After it has
+//! decided, it reports its decision to every caller.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -46,11 +46,11 @@ use crate::raft::peers::{Peers, failure_reason};
 /// has data.
 const HANGING_ELECTION_TIMEOUTS: u32 = 5;
 
-/// The wait for a silent member that has newer data than this member. The silent member may already have made its data
-/// the state of the cluster.
+/// The time, in election timeouts, to wait for a silent member that has newer data than this member. The silent member
+/// may already have made its data the state of the cluster.
 const NEWER_DATA_ELECTION_TIMEOUTS: u32 = 60;
 
-/// The wait for a member whose host refuses connections, which shows that the member is not running.
+/// The time, in election timeouts, to wait for a member that is not running, that is, whose host refuses connections.
 const DOWN_ELECTION_TIMEOUTS: u32 = 2;
 
 /// The result of a round of requests.
@@ -58,7 +58,7 @@ const DOWN_ELECTION_TIMEOUTS: u32 = 2;
 enum Finding {
     /// This member is new, and its cluster starts with this base snapshot or, if it is `None`, without data.
     New(Option<BaseSnapshot>),
-    /// This member has run before, or its cluster continues without its base snapshot.
+    /// This member has run before, or the cluster is going ahead without this member's base snapshot.
     Known,
     Undecided,
 }
@@ -71,14 +71,15 @@ type Answer = (Standing, BootstrapPlan);
 pub struct InitialData {
     /// Its imported data, if any.
     pub base: Option<BaseSnapshot>,
-    /// Set by `--force-new-cluster`. The majority is permanently lost, so a member with a base snapshot does not wait
-    /// for a majority.
+    /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. If this member has a base
+    /// snapshot, it then does not wait for a majority.
     pub is_forced: bool,
 }
 
 /// Determines how this member starts. The member has no data except perhaps its [`InitialData`], and its cluster
-/// consists of itself and `others`. Returns `None` if the member has run before, or if the cluster continues without
-/// its base snapshot. Repeats its requests until the result is certain, and publishes the result in `bootstrap_status`.
+/// consists of itself and `others`. Returns `None` if the member has run before, or if the cluster is going ahead
+/// without this member's base snapshot. Repeats its requests until the result is certain, and publishes the result in
+/// `bootstrap_status`.
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
@@ -294,7 +295,7 @@ impl Round<'_> {
     }
 }
 
-/// The URLs of the silent members, and why each could not be reached; `None` if there are none.
+/// The URLs of the silent members, and why each could not be reached; `None` if no member is silent.
 fn failures(peers: &Peers, others: &[u64], answers: &[Result<Answer, Status>]) -> Option<String> {
     let failures = others.iter().zip(answers).filter_map(|(other, answer)| {
         let reason = failure_reason(answer.as_ref().err()?);
@@ -319,8 +320,8 @@ fn is_refused(status: &Status) -> bool {
     false
 }
 
-/// Whether `log` belongs to a cluster that has not started. Such a log contains no entry of a leader, but may contain
-/// the initial membership or the end of a base snapshot.
+/// Whether `log` belongs to a cluster that has not started. Such a log contains no entry that a leader wrote, but may
+/// contain the initial membership or the last position of a base snapshot.
 ///
 /// Votes are ignored, because the first members of a new cluster vote before the remaining members have started. If a
 /// vote made a member non-blank, the early and the late members would wait for each other.
@@ -454,7 +455,7 @@ mod tests {
     const OLD: BaseSnapshot = BaseSnapshot { term: 2, index: 10, id: 1 };
     const NEWER: BaseSnapshot = BaseSnapshot { term: 2, index: 20, id: 2 };
 
-    /// Acknowledged writes are on a majority of the members with data, not of all members.
+    /// Only members with data count towards the majority, because a member without data holds no acknowledged writes.
     #[test]
     fn majority_counts_members_with_data() {
         let newest = Finding::New(Some(NEWER));

@@ -5,9 +5,9 @@
 //! it is refused and cannot rejoin under its old id.
 //!
 //! It is easy to leave the flag in a configuration file by mistake. To avoid removing the other members by accident,
-//! the member refuses to start in three cases: the cluster works without it, another member has newer entries, or its
-//! previous start also used the flag. Without the last check, the first member to start after a power failure would
-//! remove all other members.
+//! the member refuses to start in three cases: the cluster works without this member, another member has newer entries,
+//! or this member's previous start also used the flag. Without the last check, the first member to start after a power
+//! failure would remove all other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -180,8 +180,8 @@ pub async fn force_new_cluster(
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
-    // The new term must also be above the term of the minimum log id (see `recovery/rejoin.rs`). A member does not
-    // campaign until its log reaches that id, and no other member is left to send it the missing entries.
+    // The new term must also be above the term of the minimum log id (see `recovery/rejoin.rs`). Otherwise this member
+    // would never campaign: its log must first reach that id, and no member is left to send it entries.
     let logged = last.max(log.min_log_id()).map_or(0, |last| last.leader_id.term);
     let term = voted.max(logged) + 1;
     let leader_id = LeaderId { term, node_id: member };

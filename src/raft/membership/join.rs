@@ -71,8 +71,9 @@ pub async fn find_cluster(
 }
 
 /// Checks, without retrying, whether this member was replaced after it had lost its data. That is the case if the
-/// running cluster has a new member with the peer URLs of the member `name`, but with a different id than in `initial`.
-/// The flags of a replaced member may still describe a new cluster, as the flags in a Kubernetes StatefulSet always do.
+/// running cluster has a new member whose peer URLs are those of `name`, but whose id differs from the id in `initial`.
+/// The check is needed because the flags of a replaced member may still describe a new cluster, as the flags in a
+/// Kubernetes StatefulSet always do.
 pub async fn find_replacement(
     connector: &dyn Connector,
     name: &str,
@@ -207,12 +208,12 @@ impl Members {
         self.membership.nodes().map(|(id, node)| (*id, node.clone())).collect()
     }
 
-    /// Searches for the new member with the peer URLs `own`. Other members in the flags are ignored, whereas etcd
-    /// refuses a list that does not match the current membership.
+    /// Searches for the new member with the peer URLs `own`. The other members listed in the flags are not checked.
+    /// etcd, in contrast, refuses to start if the listed members do not match the current membership.
     ///
     /// As in etcd, a host name and its address are equivalent.
     async fn find_member(&self, connector: &dyn Connector, own: &[String]) -> SearchResult {
-        // Exclude members that are being replaced: a new member may have the URLs of the one that it replaces.
+        // Exclude members that are being replaced, because such a member may have the same URLs as its replacement.
         let replaced: Vec<u64> = self.membership.nodes().map(|(_, node)| node.replaces).collect();
         let is_new = |id: &u64| !self.started.contains(id) && !replaced.contains(id);
         let nodes = self.membership.nodes().filter(|(id, _)| is_new(id));
@@ -251,7 +252,8 @@ mod tests {
     use super::*;
     use crate::raft::peers::TcpConnector;
 
-    /// Members given by id, URL and the id of the member that they replace. The first `started` have run.
+    /// Builds members from `nodes`: each has an id, a URL and the id of the member that it replaces. The first
+    /// `started` members have run before.
     fn members(nodes: &[(u64, &str, u64)], started: usize) -> Members {
         let node = |(id, url, replaces): &(u64, &str, u64)| {
             let name = format!("m{id}");
@@ -296,7 +298,8 @@ mod tests {
     /// Regression: a member was refused if it was added by host name and started by address, or vice versa.
     #[tokio::test]
     async fn host_name_equals_address() {
-        // This name always resolves. It is in capitals because etcd does not resolve `localhost`.
+        // This name always resolves. It is in capitals because the lower-case `localhost` is left unresolved, as in
+        // etcd.
         let name = "http://LOCALHOST:1";
         let address = "http://127.0.0.1:1";
         assert_eq!(found(address, &members(&[(1, name, 0)], 0)).await, Some(1));

@@ -33,7 +33,7 @@ impl Node {
         }
     }
 
-    /// How many voters this member can reach, itself included, and how many there are.
+    /// Returns the number of voters that this member can reach (including itself), and the total number of voters.
     fn reachable_voters(&self) -> (usize, usize) {
         let metrics = self.raft().server_metrics();
         let voters: Vec<u64> = metrics.borrow_watched().membership_config.voter_ids().collect();

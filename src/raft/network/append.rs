@@ -46,8 +46,7 @@ struct InFlightAppend {
     since: Instant,
     bytes: usize,
     /// Whether this append is a heartbeat, that is, an empty append at the start of a stream. The follower acknowledges
-    /// a heartbeat without waiting for its disk and without deferring the reply, so heartbeats measure the round-trip
-    /// time.
+    /// a heartbeat at once, without waiting for its disk, so heartbeats can measure the round-trip time.
     is_probe: bool,
 }
 
@@ -57,8 +56,8 @@ impl InFlightAppends {
         self.appends.push_back(InFlightAppend { since: now, bytes, is_probe });
     }
 
-    /// Removes the oldest append. The timeout of the next append starts only now, because that append was queued behind
-    /// the oldest.
+    /// Removes the oldest append. The timeout of the next append starts only at this point, because until now it was
+    /// queued behind the removed append.
     fn acknowledged(&mut self, now: Instant) -> Option<InFlightAppend> {
         let oldest = self.appends.pop_front();
         if let Some(next) = self.appends.front_mut() {
@@ -150,9 +149,9 @@ impl SendWindow {
     }
 }
 
-/// The response reader's handle on the window. Dropping the handle ends the request stream, because without the reader
-/// no acknowledgement can return permits to the window. If the request stream stayed open, hyper would keep polling it,
-/// and the call and its connection would never close.
+/// The response reader's handle on the window. Dropping the handle ends the request stream, because once the reader is
+/// gone, no acknowledgement can return permits to the window. If the request stream stayed open, hyper would keep
+/// polling it, and the call and its connection would never close.
 struct WindowCloser(Arc<SendWindow>);
 
 impl Drop for WindowCloser {
@@ -162,7 +161,7 @@ impl Drop for WindowCloser {
     }
 }
 
-/// Encodes openraft's requests, as far ahead as the window allows.
+/// Encodes openraft's requests, and pauses while the send window is full.
 fn encode_appends<S>(
     input: S,
     peers: Arc<Peers>,
@@ -195,7 +194,8 @@ struct AppendResponses<'s> {
 }
 
 impl AppendResponses<'_> {
-    /// The next response. An error if the oldest request is overdue, `None` at the end of the stream.
+    /// Returns the next response. Returns an error if the oldest request is overdue, and `None` at the end of the
+    /// stream.
     async fn next(
         &mut self,
     ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
@@ -229,7 +229,7 @@ impl AppendResponses<'_> {
                     let NetworkClient { peers, target, .. } = &*self.client;
                     peers.log_problem(*target, "a member refuses to append", status.message());
                     if status.code() == tonic::Code::FailedPrecondition {
-                        // See `Node::reject_conflicting_history`.
+                        // The follower has committed a conflicting entry; see `Node::reject_conflicting_history`.
                         peers.stale_disk().report_conflict(*target);
                     }
                     return Some(Err(Unreachable::new(&status).into()));
@@ -286,8 +286,8 @@ mod tests {
         assert!(!sent.is_overdue(now + SLACK * 100), "all are acknowledged");
     }
 
-    /// Only heartbeats are measured. Appends with entries wait for the follower's disk, and the follower defers its
-    /// acknowledgements of later empty appends.
+    /// Only heartbeats measure the round-trip time. Other appends would distort it: appends with entries wait for the
+    /// follower's disk, and the follower delays its acknowledgements of empty appends later in the stream.
     #[test]
     fn round_trip_is_measured_by_heartbeats() {
         let now = clock::now();

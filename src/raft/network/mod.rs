@@ -1,4 +1,4 @@
-//! openraft's outgoing calls. Each kind uses a connection of its own.
+//! openraft's outgoing calls. Each kind of call uses its own connection.
 //!
 //! - `append`: one pipelined stream of log entries per follower
 //! - `vote`: requests for votes
@@ -37,7 +37,8 @@ pub(crate) struct Network {
     needs_records: NeedsRecords,
 }
 
-/// The members whose last snapshot was rejected or has stalled. Their next snapshot is sent as records, not files.
+/// The members that rejected their last snapshot, or whose last snapshot transfer stalled. Their next snapshot is sent
+/// as records, not files.
 type NeedsRecords = Arc<Mutex<BTreeSet<u64>>>;
 
 impl Network {

@@ -28,7 +28,7 @@ const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// [`limits::CHECKPOINT_POLL`], so that the log can be purged in between.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
-/// The delay before a receiver without disk space gets another snapshot.
+/// The delay before another snapshot is sent to a receiver that ran out of disk space.
 const SNAPSHOT_SPACE_RETRY: Duration = Duration::from_secs(10);
 
 /// The outcome of a transfer.
@@ -124,15 +124,15 @@ impl NetworkClient {
     }
 }
 
-/// Whether the snapshot stream stalled or ended early, or the receiver could not use it. In these cases, a retry that
-/// sends the state as files again may fail in the same way.
+/// Whether the snapshot stream stalled or ended early, or the receiver could not use the snapshot. In these cases,
+/// sending the state as files a second time may fail in the same way.
 fn is_rejected(status: &Status) -> bool {
     use tonic::Code::{Aborted, DeadlineExceeded, Internal, InvalidArgument};
     matches!(status.code(), Aborted | DeadlineExceeded | Internal | InvalidArgument)
 }
 
-/// How long the receiver of `frame` may take to request the next frame. After the last frame, this is the time that it
-/// may take to respond.
+/// How long the receiver of `frame` may take to request the next frame. If `frame` is the last frame, returns how long
+/// the receiver may take to respond.
 fn frame_timeout(frame: &SnapshotFrame) -> Duration {
     match &frame.body {
         Some(Body::Footer(_)) => SNAPSHOT_INSTALL_TIMEOUT,

@@ -52,7 +52,8 @@ impl Peers {
         wire::number_from_pb(index).map_err(|error| tonic::Status::internal(error.to_string()))
     }
 
-    /// Asks `target` for the fate of the entry `skip`: whether it has applied it, crashed in it, or lacks it.
+    /// Asks `target` for the fate of the entry `skip`: whether `target` has applied the entry, crashed while applying
+    /// it, or never received it.
     pub(crate) async fn entry_fate(
         &self,
         target: u64,

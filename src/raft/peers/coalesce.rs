@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The maximum total size of the small writes that are coalesced into one.
 const PEER_COALESCED_BYTES_MAX: usize = 16 * 1024;
 
-/// A stream that buffers small writes, and sends them once the connection has been polled without writing anything new.
+/// A stream that buffers small writes. It sends them as soon as one poll of the connection adds no new data.
 #[derive(Debug)]
 pub(super) struct CoalescingStream<S> {
     stream: S,

@@ -1,4 +1,5 @@
-//! Streams on which this member requests confirmations of its vote from other members, see `raft/read_index.rs`.
+//! Streams on which this member asks other members to confirm that they still hold the same vote as this member; see
+//! `raft/read_index.rs`.
 //!
 //! All requests from one member to another share a stream. So a read round (the check that a majority still follows the
 //! leader) costs two small frames instead of a call with headers.
@@ -20,7 +21,7 @@ use crate::raft::types::Vote;
 use crate::tasks;
 
 /// The minimum time that a read round waits for the preferred members before it sends requests to the remaining members
-/// as well. On slow connections, the round waits for two round trips instead.
+/// as well. On slow connections, the round waits longer: twice the round-trip time.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// One stream to each member that has received a request.

@@ -28,8 +28,9 @@ const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum amount of unsent data that the kernel buffers.
 ///
-/// HTTP/2 pings are queued behind this data. With the kernel's default, a snapshot over a link of less than 450 KiB/s
-/// delays the pings beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer never completes.
+/// HTTP/2 pings are queued behind this data. With the kernel's default limit, sending a snapshot over a link slower
+/// than 450 KiB/s would delay the pings beyond [`limits::PEER_KEEPALIVE_TIMEOUT`], and the transfer would never
+/// complete.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Why there is no connection to a member.
@@ -62,7 +63,7 @@ pub trait Connector: Send + Sync + 'static {
     /// If the URL is invalid.
     fn connect(&self, member: u64, url: &str) -> Result<PeerConnection, PeerError>;
 
-    /// Returns `url` once for each address of its host, and nothing if the host cannot be resolved.
+    /// Resolves the host of `url`, and returns one URL per address. Returns no URLs if the host cannot be resolved.
     fn resolve<'u>(&'u self, url: &'u str) -> BoxFuture<'u, Vec<String>> {
         Box::pin(async { vec![url.to_owned()] })
     }
@@ -192,7 +193,7 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// Refuses a TCP connection to itself.
+/// Refuses a TCP socket that is connected to itself.
 ///
 /// When a socket connects to a local port on which no process listens, the kernel may choose that same port as the
 /// source port. TCP treats this as a simultaneous open and connects the socket to itself. A normal close would leave

@@ -1,7 +1,8 @@
 //! The stream on which a busy follower forwards its groups (batches of commands) to the leader.
 //!
-//! A group on the stream costs one frame instead of a call with headers and a response. The leader defers its replies,
-//! because the follower usually does not need them: it learns that a group has succeeded when it applies the group.
+//! Sending a group on the stream costs one frame, whereas a separate call also needs headers and a response. The leader
+//! delays its replies, because the follower usually does not need them: the follower learns that a group has succeeded
+//! when it applies the group.
 //!
 //! The stream is only an optimisation. While no stream is open, each group is sent as a separate call. No stream is
 //! opened if the leader cannot be reached, refuses this member or runs an earlier release.
@@ -27,7 +28,8 @@ use crate::{clock, limits, tasks};
 /// A stream is opened if two groups follow each other within this time.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A stream is closed once it has had no reply for this long. Also the minimum time between two attempts to open one.
+/// A stream is closed once it has had no reply for this long. This is also the minimum time between two attempts to
+/// open a stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards groups to the leader.
@@ -127,8 +129,8 @@ impl Forwarder {
     }
 }
 
-/// Closes the stream if the caller gives up on its group. If no other group awaits a reply, the guard also cancels the
-/// call, so that the leader drops the group unless it has already proposed it.
+/// A guard that closes the stream if the caller gives up on its group. If no other group awaits a reply, the guard also
+/// cancels the call. The leader then drops the group, unless it has already proposed it.
 struct CancelOnDrop(Option<Arc<ForwardStream>>);
 
 impl Drop for CancelOnDrop {

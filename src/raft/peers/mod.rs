@@ -103,8 +103,8 @@ struct VoteChannel {
 }
 
 impl VoteChannel {
-    /// Whether to use this connection for the next vote request. If the connection has been silent for longer than
-    /// connecting can take, it may be dead.
+    /// Whether to use this connection for the next vote request. A connection whose last request was not answered may
+    /// be dead. It is reused only if it is so new that it may still be connecting.
     fn is_usable(&self, now: Instant) -> bool {
         let is_new = now.saturating_duration_since(self.created_at) < PEER_VOTE_CHANNEL_TIMEOUT;
         is_new || self.was_answered()
@@ -306,7 +306,7 @@ impl Peers {
         }
     }
 
-    /// The shared connection for single calls to `target`. After a failed call it changes to the next URL.
+    /// The shared connection for single calls to `target`. After a failed call, the connection uses the next URL.
     pub(crate) fn channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
         let urls = self.urls(target)?;
         let current = self.channels.read().get(&target).cloned();
@@ -358,8 +358,8 @@ impl Peers {
         self.version.write_metadata(metadata);
     }
 
-    /// Refuses the `message` of `leader`, which contradicts the entry at `index` that is committed here. Logs the
-    /// reason.
+    /// Refuses the `message` of `leader` because it contradicts the entry that this member has committed at `index`.
+    /// Logs the reason.
     pub(in crate::raft) fn refuse_history(
         &self,
         leader: u64,
@@ -528,8 +528,8 @@ mod tests {
         assert_eq!(network.0.lock().len(), 3);
     }
 
-    /// Regression: a message that arrived after the first failed call marked a dead member as active until the next
-    /// start.
+    /// Regression: a message from a member arrived after the first failed call to that member. The member then counted
+    /// as active until the next start, although it was dead.
     #[test]
     fn dead_member_is_not_active() {
         let (peers, _) = peers(&["http://dead"]);

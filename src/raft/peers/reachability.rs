@@ -1,16 +1,17 @@
 //! Which members cannot be reached.
 //!
-//! After a call to a member has failed, callers that do not depend on that member skip it for a while. This tracking
-//! cannot rely on openraft's calls, because on a follower openraft calls other members only to campaign.
+//! After a call to a member has failed, callers that do not depend on that member skip it for a while. openraft's own
+//! calls are not enough to track which members are reachable, because on a follower, openraft calls other members only
+//! during an election.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a member is skipped after a failed call, unless it calls this member in the meantime. A leader notices
-/// unacknowledged appends in less than this time. So on a leader, the next failure renews the period before it ends,
-/// and a silent member stays skipped.
+/// How long a member is skipped after a failed call, unless that member calls this member in the meantime. A leader
+/// detects an unacknowledged append in less than this time. So on a leader, the next failed append restarts the period
+/// before it ends, and a silent member stays skipped.
 const SKIP_TIME: Duration = Duration::from_secs(5);
 
 /// The members whose last call failed, with the time until which they are skipped.

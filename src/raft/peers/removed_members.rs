@@ -1,9 +1,9 @@
 //! Remembers which members were removed from the cluster, and notifies them.
 //!
 //! The leader sends nothing more to a removed member, usually not even the entry that removes it. Instead, the removed
-//! member finds out through its own requests: every other member refuses them, and the removed member then stops. Its
-//! id is refused forever, because a member that lost its data and returned with the same id would have forgotten its
-//! votes.
+//! member finds out through its own requests: every other member refuses them, and the removed member then stops. The
+//! id of a removed member is refused forever, because a member that lost its data and returned with the same id would
+//! have forgotten its votes.
 
 use std::collections::BTreeSet;
 

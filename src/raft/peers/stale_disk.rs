@@ -1,10 +1,10 @@
 //! Detects that the disk of a sole voter is older than its cluster.
 //!
-//! A sole voter commits every membership change itself, so its log contains every member that the cluster ever had. Two
-//! events therefore prove that its disk was restored from an old copy: an unknown member calls, or another member has
-//! committed conflicting entries. In both cases, the cluster has since elected leaders that this log does not know. If
-//! this member kept running, it would elect itself again, acknowledge writes that the other members later overwrite,
-//! and serve reads from the old copy.
+//! A sole voter commits every membership change itself, so its log contains every member that the cluster ever had.
+//! Either of two events therefore proves that its disk was restored from an old copy: an unknown member calls, or
+//! another member has committed conflicting entries. In both cases, the cluster has elected leaders after the copy was
+//! made, and this member's log has no record of them. If this member kept running, it would elect itself again,
+//! acknowledge writes that the other members later overwrite, and serve reads from the old copy.
 //!
 //! **Invariant:** a call that proves the disk to be old is refused before Raft sees it, and this member stops. The
 //! reason is recorded in the member's log, so that the member does not lead again after a restart.
@@ -55,8 +55,8 @@ impl StaleDisk {
         if log.is_forced_new_cluster() && !is_leader {
             // After `--force-new-cluster`, an unknown caller does not prove that the disk is old. The caller may have
             // been added just before the majority was lost, by an entry that this log lacks. Refuse the call, but do
-            // not report the caller as removed. That would stop the caller, which is still a current member if this
-            // disk is old after all.
+            // not report the caller as removed, which would make the caller stop. If this disk is old after all, the
+            // caller is still a current member and must keep running.
             let text = format!("{text}; the cluster was continued with --force-new-cluster");
             return Err(Status::new(Code::FailedPrecondition, text));
         }
@@ -64,9 +64,9 @@ impl StaleDisk {
         Err(Status::new(Code::FailedPrecondition, text))
     }
 
-    /// Records that `member` has committed a different entry than this member at the same index. That cannot happen to
-    /// a learner of a sole voter. So if this log lists `member` as a learner, `member` has since been promoted, and
-    /// this disk is old.
+    /// Records that `member` has committed a different entry than this member at the same index. A learner of a sole
+    /// voter cannot do that, because it gets all its entries from that voter. So if this log lists `member` as a
+    /// learner, `member` has since been promoted, and this disk is old.
     pub(crate) fn report_conflict(&self, member: u64) {
         let is_learner = |log: &LogStore| {
             let membership = log.membership().unwrap_or_default();

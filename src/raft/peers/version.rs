@@ -5,8 +5,8 @@
 //! the new cluster. The incarnation id prevents that: it is a random number that is chosen when a cluster is formed,
 //! and so distinguishes the two clusters.
 //!
-//! **Invariant:** members with different incarnation ids never exchange data. A member without an incarnation id is
-//! accepted, because it receives the id with the log.
+//! **Invariant:** members with different incarnation ids never exchange data. A member that has no incarnation id yet
+//! is accepted, because it will receive the id when the log is replicated to it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ pub struct PeerVersion {
     cluster_version: RwLock<ClusterVersion>,
     /// The highest supported level that each other member last reported.
     others: Mutex<BTreeMap<u64, Level>>,
-    /// The last refusal of each member that was logged, and when.
+    /// For each member, the text of the last logged refusal and the time when it was logged.
     logged: Mutex<BTreeMap<u64, (String, Instant)>>,
     /// The id of a member of another incarnation that has called this member; 0 if there was no such call.
     foreign_member: watch::Sender<u64>,

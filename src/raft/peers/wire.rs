@@ -14,7 +14,8 @@ use crate::raft::codec::{self, CodecError};
 use crate::raft::types::{LogId, TypeConfig, Vote};
 
 /// An upper bound for terms and indexes that no real cluster reaches. Without a bound, a member could accept the
-/// largest possible term. A saved term never decreases, so no further election would be possible.
+/// largest possible term. A saved term never decreases and every election needs a higher term, so no further election
+/// would be possible.
 const NUMBER_LIMIT: u64 = 1 << 62;
 
 /// Validates a term or an index.
@@ -109,8 +110,9 @@ pub(crate) fn append_request_from_pb(
     })
 }
 
-/// Computes the checksum that protects an entry on the network. Without it, damage that TCP's 16-bit checksum misses
-/// would be written to this member's log, where the entry would get a valid checksum.
+/// Computes the checksum that protects an entry on the network. Without this checksum, corruption that TCP's 16-bit
+/// checksum misses would be written to the receiver's log. The log would then store a valid checksum for the corrupt
+/// entry.
 fn checksum(entry: &pb::Entry) -> u32 {
     let pb::LogId { term, leader, index } = entry.log_id.unwrap_or_default();
     let head = [term, leader, index].map(u64::to_le_bytes).concat();

@@ -1,19 +1,21 @@
 //! Gets a cluster past a log entry that crashes its members.
 //!
-//! A member that crashed while replaying an entry logs that entry at its next start, and tries again. If the operator
-//! starts the members with `--quorate-skip-entry`, each member asks all other members what became of the entry, before
-//! it starts Raft:
+//! A member that crashed while replaying an entry reports that entry in a log message at its next start, and tries
+//! again. If the operator starts the members with `--quorate-skip-entry`, each member asks all other members what
+//! became of the entry, before it starts Raft:
 //!
 //! - If any member has **applied** the entry, its commands may have been acknowledged. The other members install that
 //!   member's snapshot.
 //! - If **every** member has either crashed in the entry or never received it, no client got a response. All members
 //!   skip the same commands.
 //!
-//! A member that has the entry, but no record of a crash in it, first tries to apply the entry. That member may have
-//! applied and acknowledged the entry earlier, and then been killed before its state was flushed.
+//! If a member has the entry, but no record of having crashed in it, the member first tries to apply the entry. The
+//! reason is that it may have applied and acknowledged the entry earlier, and then been killed before its state was
+//! flushed.
 //!
-//! **Invariant:** no entry after a skipped entry is applied before the state is durable. The log is then purged beyond
-//! the skipped entry, so that no member ever replays it, not even a member that joins later.
+//! **Invariant:** after a member has skipped an entry, it makes its state durable before it applies any later entry.
+//! The log is then purged beyond the skipped entry, so that no member ever replays it, not even a member that joins
+//! later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +49,8 @@ impl EntryStatus {
         *self.0.lock() = Some((skip.clone(), EntryFateReply { fate: fate.into(), entry }));
     }
 
-    /// The reply to a member that was told to skip the entry `asked`. `applied` is this member's applied index if Raft
-    /// is running.
+    /// The reply to a member that was told to skip the entry `asked`. `applied` is this member's applied index, or
+    /// `None` if Raft is not running yet.
     pub(crate) fn reply(&self, asked: &SkipEntry, applied: Option<u64>) -> EntryFateReply {
         let own = self.0.lock().clone().filter(|(own, _)| own == asked).map(|(_, reply)| reply);
         match own {
@@ -90,7 +92,7 @@ enum Decision {
         from: u64,
     },
     Skip,
-    /// It tries to apply the entry, which is known to be committed.
+    /// The member tries to apply the entry, which is known to be committed.
     Apply(LogId),
     /// No member has crashed in the entry, so the flag is a mistake.
     Ignore,
@@ -99,7 +101,7 @@ enum Decision {
 }
 
 /// Determines the fate of the entry on this member, which may depend on the `replies` of the other members. `in_log` is
-/// the id of the entry that this member's log has at that index.
+/// the id of the entry that this member's log has at the index to be skipped.
 fn own_fate(
     has_crashed: bool,
     in_log: Option<LogId>,

@@ -1,5 +1,5 @@
 //! Recovery from a log entry that crashes members. A member that has applied the entry serves its snapshot to the
-//! members that have not. It also purges the entry from its log, so that no member replays the entry.
+//! members that could not apply it. The member also purges the entry from its log, so that no member replays the entry.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ impl Node {
         let Some((last, current)) = current.filter(|(last, _)| last.index >= index) else {
             return Err(Status::failed_precondition("this member has not applied the entry"));
         };
-        // Use a dummy vote, because the snapshot header has the same format as when a leader sends it. The receiver
-        // discards the vote.
+        // Put a dummy vote into the header, because the header has the same format as that of a leader's snapshot. The
+        // receiver discards the vote.
         let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.member_id() };
         let sent =
             snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, false);

@@ -1,10 +1,10 @@
 //! Detects log regressions: a running follower lacks entries that it had acknowledged.
 //!
-//! Normally, the rejoin check (`rejoin`) detects lost entries when a member restarts. If the member's request to the
-//! leader is lost, or its release does not support the check, the leader notices the loss at the first append that does
-//! not match. openraft assumes that acknowledged entries are never lost, and would repeat the same append forever. So
-//! the node calls `Node::allow_shorter_log` before openraft sees the conflict, which makes openraft search for the end
-//! of the follower's log again.
+//! Normally, the rejoin check (`rejoin`) detects lost entries when a member restarts. That check fails if the member's
+//! request to the leader is lost, or if the member's release does not support it. The leader then notices the loss at
+//! the first append that does not match the follower's log. openraft assumes that acknowledged entries are never lost,
+//! and would repeat the same append forever. So the node calls `Node::allow_shorter_log` before openraft sees the
+//! conflict. That call makes openraft search for the end of the follower's log again.
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -14,7 +14,7 @@ use crate::raft::types::LogId;
 pub(in crate::raft) struct Conflict {
     pub(in crate::raft) follower: u64,
     pub(in crate::raft) missing: LogId,
-    /// Notified once openraft may see the conflict.
+    /// Notified once the conflict may be passed on to openraft.
     pub(in crate::raft) seen: oneshot::Sender<()>,
 }
 

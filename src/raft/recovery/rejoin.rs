@@ -2,10 +2,10 @@
 //!
 //! If a disk was restored from an older copy or lost the end of its log, the member has forgotten votes and entries
 //! that it acknowledged. It could then help to elect a leader that lacks acknowledged writes. So before the member
-//! takes part in the cluster, every other member reports its saved vote and its last committed entry. The leader also
-//! reports the last entry that the restarted member had acknowledged. The highest of these entries is the restarted
-//! member's *minimum log id*. The member votes only for candidates whose log reaches this entry. Every restarted member
-//! runs the check, so there is no need to know which disks were restored.
+//! takes part in the cluster, it asks every other member for that member's saved vote and last committed entry. The
+//! leader also reports the last entry that the restarted member had acknowledged. The highest of these entries is the
+//! restarted member's *minimum log id*. The member votes only for candidates whose log reaches this entry. Every
+//! restarted member runs the check, so there is no need to know which disks were restored.
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
 //! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
@@ -133,13 +133,14 @@ async fn request_replies(
 }
 
 /// Extracts the preliminary reply of a new leader from `status`. A final reply may never come: the leader must first
-/// commit an entry of its own term, and may need the restarting member for that.
+/// commit an entry of its own term, and may have no majority for that without the restarting member.
 fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
     let details = Some(status.details()).filter(|details| !details.is_empty());
     RejoinReply::decode(details?).ok()
 }
 
-/// Whether a failed call is final: the member's release does not support the request, or it refuses this member.
+/// Whether retrying a failed call is pointless: the other member's release does not support the request, or the other
+/// member refuses this member.
 fn is_final(status: &Status) -> bool {
     matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition)
 }
@@ -166,7 +167,7 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
     let newest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id);
     let own = log.saved_vote().map(|vote| vote.leader_id);
     if let Some(mut vote) = newest.filter(|vote| Some(vote.leader_id) > own) {
-        // Saved as uncommitted: the leader confirms its election with the next append.
+        // Save the vote as uncommitted. The leader confirms its election with the next append.
         vote.committed = false;
         log.clone().save_vote(&vote).await?;
     }
@@ -193,8 +194,8 @@ impl Node {
         }
         let acknowledged = self.acknowledged_by(from);
         if acknowledged > last {
-            // The permission covers only one conflict, which is enough: the restarting member accepts no appends yet,
-            // so the first conflict will be caused by its lost entries.
+            // This call allows only one conflict, which is enough. The restarting member accepts no appends yet, so the
+            // first conflict will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
         let mut reply = rejoin_reply(log, self.member_id());
@@ -301,12 +302,12 @@ impl Node {
     }
 }
 
-/// What the member `me` knows from its `log` alone.
+/// Builds the rejoin reply of the member `me` from its `log` alone.
 ///
-/// A sole voter reports nothing. According to its log, the other members are learners, which do not vote before they
-/// have caught up. If they are in fact voters, the disk of `me` is an old copy, and `me` may have committed entries on
-/// its own since the restore. Reporting those entries would make the other members wait for them, and those members
-/// could never vote again.
+/// A sole voter reports nothing. If its log is current, the other members are learners, which need no report because
+/// they do not vote before they have caught up. If they are in fact voters, the disk of `me` is an old copy, and `me`
+/// may have committed entries on its own since the restore. If `me` reported those entries, the other members would
+/// wait to receive them, and could never vote again.
 pub(in crate::raft) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
     if log.is_stale() || log.is_sole_voter(me) {
         return RejoinReply::default();

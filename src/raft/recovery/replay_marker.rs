@@ -1,8 +1,9 @@
 //! A file that names the command that is being replayed, so that the next start knows where the process crashed.
 //!
-//! A member that crashes in an entry replays that entry after its restart. So it is enough to record the entries that
-//! are already in the log at startup, and entries that arrive later have no overhead. The file is not flushed, because
-//! it only has to survive a crash of the process, not of the machine.
+//! A member that crashes while applying an entry replays that entry after its restart, and crashes in it again. So it
+//! is enough to write the marker for entries that are already in the log at startup. Entries that arrive later are
+//! applied without this overhead. The file is not flushed, because it only has to survive a crash of the process, not
+//! of the machine.
 
 use std::fs::{File, OpenOptions};
 use std::io;

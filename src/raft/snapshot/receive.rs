@@ -116,7 +116,8 @@ async fn blocking<T: Send + 'static>(
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => {
             tracing::error!(%error, "cannot receive the database snapshot");
-            // `ResourceExhausted` makes the leader pause. After other errors it retries at once.
+            // Report a full disk as `ResourceExhausted`, which makes the leader pause. After any other error, the
+            // leader retries at once.
             let is_full = error.source.kind() == io::ErrorKind::StorageFull;
             let code = if is_full { Code::ResourceExhausted } else { Code::Internal };
             Err(Status::new(code, error.to_string()))

@@ -1,9 +1,10 @@
 //! Turns the leader's state into the frames of a snapshot.
 //!
-//! Records are read at the log position that was reported to openraft, while the history is pinned against compaction.
-//! Files are captured later, once the receiver is connected. Capturing them requires a flush, which would otherwise be
-//! repeated every second while an unreachable receiver is retried. As a result, the files may contain more entries than
-//! openraft assumes. openraft then sends those entries again, as it does after a lost response.
+//! If the state is sent as records, they are read at the log position that was reported to openraft, while the history
+//! is pinned against compaction. If it is sent as files, they are captured later, once the receiver is connected. The
+//! reason is that capturing files requires a flush, which would otherwise be repeated every second while the leader
+//! retries an unreachable receiver. Because of the delay, the files may contain more entries than openraft assumes.
+//! openraft then sends those entries again, as it does after a lost response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -132,11 +133,11 @@ impl FrameStream {
 
 /// Reads the state and builds frames.
 pub(super) struct FrameReader {
-    /// Kept even while files are sent, because it pins the history. A compaction would replace many blocks of the
-    /// files.
+    /// Kept even while files are sent, because it pins the history. Without the pin, a compaction could replace many
+    /// blocks of the files during the transfer.
     pub(super) reader: SnapshotReader,
     pub(super) backend: Arc<Box<dyn Backend>>,
-    /// If set, these are sent instead of the records of `reader`.
+    /// If set, these files are sent instead of the records of `reader`.
     pub(super) files: Option<FileExport>,
     pub(super) footer: SnapshotFooter,
 }

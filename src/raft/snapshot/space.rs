@@ -1,4 +1,4 @@
-//! Refuses snapshots that do not fit on the disk, before they fill it up.
+//! Refuses snapshots that do not fit on the disk, before they fill the disk.
 //!
 //! A snapshot is optional work: it must not use the disk reserve, or space reserved for the log and the current state.
 
@@ -16,8 +16,8 @@ use crate::storage::StorageError;
 /// not fit is aborted while there is still room for commands.
 const FRAME_BYTES: u64 = 8 << 20;
 
-/// After a snapshot did not fit, further snapshots are refused for this long, unless space is freed. Without this
-/// delay, the same transfer would start again at once.
+/// If a snapshot did not fit, further snapshots are refused for this long, unless space is freed. Without this delay,
+/// the same transfer would start again at once.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The disk space for incoming snapshots.
@@ -40,8 +40,8 @@ impl SnapshotSpace {
         SnapshotSpace { volume, last: Mutex::default() }
     }
 
-    /// Begins a transfer. Returns false if the previous snapshot did not fit, too little space has been freed since,
-    /// and the retry delay has not passed.
+    /// Begins a transfer. Returns false if the previous snapshot did not fit, unless enough space has been freed since
+    /// or the retry delay has passed.
     pub(super) fn begin(&self) -> bool {
         let free_bytes = self.volume.measure();
         let mut last = self.last.lock();

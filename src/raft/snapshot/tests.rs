@@ -102,7 +102,7 @@ fn receive(mut bytes: Bytes, expected: &SnapshotMeta) -> Result<Store, StorageEr
     }
 }
 
-/// `QUORATE_BLESS=1` writes the fixture if it does not exist. An existing one never changes.
+/// `QUORATE_BLESS=1` writes the fixture if it does not exist. An existing fixture is never changed.
 #[test]
 fn frames_match_fixture() {
     let state = store();
@@ -190,7 +190,7 @@ fn check_transfers(state: &Store, files: Option<FileExport>) {
     let nothing = ["CURRENT", "state-1"];
 
     for _ in 0..2 {
-        // The stream breaks on a thread that must not block.
+        // Simulate a stream that breaks on a thread that must not block.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let receiver = DropInBackground::new(receive());
         assert_eq!(names(), ["CURRENT", "state-1", "state-2"]);
