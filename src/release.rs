@@ -18,7 +18,7 @@ pub const ZOOKEEPER: &str = "3.9.5";
 /// The version of Quorate.
 pub const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The text of a system error as in Go: in lower case and without the error number.
+/// Formats a system error as Go does: in lower case and without the error number.
 pub fn error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()

@@ -54,7 +54,7 @@ use signals::Signals;
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a stopping member waits for client connections to close. It waits twice: before it refuses writes, and
-/// again before it exits. Watches never end on their own, so they delay a shutdown by twice this time.
+/// again before it exits. Watches never end on their own, so an open watch delays a shutdown by twice this time.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum number of threads for blocking tasks, per runtime.
@@ -271,8 +271,8 @@ fn exit_at_once(reason: &str) -> ! {
     std::process::exit(tasks::EXIT_STORAGE_FAILED)
 }
 
-/// Serves the metrics and health endpoints, even while the member is still waiting for its cluster. Takes over from
-/// `starting`.
+/// Serves the metrics and health endpoints, even while the member is still waiting for its cluster. Drops `starting`,
+/// which stops the temporary server that answered on these ports during startup.
 fn accept_metrics(
     dispatcher: &Arc<Dispatcher>,
     listeners: Vec<Listener>,
@@ -339,8 +339,8 @@ fn initial_membership(config: &Config) -> InitialMembership {
     let joins = config.initial_cluster_state == ClusterState::Existing;
     match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
         Some(membership) => InitialMembership { joins, ..membership },
-        // Use a placeholder. If the member has data, the data determines its identity. Otherwise its start will be
-        // refused.
+        // The flags do not list this member, so use a placeholder. If the member has data, the data determines its
+        // identity. Otherwise its start will be refused.
         None => InitialMembership {
             identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
             members: BTreeMap::new(),
@@ -418,7 +418,7 @@ struct WorkerThreads<'a> {
 }
 
 impl WorkerThreads<'_> {
-    /// Starts one thread for each of `worker_threads`. The first one publishes the member's client URLs, then sends
+    /// Starts one thread for each of `worker_threads`. The first thread publishes the member's client URLs, then sends
     /// `ready`.
     fn start(
         &self,

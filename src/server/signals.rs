@@ -1,4 +1,4 @@
-//! Signals: SIGTERM, SIGINT and SIGHUP stop the member, most others are ignored.
+//! Signals. SIGTERM, SIGINT and SIGHUP stop the member. Most other signals are ignored.
 //!
 //! A process begins with [`block`], so that an early signal waits for its handler instead of terminating the process.
 
@@ -11,8 +11,8 @@ use nix::sys::signal::SigSet;
 use rustix::process::Signal as Number;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals that terminate a process by default, although log rotation, supervisors and similar tools send them without
-/// meaning to terminate it. Go's runtime, and therefore etcd, ignores the same signals.
+/// Signals that the member ignores. By default they terminate a process, but log rotation, supervisors and similar
+/// tools send them for other purposes. Go's runtime, and therefore etcd, ignores the same signals.
 const IGNORED: [Number; 9] = [
     Number::USR1,
     Number::USR2,
@@ -34,9 +34,9 @@ const STOPPING: [Number; 3] = [Number::TERM, Number::INT, Number::HUP];
 /// True until [`Signals`] has installed its handlers.
 static IS_STARTING: AtomicBool = AtomicBool::new(true);
 
-/// Blocks all signals until [`unblock`]. They stay pending even if the process replaces itself with `exec`.
+/// Blocks all signals until [`unblock`]. Blocked signals stay pending even if the process replaces itself with `exec`.
 pub fn block() {
-    // Only invalid arguments fail.
+    // This call fails only if its arguments are invalid.
     SigSet::all().thread_block().ok();
 }
 
@@ -86,9 +86,9 @@ impl Signals {
         Ok(Signals { terminate, interrupt, hang_up })
     }
 
-    /// The handlers to use during startup. Normally there are none, so that a signal terminates the process at once,
-    /// even if a slow disk delays the start. The exception is a takeover from etcd: if a takeover is interrupted, it
-    /// has to remove the files that it has written.
+    /// Returns the handlers to use during startup. Normally no handlers are installed, so that a signal terminates the
+    /// process at once, even if a slow disk delays the start. The exception is a takeover from etcd: an interrupted
+    /// takeover has to remove the files that it has written.
     pub(super) fn during_start(takes_over: bool) -> io::Result<Option<Signals>> {
         takes_over.then(Signals::new).transpose()
     }

@@ -261,8 +261,8 @@ impl Ciphers {
 }
 
 /// Whether the certificates of connecting members need the extended key usage `serverAuth`, which distinguishes them
-/// from client certificates. The usage is not required if flags list the allowed names. Nor is it required if this
-/// member itself connects to other members with a separate certificate that lacks the usage.
+/// from client certificates. The usage is not required if flags list the names that members may have. Nor is it
+/// required if this member's own certificate for outgoing connections lacks the usage.
 fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsError> {
     if !side.allowed_cns.is_empty() || !side.allowed_hostnames.is_empty() {
         return Ok(false);
@@ -280,8 +280,8 @@ fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsE
     Ok(has_usage)
 }
 
-/// Warns if clients or other members will refuse this member's certificate. Without the warning, the reason would
-/// appear only in their logs.
+/// Warns if clients or other members will refuse this member's certificate. Without the warning, the reason for the
+/// refusal would appear only in the logs of the other side.
 fn warn_of_other_purpose(certificates: &[CertificateDer<'_>], purpose: Purpose, pair: &KeyPair) {
     let is_allowed = |leaf: &CertificateDer<'_>| purpose.is_allowed_by(leaf);
     if certificates.first().is_none_or(is_allowed) {

@@ -43,7 +43,8 @@ fn is_host(names: &[String], address: IpAddr) -> bool {
     })
 }
 
-/// The file with static host names. The C library's reverse lookup returns only the first name of a line.
+/// The file with static host names. It is read directly, because the C library's reverse lookup returns only the first
+/// name of each line.
 const HOSTS: &str = "/etc/hosts";
 
 /// All names of `address` in the text of [`HOSTS`]. Go's reverse lookup also returns all of these names.

@@ -1,7 +1,7 @@
 //! Values that are built from files, and rebuilt when the files change.
 //!
-//! **Invariant:** [`Reloadable::get`] returns the latest valid value and never waits for a file. Invalid files leave
-//! the old value in use.
+//! **Invariant:** [`Reloadable::get`] returns the latest valid value and never waits for a file. If the changed files
+//! are invalid, the old value stays in use.
 
 use std::sync::Arc;
 

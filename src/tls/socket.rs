@@ -115,7 +115,7 @@ impl DetachedSocket {
 pub struct Established(TlsStream<MovableStream>);
 
 impl Established {
-    /// Waits until the client has sent `preface`, or something else.
+    /// Waits until the client has sent either `preface` or bytes that differ from it.
     ///
     /// # Errors
     /// If the client closes the connection first.

@@ -173,7 +173,7 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     let ca = Authority::new();
     ca.issue("one", 1);
     ca.issue_for("ann", 2, &[ClientAuth]);
-    // kubeadm issues certificates with both usages, like `member`. Plain openssl issues them without any, like `plain`.
+    // kubeadm issues certificates with both usages, like `member`. Plain openssl sets no usages, like `plain`.
     ca.issue_for("member", 3, &[ServerAuth, ClientAuth]);
     ca.issue("plain", 4);
     ca.issue_for("any", 5, &[Any]);

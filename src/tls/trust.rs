@@ -93,7 +93,7 @@ fn authorities(
     let mut authorities = Authorities::default();
     for certificate in files.certificates(flag, &path)? {
         let added = authorities.add(certificate);
-        // Ignore unsupported certificates in the system's list, but not in a configured file.
+        // Ignore unsupported certificates in the system's list. In a configured file, they are an error.
         if let (Err(source), Some(path)) = (added, &side.trusted_ca) {
             return Err(TlsError::Trust { path: path.clone(), source });
         }

@@ -155,8 +155,8 @@ impl Inner {
     /// Plans a read from the storage for watchers that the window cannot serve.
     ///
     /// The caller toggles `highest_first`, so reads alternate between the watcher that is furthest behind and the
-    /// watcher that is least behind. That way, a long replay does not delay a watcher that only needs a single previous
-    /// pair.
+    /// watcher that is least behind. That way, one watcher's long replay does not delay another watcher that needs the
+    /// storage for only a single previous pair.
     pub(super) fn plan_read(&mut self, highest_first: bool) -> Option<ReadPlan> {
         let first = self.feed.first();
         let registry = &self.registry;
@@ -225,7 +225,7 @@ impl Inner {
         let nexts = slots.iter().map(|slot| self.registry.watcher(*slot).next);
         let Some(from) = nexts.min() else { return };
         let end = self.registry.next.min(oldest).max(from);
-        // If the window has advanced in the meantime, the next read cancels the watchers.
+        // If the window has dropped these events in the meantime, the next read cancels the watchers.
         if let Some(recent) = self.feed.recent(from, end, limits::WATCH_CHUNK_BYTES_MAX) {
             self.distribute_read(&recent.batches, slots, recent.next);
         }

@@ -189,23 +189,24 @@ impl Events {
 pub(super) struct PastEvents {
     events: Vec<SharedEvent>,
     bytes: usize,
-    /// Number of revisions with events on the watcher's keys. As in etcd, this includes events that it filters out.
+    /// Number of revisions with events on the watcher's keys. As in etcd, events that the watcher filters out count,
+    /// too.
     revisions: usize,
     /// The last of these revisions.
     last: i64,
-    /// The events are delivered once the watcher has read up to this revision.
+    /// The collected events are delivered once the watcher has caught up to this revision.
     until: i64,
 }
 
 impl PastEvents {
-    /// Whether an event of revision `main` must go into the next delivery, because the current one already has
+    /// Whether an event of revision `main` must go into the next delivery, because the current delivery already has
     /// `revisions_max` revisions.
     pub(super) fn is_full(&self, revisions_max: usize, main: i64) -> bool {
         self.revisions >= revisions_max && self.last < main
     }
 
-    /// Adds an event. If the watcher filters the event out, only its revision is counted. Returns the number of bytes
-    /// added. The first call sets `until`.
+    /// Adds an event. If the watcher filters the event out, only the event's revision is counted. Returns the number of
+    /// bytes added. Only the `until` of the first call is stored.
     pub(super) fn add(&mut self, event: SharedEvent, is_wanted: bool, until: i64) -> usize {
         let main = event.event().revision.main;
         if self.revisions == 0 {

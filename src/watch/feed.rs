@@ -1,9 +1,9 @@
 //! Distributes events from the apply thread to all hubs. A hub holds the watchers of one worker thread. The events of
 //! each log entry are published once, and the most recent events are kept in a buffer called the *window*.
 //!
-//! Publishing takes a lock that hubs hold only while they copy a few references. A hub without watchers receives
-//! nothing. When a hub gets its first watcher, it subscribes and reads the next revision under the same lock, so that
-//! no event is lost between these two steps.
+//! Publishing takes a lock. Hubs hold that lock only while they copy a few references, so publishing hardly ever waits.
+//! A hub without watchers receives nothing. When a hub gets its first watcher, it subscribes and reads the next
+//! revision without releasing the lock, so that no event is lost between these two steps.
 //!
 //! The queue of updates for a hub stays bounded even if its worker thread is too busy to process them. Above a limit,
 //! updates are skipped, and the hub gets a single notification of the gap. The hub's watchers then catch up, using the
@@ -27,7 +27,8 @@ const UNWATCHED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 pub enum FeedUpdate {
     /// These events were applied.
     Events(Arc<Batch>),
-    /// A snapshot replaced the state. Events below `next` that were not published are in its history.
+    /// A snapshot replaced the state. Events below `next` that were not published can be read from the new state's
+    /// history.
     Resync {
         /// The revision of the next event that will be published.
         next: i64,
@@ -165,8 +166,8 @@ impl Feed {
         }
     }
 
-    /// Notifies the hubs that a snapshot, or an entry without events, has changed the state's revision to `revision`.
-    /// Otherwise like [`Feed::publish`].
+    /// Notifies the hubs that the state's revision has jumped to `revision` without published events. That happens
+    /// after a snapshot, and after an entry whose events were omitted. In other respects, works like [`Feed::publish`].
     pub fn resync(&self, revision: i64, mut post: impl FnMut(usize, FeedUpdate)) {
         let next = revision + 1;
         let targets = {

@@ -80,8 +80,8 @@ pub(super) struct Watcher {
     /// Distinguishes this watcher from earlier ones in its slot.
     pub(super) generation: u64,
     pub(super) keys: Keys,
-    /// Events after this revision include previous pairs. As in etcd, a previous pair is omitted if it was replaced at
-    /// or below the compact revision that was in effect when the watcher was created.
+    /// Events after this revision include previous pairs. If the watcher requested previous pairs, this is the compact
+    /// revision at its creation. As in etcd, a pair that was replaced at or below that revision is omitted.
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
@@ -89,7 +89,8 @@ pub(super) struct Watcher {
     /// hub's `next`.
     pub(super) next: i64,
     /// The store's next revision when the watcher was created. The watcher starts to catch up only once the hub has
-    /// received all events below this revision. That way, past events arrive together, as they do in etcd.
+    /// received all events below this revision. That way, the watcher gets its past events together, as it does in
+    /// etcd.
     next_at_creation: i64,
     pub(super) is_synced: bool,
     /// Compaction canceled the watcher. The cancellation is in the queue, and nothing follows it.
@@ -136,7 +137,8 @@ impl Watcher {
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) ids: HashMap<i64, u32>,
-    /// Ids of watchers that were canceled by compaction. As in etcd, they stay in use until the client cancels them.
+    /// Ids of watchers that were canceled by compaction. As in etcd, such an id stays reserved until the client cancels
+    /// the watcher, too.
     canceled_ids: BTreeSet<i64>,
     next_id: i64,
     /// The memory of the watchers.
@@ -198,9 +200,9 @@ impl Hub {
         });
     }
 
-    /// Whether any watcher still has to receive events between the revisions `oldest` and `revision`, and may need the
-    /// storage for them. Watchers that are behind `oldest` are ignored. Watchers of blocked streams are ignored unless
-    /// `with_blocked` is set. Any thread may call this.
+    /// Whether any watcher still has to receive events between the revisions `oldest` and `revision`, and may have to
+    /// read them from the storage. Watchers that are behind `oldest` are ignored. Watchers of blocked streams are
+    /// ignored unless `with_blocked` is set. Any thread may call this.
     pub fn needs_history(&self, oldest: i64, revision: i64, with_blocked: bool) -> bool {
         let inner = self.inner.lock();
         let registry = &inner.registry;
@@ -410,7 +412,7 @@ impl Stream {
         self.ids.contains_key(&id) || self.canceled_ids.contains(&id)
     }
 
-    /// Keeps the id of a canceled watcher in use. If there are too many, the lowest ids become free.
+    /// Keeps the id of a canceled watcher reserved. If too many ids are reserved, the lowest id is released.
     fn keep_canceled_id(&mut self, id: i64) {
         self.canceled_ids.insert(id);
         if self.canceled_ids.len() > WATCH_ENDED_IDS_MAX {
@@ -478,7 +480,7 @@ impl Registry {
         !self.stream(self.watcher(slot).stream).is_blocked
     }
 
-    /// Delivers `event` to a watcher of its key, if it is the only event of its revision for that watcher.
+    /// Delivers `event` to a watcher of its key. Used when the revision has no other event for that watcher.
     fn deliver_one(&mut self, slot: u32, event: &SharedEvent) {
         let main = event.event().revision.main;
         let watcher = self.watcher(slot);

@@ -38,7 +38,8 @@ impl Registry {
     }
 
     /// Withdraws queued progress notifications at or after revision `from`, and requests them again. `from` is the
-    /// start revision of a new watcher. Its events are not queued yet, so the notifications would overtake them.
+    /// start revision of a new watcher. That watcher's events are not queued yet, so the notifications would overtake
+    /// them.
     pub(super) fn withdraw_progress(&mut self, at: StreamSlot, from: i64) {
         let stream = self.stream_mut(at);
         let mut bytes = 0;

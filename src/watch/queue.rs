@@ -4,8 +4,8 @@
 //! read chunk by chunk. They are collected until the response is full, or until the watcher has reached the revision
 //! that the hub was at when the collection started.
 //!
-//! **Invariant:** a blocked stream has no collected events. Collected events count towards the size of the queue but
-//! cannot be read by the client, so they could keep the stream blocked forever.
+//! **Invariant:** a blocked stream (one whose queue is full) has no collected events. Collected events count towards
+//! the size of the queue, but the client cannot read them, so they could keep the stream blocked forever.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,10 +54,11 @@ impl Registry {
         }
     }
 
-    /// Queues the collected events of a watcher. They are complete up to `revision`.
+    /// Queues the collected events of a watcher. They must include all of the watcher's events up to `revision`.
     ///
-    /// The response header carries `revision`, which differs from etcd. etcd sends the store's revision, even if
-    /// earlier events are still to come, so a client that resumes after the revision in the header misses those events.
+    /// The response header carries `revision`. etcd, in contrast, sends the store's revision, even if earlier events
+    /// are still to come. With etcd, a client that resumes after the revision in the header therefore misses those
+    /// events.
     pub(super) fn flush_past_events(&mut self, slot: u32, revision: i64) {
         let events = self.take_past_events(slot);
         if !events.is_empty() {
@@ -148,8 +149,9 @@ impl Registry {
         }
     }
 
-    /// The approximate memory use of a stream: its watchers, and its part of the queued events, which other streams may
-    /// hold too. That part is estimated from the first and the last delivery in the queue.
+    /// The approximate memory use of a stream: its watchers, plus its part of the queued events. An event's size is
+    /// divided among the streams that hold it. The number of those streams is estimated from the first and the last
+    /// delivery in the queue.
     pub(super) fn memory_bytes(&self, at: StreamSlot) -> usize {
         let stream = self.stream(at);
         let ends = stream.queue.front().into_iter().chain(stream.queue.back());

@@ -9,7 +9,7 @@ pub struct WatchRequest {
     pub id: i64,
     /// The keys to watch; `None` if the requested range is empty.
     pub keys: Option<Keys>,
-    /// The first revision to deliver; 0 for the one after the current revision.
+    /// The first revision to deliver; 0 means the revision after the current revision.
     pub start_revision: i64,
     pub(super) options: WatchOptions,
 }
@@ -52,7 +52,7 @@ impl WatchRequest {
         self
     }
 
-    /// Sends progress at each [tick](super::WatchStream::tick) if there were no events since the last one.
+    /// Sends progress at each [tick](super::WatchStream::tick) if there were no events since the previous tick.
     #[must_use]
     pub fn with_progress(mut self, wanted: bool) -> Self {
         self.options.progress_notify = wanted;

@@ -11,7 +11,7 @@ use super::hub::{Hub, StreamSlot};
 use super::request::{CreateError, Created, Revisions, WatchRequest};
 use crate::memory::Charge;
 
-/// A stream of deliveries to any number of watchers. Dropping it cancels all of them.
+/// A stream of deliveries to any number of watchers. Dropping the stream cancels all its watchers.
 ///
 /// It must be used on the worker thread of its hub.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl WatchStream {
         self.hub.with(|inner| inner.create(self.at, request, now))
     }
 
-    /// Cancels the watcher `id`. Nothing is delivered to it after that. False if it does not exist.
+    /// Cancels the watcher `id`, which then gets no further deliveries. Returns false if the watcher does not exist.
     pub fn cancel(&self, id: i64) -> bool {
         self.hub.with(|inner| inner.cancel(self.at, id))
     }

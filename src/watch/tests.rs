@@ -301,7 +301,7 @@ fn slow_stream_retains_only_its_own_events() {
     assert_eq!(deliveries(&stream), [(0, 2, vec![2])]);
 }
 
-/// The number of updates for a busy worker thread is bounded. No event is lost when it continues.
+/// The number of updates queued for a busy worker thread is bounded. No event is lost when the thread continues.
 #[test]
 fn updates_for_a_busy_thread_are_bounded() {
     for (window, waiting_max) in [(0, 2), (1 << 20, 17)] {

@@ -39,8 +39,8 @@ fn new_watcher_below_a_compaction_is_canceled_before_the_deletion() {
     assert_eq!(deliveries(&stream), [(late, -4, vec![])]);
 }
 
-/// Regression: after a deletion without events, the watchers caught up in groups, and a compaction canceled all but the
-/// first group.
+/// Regression: after a deletion whose events were omitted, the watchers caught up in groups, and a compaction canceled
+/// all groups but the first.
 #[test]
 fn deletion_of_history_waits_for_all_watchers() {
     const KEYS: i64 = 20_001;
@@ -87,7 +87,7 @@ fn events_in_the_window_are_delivered_without_compacted_pairs() {
     assert_eq!(got, [(3, false), (4, false), (5, true)]);
 }
 
-/// A client that does not read must not retain history for long.
+/// A client that does not read must not hold up the deletion of history for long.
 #[test]
 fn blocked_watchers_can_be_excluded() {
     let member = Member::new(1 << 20, 1 << 20);
