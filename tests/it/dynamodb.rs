@@ -59,8 +59,8 @@ impl Workers {
             Ok(_) => {
                 assert!(!self.is_held.swap(true, Relaxed), "two clients hold the lock");
                 self.locked.fetch_add(1, Relaxed);
-                // Read the holder. If mutual exclusion were broken, this read would give another client time to take
-                // the lock.
+                // Read the holder while holding the lock. The read takes time, during which another client could take
+                // the lock if mutual exclusion were broken.
                 assert_eq!(self.holder().await, Some(owner.clone()), "the lock was lost");
                 self.is_held.store(false, Relaxed);
                 self.release(&owner).await;
@@ -87,7 +87,7 @@ impl Workers {
     }
 
     /// Releases the lock if its holder has already finished. That happens when a delayed retry takes the lock again
-    /// after the client has released it. Real clients would wait for the lease of that lock to expire.
+    /// after the client has released it. Real clients would instead wait for the lock's lease to expire.
     async fn release_abandoned(&self) {
         let Some(owner) = self.holder().await else { return };
         let is_abandoned = !self.owners.lock().contains(&owner);
@@ -149,7 +149,7 @@ async fn locks_and_counters_are_exact_while_leaders_are_killed() {
     let (_, counted) = tokio::join!(killer, join_all((0..8).map(|_| workers.run())));
     let all: Vec<u64> = counted.into_iter().flatten().collect();
     let distinct: BTreeSet<u64> = all.iter().copied().collect();
-    // Each number from 1 on was returned once: no increment was lost or counted twice.
+    // Each number from 1 upwards was returned exactly once: no increment was lost or counted twice.
     let expected: BTreeSet<u64> = (1..=all.len() as u64).collect();
     assert_eq!((distinct == expected, distinct.len()), (true, all.len()));
     eprintln!("{} increments, {} locks", all.len(), workers.locked.load(Relaxed));
@@ -352,7 +352,7 @@ async fn all_members_have_the_same_stream_after_a_restart() {
     let mut clients = join_all(cluster.members.iter().map(DynamoDb::to)).await;
     let arn = &create_with_stream(&mut clients[0]).await;
     for number in 0..30 {
-        // Long items have records in several pieces.
+        // The items grow, because the stream records of long items are stored in several pieces.
         let text = "x".repeat(100 * number);
         let item = json!({"id": {"S": (number % 7).to_string()}, "text": {"S": text}});
         let put = json!({"TableName": "items", "Item": item});
@@ -527,7 +527,7 @@ async fn an_export_is_imported_into_a_new_table() {
     let mut client = DynamoDb::to(&member).await;
     let count = json!({"TableName": "items", "Select": "COUNT"});
     assert_eq!(client.call("Scan", &count).await.unwrap()["Count"], 300);
-    // Regression: an item of 300 KB did not fit into a request, because it has 2.6 MB of JSON.
+    // Regression: an item of 300 KB did not fit into a request, because its JSON form takes 2.6 MB.
     let flags = vec![json!({"BOOL": true}); 190_000];
     let large = json!({"Item": {"id": {"S": "large"}, "flags": {"L": flags}}}).to_string();
     std::fs::write(path("large.json"), large).unwrap();

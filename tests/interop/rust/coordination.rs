@@ -1,4 +1,6 @@
-//! Watch, lease, lock and election of the Rust client etcd-client: coordination http://HOST:PORT,...
+//! Tests watches, leases, locks and elections with the Rust client etcd-client.
+//!
+//! Usage: `coordination http://HOST:PORT,...`
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use tokio::time::timeout;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Connects in plain text, or over TLS as the user that secure.sh sets.
+/// Connects in plain text, or over TLS with the login that secure.sh provides.
 async fn connect(endpoints: &str) -> Result<Client> {
     let all = endpoints.split(',').collect::<Vec<_>>();
     if !endpoints.starts_with("https:") {
@@ -158,8 +160,8 @@ async fn election(client: &mut Client, prefix: &str) -> Result<()> {
 async fn main() -> Result<()> {
     let endpoint = std::env::args().nth(1).ok_or("usage: coordination http://HOST:PORT")?;
     let prefix = format!("interop/rust/{}/", std::process::id());
-    // Use a single endpoint, because etcd-client balances its requests over all endpoints. With several, a watch could
-    // begin on a member that lacks the last write, as it could with etcd.
+    // Use a single endpoint, because etcd-client balances its requests over all endpoints. With several endpoints, a
+    // watch could begin on a member that lacks the last write. The same can happen with etcd.
     let mut one = connect(endpoint.split(',').next().ok_or("no endpoint")?).await?;
     watch(&mut one, &prefix).await?;
     leases(&mut one, &prefix).await?;

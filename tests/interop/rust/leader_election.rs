@@ -133,7 +133,8 @@ async fn main() -> Result<()> {
     let first = put.header().ok_or("no header")?.revision() + 1;
 
     let (elected, mut elections) = mpsc::channel(8);
-    // Each write waits until it has been counted, so that a killed leader leaves no uncounted write in the channel.
+    // The leader waits after each write until the main program has counted it, so that a killed leader leaves no
+    // uncounted write in the channel.
     let (progress, mut writes) = mpsc::channel(1);
     let start = |number| {
         let work =

@@ -38,8 +38,8 @@ fn parse(kv: &KeyValue) -> (String, Option<i64>) {
     (id.to_owned(), count.parse().ok())
 }
 
-/// Even-numbered counters store the count in the value and need compare-and-swap. Odd-numbered ones use plain puts, and
-/// the key's version is the count.
+/// Increments `counter`. Even-numbered counters store the count in the value and need compare-and-swap. Odd-numbered
+/// counters use plain puts, and the key's version is the count.
 async fn increment(client: &Client, counter: usize, id: &str) -> Result<i64, Error> {
     let key = format!("counter/{counter}");
     if counter % 2 == 1 {

@@ -27,11 +27,11 @@ async fn requests_and_watches_leave_a_member_that_hangs() {
         proxy.set(Mode::Pass);
         hanging.signal(Signal::STOP);
 
-        // A new client sends no write to a member that merely accepts connections.
+        // A new client must not send its write to the hanging member, which accepts connections but never responds.
         let revision = connect(endpoints).await.put("k", "v").await.unwrap();
         assert_eq!(reader.get("k").await.unwrap().unwrap().mod_revision, revision);
         assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
-        // Callers that give up before the first probe is due still fail over.
+        // The client must fail over even if its callers cancel every request before the first health probe is due.
         let hasty =
             async || tokio::time::timeout(Duration::from_millis(150), impatient.get("k")).await;
         soon(async { while hasty().await.is_err() {} }).await;
@@ -76,7 +76,7 @@ async fn requests_leave_a_killed_member() {
     }
 }
 
-/// Reads the version of the key `k`, even if a busy machine exceeds the client's short timeout.
+/// Reads the version of the key `k`. Retries, because a busy machine may exceed the client's short timeout.
 async fn version_of_key(client: &Client) -> i64 {
     loop {
         match client.get("k").await {

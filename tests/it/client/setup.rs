@@ -26,7 +26,7 @@ pub(super) fn has_request_ids(program: &Path) -> bool {
     program == program_under_test()
 }
 
-/// A client that probes early, and does not time out on a busy machine.
+/// Configures a client that probes a silent member early, and that does not time out on a busy machine.
 pub(super) fn builder(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
     Client::builder(endpoints).timeout(PATIENCE).probe_timeout(Duration::from_millis(200))
 }
@@ -56,8 +56,8 @@ pub(super) async fn compact(client: &Client, revision: i64) {
     call.await.unwrap();
 }
 
-/// Returns the member that `client` uses, after making sure that this member is a follower. Its failure then causes no
-/// election.
+/// Returns the member that `client` uses, after making sure that this member is a follower. A failure of that member
+/// then causes no election.
 pub(super) async fn follower_in_use(client: &Client, cluster: &Cluster) -> usize {
     let used = client.session(None).await.unwrap().endpoint;
     if cluster.leader().await == used {

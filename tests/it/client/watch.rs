@@ -100,7 +100,8 @@ async fn a_watch_reports_a_compaction_only_if_it_has_missed_something() {
     }
 }
 
-/// Regression: a connection's HTTP/2 window was as small as that of one stream.
+/// Regression: the HTTP/2 flow-control window of a connection was as small as that of one stream, so a single unread
+/// stream could block the whole connection.
 #[tokio::test]
 async fn a_watch_that_is_not_read_does_not_block_requests() {
     for program in programs() {

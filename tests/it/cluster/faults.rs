@@ -65,7 +65,7 @@ struct Pace {
     span: Duration,
     /// How many kinds of faults a phase mixes.
     kinds: usize,
-    /// Whether phases with a single kind of fault alternate with mixed ones.
+    /// Whether phases with a single kind of fault alternate with phases that mix several kinds.
     has_solos: bool,
     pause_max: Duration,
 }
@@ -173,7 +173,8 @@ impl FaultTest {
                     words()
                 );
                 client.connection.sleep(Duration::from_millis(50)).await;
-                // Wait again: a member whose disk was full may notice a failed write of its state only now, and exit.
+                // Wait for the members again, because a member may exit late: if its disk was full, it may notice only
+                // now that a write of its state failed.
                 self.fleet.until_ready().await;
             }
         }
@@ -213,7 +214,7 @@ async fn hashes(endpoints: &[String]) -> Result<(i64, Vec<(u32, i64)>), tonic::S
     let mut at_revision = 0;
     for endpoint in endpoints {
         let channel = channel(endpoint, deadline);
-        // A linearizable read ensures that the member has applied entries up to the revision.
+        // A linearizable read ensures that the member has applied all entries up to the revision.
         let read = kv(channel.clone()).range(get("alive/0")).await?.into_inner();
         if at_revision == 0 {
             at_revision = revision(&read.header);
@@ -346,7 +347,7 @@ async fn member_that_starts_on_a_slow_disk_stops_on_sigterm() {
     assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
 }
 
-/// Verifies that injected faults take effect: without that, a passing fault test would prove nothing.
+/// Verifies that injected faults take effect. If they did not, a passing fault test would prove nothing.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn injected_faults_take_effect() {

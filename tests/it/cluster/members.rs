@@ -118,7 +118,8 @@ async fn member_listed_by_host_name_starts_by_address() {
     }
 }
 
-/// In contrast, etcd is unavailable from the moment the second member is added until that member runs.
+/// The cluster serves throughout. etcd, in contrast, is unavailable from the moment the second member is added until
+/// that member runs.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn cluster_grows_to_three_without_interruption() {
@@ -170,7 +171,7 @@ async fn first_member_without_its_data_forms_no_new_cluster() {
     assert_eq!(until_ended(&mut one).await, Some(1));
 }
 
-/// This happens in a Kubernetes StatefulSet, whose flags always describe a new cluster.
+/// A member in a Kubernetes StatefulSet returns this way, because its flags always describe a new cluster.
 #[tokio::test]
 async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
@@ -236,7 +237,7 @@ async fn learner_serves_only_reads_until_promoted() {
     two.until_ready().await;
     let mut reader = kv(channel(two.endpoint(), TIMEOUT));
     let refused = reader.range(get("k/000001")).await.expect_err("it may be far behind");
-    // clientv3 retries at another endpoint only for exactly this code and message.
+    // clientv3 retries at another endpoint only if the error has exactly this code and message.
     assert_eq!(refused.message(), "etcdserver: rpc not supported for learner");
     assert_eq!(refused.code(), Code::FailedPrecondition);
     let late = RangeRequest { serializable: true, ..get("k/000001") };
@@ -296,7 +297,7 @@ async fn member_moves_to_another_address() {
     assert_eq!(refused.message(), "etcdserver: Peer URLs already exists");
     let request = MemberUpdateRequest { id, peer_ur_ls };
     cluster(here).member_update(request).await.expect("it may move");
-    // As in etcd's documentation: the flags give the new address, the data directory identifies the member.
+    // Follow etcd's documentation: the flags give the new address, and the data directory identifies the member.
     launch.all[2] = launch.addresses.clone();
     launch.extra.push("--initial-cluster-state=existing".to_owned());
     let mut back = Server::launch(launch);
@@ -341,7 +342,7 @@ async fn recovery_from_a_lost_majority_keeps_the_remaining_data() {
     left.restart();
     left.until_ready().await;
     write(&left, 50..60).await;
-    // One of the other members turns out not to be lost.
+    // One of the members that were assumed lost comes back.
     old.restart();
     assert_eq!(until_ended(&mut old).await, Some(0), "it is refused, not taken in");
     let addresses = MemberAddresses::free("new");

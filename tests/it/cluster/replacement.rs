@@ -42,7 +42,7 @@ async fn turn_over(cluster: &mut Cluster, at: usize, is_dead: bool) -> Server {
     }
     let other = (at + 1) % cluster.members.len();
     let mut operator = client(&cluster.members[other]);
-    // Retry, because the removal is refused while there is no leader or too many members are new.
+    // Retry, because the removal is refused while there is no leader, or while too many members have only just joined.
     let deadline = clock::now() + TIMEOUT;
     while let Err(status) = operator.member_remove(MemberRemoveRequest { id }).await {
         let is_done = status.message() == "etcdserver: member not found";

@@ -24,7 +24,7 @@ use crate::support::{BUSY, number, seed};
 const GROWTH_BYTES_MAX: u64 = 200 << 20;
 
 /// Low limits, so that the log is purged and the member needs a snapshot. The value cache is small, because a member
-/// fills it when it opens a state, which would distort the measurement.
+/// fills the cache when it opens a state, and a large cache would distort the memory measurement.
 const FLAGS: [&str; 4] = [
     "--quorate-wal-segment-bytes=1048576",
     "--snapshot-count=50",
@@ -235,7 +235,8 @@ async fn lagging_member_catches_up_by_snapshot_despite_kills() {
 }
 
 /// A starting member publishes its attributes in a log entry. If the member receives that entry as part of a snapshot,
-/// the entry's outcome is never reported. The member must not keep waiting for the outcome until the request times out.
+/// the entry's outcome is never reported. The member must start serving anyway, instead of waiting for the outcome
+/// until the request times out.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_that_starts_with_a_snapshot_serves_soon() {

@@ -1,4 +1,4 @@
-//! Members with TLS: between each other, and with clients with and without certificates.
+//! TLS between members, and between members and clients, with and without client certificates.
 //!
 //! `src/tls/tests.rs` tests which certificates a handshake accepts; these tests use whole members.
 //!

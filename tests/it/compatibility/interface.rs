@@ -238,7 +238,8 @@ fn fields(value: &Value, path: &str, found: &mut Names) {
     }
 }
 
-/// The files below `folder`, with `N` for each number. sled names its own files.
+/// Collects the files below `folder`, with `N` in place of each number. Skips the contents of sled's directory, because
+/// sled chooses those names.
 fn files(folder: &Path, path: &str, found: &mut Names) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

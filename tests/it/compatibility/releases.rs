@@ -75,7 +75,7 @@ async fn start_as(member: &mut Server, release: &Release) {
     member.until_ready().await;
 }
 
-/// Makes the member `at` the leader, which is the hardest case, and switches it to `release`.
+/// Switches the member `at` to `release`. Makes it the leader first, because restarting the leader is the hardest case.
 async fn exchange(cluster: &mut Cluster, load: &Load, at: usize, release: &Release) {
     cluster.make_leader(at).await;
     load.until_more(200, TIMEOUT).await;
@@ -198,14 +198,14 @@ async fn members_of_two_releases_exchange_snapshots() {
         stop(&mut cluster.members[away]).await;
         write(cluster.members[leader].endpoint(), &format!("without {away}")).await;
         start_as(&mut cluster.members[away], release).await;
-        // Wait for the log line as well: the member may serve before it has received the snapshot.
+        // Wait for the log line as well, because the member may serve clients before it has received the snapshot.
         assert_same_data(&cluster.endpoints()).await;
         cluster.members[away].until_line("applied snapshot", TIMEOUT).await;
     }
 }
 
-/// Every member serves the same data in all four APIs, whichever releases write and read them: through an upgrade, a
-/// downgrade, a snapshot in each direction, and the rise of the feature level.
+/// Every member serves the same data in all four APIs, whichever releases write and read the data. The test covers an
+/// upgrade, a downgrade, a snapshot from each release to the other, and the rise of the feature level.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn four_apis_survive_a_rolling_upgrade() {
@@ -217,8 +217,8 @@ async fn four_apis_survive_a_rolling_upgrade() {
     let mut data = change_and_compare(&cluster).await;
     let steps = [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)];
     for (step, (away, release)) in steps.into_iter().enumerate() {
-        // Choose a leader that runs a different release than the member that needs the snapshot. In the last step, all
-        // members run the same release.
+        // Choose a leader that runs a different release than the member that needs the snapshot. That is not possible
+        // in the last step, in which all members run the same release.
         let leader = if release.name == old.name || away == 2 { 0 } else { 2 };
         cluster.make_leader(leader).await;
         stop(&mut cluster.members[away]).await;
@@ -251,8 +251,8 @@ async fn change_and_compare(cluster: &Cluster) -> String {
     data
 }
 
-/// Unlike a new cluster, a cluster that was restored by an earlier release must not raise its feature level while a
-/// member is absent. That member may return with the earlier release.
+/// A cluster that was restored by an earlier release must not raise its feature level while a member is absent, because
+/// that member may return with the earlier release. A new cluster does not have to wait.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn absent_member_holds_back_a_restored_cluster() {
@@ -341,8 +341,8 @@ async fn assert_counts(cluster: &Cluster, counted: u64) {
     }
 }
 
-/// One member gets a release with a new feature level and a new command; then all are upgraded, downgraded and upgraded
-/// again. The command is not used until every member can read it, and no downgrade is possible after that.
+/// One member gets a release with a new feature level and a new command. Then all members are upgraded, downgraded and
+/// upgraded again. The command is not used until every member can read it. Once it is in use, no downgrade is possible.
 #[tokio::test]
 #[ignore = "it needs another release: tests/releases.sh runs it"]
 async fn new_command_needs_all_members_upgraded() {

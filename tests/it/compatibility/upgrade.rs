@@ -57,7 +57,7 @@ const FORMAT: &str = "format-2";
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Small segments and an early purge of the log, so that the data is spread over state and log.
+/// Small segments and an early purge of the log, so that part of the data is in the state and part only in the log.
 const FLAGS: [&str; 3] =
     ["--quorate-wal-segment-bytes=1048576", "--snapshot-count=20", "--snapshot-catchup-entries=5"];
 
@@ -337,7 +337,7 @@ async fn live(endpoint: &str) {
     leases.lease_revoke(LeaseRevokeRequest { id: 5 }).await.unwrap();
 }
 
-/// Renews all leases but the first, some time after they were granted.
+/// Renews all leases except the first, some time after they were granted.
 async fn renew(endpoint: &str) {
     tokio::time::sleep(Duration::from_millis(1200)).await;
     let mut leases = LeaseClient::new(channel(endpoint, TIMEOUT));
@@ -393,7 +393,7 @@ async fn bless(name: &str, all: &[MemberAddresses]) {
                 break;
             }
         }
-        // Compacting now keeps the text short.
+        // Compact now, to keep the fixture's text dump short.
         let mut kv = kv(channel(&endpoint, TIMEOUT));
         let latest = revision(&kv.range(get("x")).await.unwrap().into_inner().header);
         kv.compact(CompactionRequest { revision: latest - 5, physical: true }).await.unwrap();
@@ -443,7 +443,7 @@ async fn check(name: &str, names: &[&str]) {
         for addresses in &all {
             let archive = format.join(format!("{name}-{}.gz", addresses.name));
             unpack(&archive, &scratch.path().join(&addresses.name));
-            // A copy, because reading a log modifies its files.
+            // Read a copy, because reading a log modifies its files.
             let copy = scratch.path().join("copy").join(&addresses.name);
             unpack(&archive, &copy);
             writeln!(on_disk, "{}:\n{}", addresses.name, stored(&copy).await.unwrap()).unwrap();

@@ -2,8 +2,8 @@
 //! both before and after raising the feature level. It must also accept changes to the data, and still have everything
 //! after a restart.
 //!
-//! To write `fixtures/release-0.3.0` again, delete it and run, with the server of that release:
-//! `QUORATE_TEST_SERVER=PROGRAM cargo test --test it write_the_fixtures_of_a_release -- --ignored`.
+//! To write `fixtures/release-0.3.0` again, delete it and run the following command, where `PROGRAM` is the server of
+//! that release: `QUORATE_TEST_SERVER=PROGRAM cargo test --test it write_the_fixtures_of_a_release -- --ignored`.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -222,7 +222,7 @@ impl<'m> Clients<'m> {
     }
 
     async fn describe_table(&mut self) -> String {
-        // A consistent read first, so that the later reads are not stale.
+        // Do a consistent read first, so that the later reads are not stale.
         let items = self.call("Scan", json!({"TableName": "items", "ConsistentRead": true})).await;
         let query = json!({
             "TableName": "items",
@@ -253,7 +253,7 @@ fn fixture(name: &str) -> PathBuf {
     folder().join("release-0.3.0").join(name)
 }
 
-/// The member of the fixtures, on `dir`.
+/// The command line of the fixtures' member, with its data in `dir`.
 fn launch_with_apis(dir: &Path) -> Launch {
     let mut launch = launch(dir);
     launch.extra.extend(API_FLAGS[1..].iter().map(|&flag| flag.to_owned()));

@@ -1,7 +1,7 @@
 //! A data directory of release 0.2.0 with users and Redis keys: this release serves all of it, raises the cluster to
 //! its own feature level, converts the old values, and still has everything after a restart.
 //!
-//! `QUORATE_BLESS=1 QUORATE_TEST_SERVER=PROGRAM` writes the fixture with that program, if it does not exist.
+//! If the fixture does not exist, `QUORATE_BLESS=1 QUORATE_TEST_SERVER=PROGRAM` writes it with `PROGRAM`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -41,7 +41,8 @@ const QUESTIONS: [&str; 12] = [
     "get counter",
 ];
 
-/// The member's ID is derived from its peer URL, so the fixture keeps that URL. It is never dialed.
+/// The command line of the fixture's member. The member's ID is derived from its peer URL, so that URL must not change.
+/// It is never dialed.
 pub(crate) fn launch(dir: &Path) -> Launch {
     let peer_url = "http://127.90.9.1:47113".to_owned();
     let addresses = MemberAddresses { peer_url, ..MemberAddresses::free("alone") };

@@ -32,7 +32,7 @@ use quorate::pb::quorate::peer::{
     TransferLeaderRequest, Vote, VoteRequest, VoteResponse, VoterSet, entry,
 };
 
-/// Encodes messages as lines of text, and decodes each from the fixture's line.
+/// Encodes each message as a line of text, and decodes the corresponding line of the fixture.
 struct Lines {
     fixture: String,
     added: String,

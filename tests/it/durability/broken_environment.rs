@@ -192,13 +192,13 @@ async fn new_cluster_starts_without_a_minority() {
         server.until_ready().await;
     }
     write(&first[0], 0..3).await;
-    // The last member is new as well, although the others have written in the meantime.
+    // The last member must be accepted as new, too, although the other members have accepted writes in the meantime.
     let mut last = spawn(2);
     last.until_ready().await;
     assert_has(&last, 3).await;
 }
 
-/// A member without data waits until the other members have a majority. Until then, their logs may lack the entry which
+/// A member without data waits until the other members form a majority. Until then, their logs may lack the entry that
 /// shows that this member has run before.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
@@ -296,7 +296,7 @@ async fn unreachable_member_is_dialed_with_backoff() {
         }
     };
     assert!(tokio::time::timeout(Duration::from_secs(2), dialing).await.is_err());
-    // The bound allows ten heartbeats a second, their responses, and appends, from two members.
+    // The bound allows for the traffic of two members: ten heartbeats a second, their responses, and appends.
     assert!((1..=150).contains(&dialed), "dialed {dialed} times in two seconds");
 }
 
@@ -322,8 +322,8 @@ async fn data_of_another_member_or_cluster_is_refused() {
     assert_has(&home.start().await, 3).await;
 }
 
-/// Regression: a member with data did not start without the `--initial-*` flags of its first start, or when only its
-/// URLs were given.
+/// Regression: a member with data did not start if the `--initial-*` flags of its first start were missing, or if only
+/// its URLs were given.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_with_data_needs_no_initial_flags() {
@@ -428,7 +428,7 @@ enum Tail {
     Cut,
 }
 
-/// The log is purged up to a checkpoint, so the state cannot be rebuilt from it.
+/// The log is purged up to a checkpoint, so a missing file of the state cannot be rebuilt from the log.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn missing_state_file_is_refused_or_harmless() {
@@ -474,7 +474,7 @@ async fn checkpoints(server: &Server) -> u64 {
     count.expect("the metric is served").parse().expect("it is a number")
 }
 
-/// Waits until the state of all acknowledged writes is on disk, which a defragmentation ensures.
+/// Runs a defragmentation, which waits until the state of all acknowledged writes is on disk.
 async fn flush_state(server: &Server) {
     let mut operator = maintenance(channel(server.endpoint(), TIMEOUT));
     operator.defragment(DefragmentRequest {}).await.expect("a healthy member flushes");
@@ -536,7 +536,7 @@ async fn refuses_or_has(home: &Home, count: usize, what: &str) {
     assert!(!line.contains("sled:"), "{what}: no source files of others: {line}");
 }
 
-/// The exit status of the process, or `None` once it logs a line with `text`.
+/// Waits until the process exits, and returns its status. Returns `None` if it logs a line with `text` first.
 async fn until_ended_or_line(server: &mut Server, text: &str) -> Option<ExitStatus> {
     let deadline = quorate::clock::now() + TIMEOUT;
     loop {
@@ -568,7 +568,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A lazy unmount, because a member may still be exiting.
+        // Unmount lazily, because a member may still be exiting.
         drop(Command::new("umount").arg("-l").arg(self.dir.path()).output());
     }
 }

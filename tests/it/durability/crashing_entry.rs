@@ -1,5 +1,5 @@
-//! The procedure of `docs/operations.md` for an entry that crashes members. A failpoint aborts a member in the put of
-//! one key, so this needs `cargo test --features failpoints --test it crashing_entry`.
+//! Tests the procedure in `docs/operations.md` for an entry that crashes members. A failpoint aborts a member when it
+//! applies a put of a certain key, so the tests need `cargo test --features failpoints --test it crashing_entry`.
 
 use std::time::Duration;
 

@@ -78,8 +78,8 @@ mod crashes {
     /// The number of SIGABRT.
     const ABORTED: i32 = 6;
 
-    /// Each acknowledged write restarts the timeout for reaching a failpoint, up to this many writes. The writes can
-    /// take long on a busy machine.
+    /// The timeout for reaching a failpoint restarts with each acknowledged write, because writes can be slow on a busy
+    /// machine. After this many writes, the timeout no longer restarts.
     const WRITES_MAX: usize = 20_000;
 
     /// Leases granted in [`Scenario::Leases`].
@@ -430,8 +430,8 @@ mod crashes {
                 stage.cluster.cut(&mut stage.rng);
                 // Enough writes for the log to be purged, which may be delayed while the third member is being dialed.
                 stage.write(&[0, 1], 4000).await;
-                // Restart all members together: a sender may crash while it reads the snapshot, before it connects to
-                // the receiver. If the receiver were still down, there would be no majority.
+                // Restart all members together, including the receiver. A sender may crash while it reads the snapshot,
+                // before it connects to the receiver. If the receiver were still down then, there would be no majority.
                 stage.cluster.kill().await;
                 stage.cluster.cut(&mut stage.rng);
                 let armed = if point.scenario == Scenario::Receiver { vec![2] } else { vec![0, 1] };
@@ -472,7 +472,7 @@ mod crashes {
         eprintln!("{}: {} writes, lost {lost:?}", point.name, stage.load.acknowledged());
     }
 
-    /// The snapshot failpoints again, for snapshots that are sent as files instead of records.
+    /// Variants of the snapshot failpoints in which snapshots are sent as files instead of records.
     fn with_files() -> impl Iterator<Item = Failpoint> {
         let is_snapshot =
             |it: &&Failpoint| matches!(it.scenario, Scenario::Receiver | Scenario::Sender);

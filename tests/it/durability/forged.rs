@@ -1,5 +1,5 @@
-//! Values full of forged log records. If recovery trusted them, any client with write permission could keep a member
-//! from starting again.
+//! Writes values that are full of forged log records. If recovery trusted those records, any client with write
+//! permission could keep a member from restarting.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -109,7 +109,7 @@ async fn forged_records_in_values_do_not_prevent_a_start() {
                 until_dropped(&server).await;
             }
         }
-        // Starts a new segment and leaves most of the reused file unchanged.
+        // This put starts a new segment in a reused file, and leaves most of the file's old contents in place.
         kv.put(put("forged", round.to_string().repeat(150_000))).await.unwrap();
         server.kill().await;
         server.restart();

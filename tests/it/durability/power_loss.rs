@@ -150,7 +150,7 @@ impl Run {
 }
 
 /// Returns a copy of the disk image with one bit flipped. The bit is in a segment that has a successor, so that later
-/// records depend on the damaged one.
+/// records depend on the damaged record.
 fn damaged(intact: &Image, rng: &mut Rng) -> Option<Image> {
     let mut damaged = intact.clone();
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal");
@@ -240,8 +240,8 @@ fn record(number: u64) -> (Vec<u8>, Vec<u8>) {
     ([b"r", &number.to_be_bytes()[..]].concat(), value)
 }
 
-/// Whether the record `number` is never removed. Its neighbours are removed, so that the storage's leaf nodes become
-/// sparse.
+/// Whether the record `number` is kept forever. The records in between are removed, so that the storage's leaf nodes
+/// become sparse.
 fn is_lasting(number: u64) -> bool {
     number.is_multiple_of(40)
 }
@@ -342,8 +342,8 @@ fn storage_is_a_prefix_after_power_loss() {
         checkpoint = last_said(&said, "checkpoint").unwrap_or(checkpoint);
         disk.cut(Loss::draw(&mut rng), &mut rng);
     }
-    // Run once more, until a checkpoint: on a busy machine, every earlier run may have been killed before the store was
-    // open.
+    // Run the store once more, until it reaches a checkpoint. On a busy machine, every earlier run may have been killed
+    // before the store was open.
     let said = run_small_store(&root, 1);
     let last = last_said(&said, "opened");
     assert!(last >= Some(checkpoint), "{last:?} after checkpoint {checkpoint}: {said}");
@@ -372,8 +372,8 @@ fn run_small_store(root: &Path, checkpoints: usize) -> String {
 }
 
 /// Regression: after a failed flush of the state, the member exited and was restarted. It then read data that existed
-/// only in the page cache. ext4 even lost later writes that overwrote this data, although their flushes succeeded. So a
-/// power loss damaged the state.
+/// only in the page cache. ext4 also lost later writes to the same blocks, although their flushes succeeded. So a power
+/// loss damaged the state.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn data_of_a_failed_state_flush_is_not_used() {
@@ -385,7 +385,8 @@ fn data_of_a_failed_state_flush_is_not_used() {
             Ok(volume) => volume,
             Err(why) => return skip(&format!("it needs root and a loop device: {why}")),
         };
-        // Creates the store's directories before the disk fills up: the file system cannot survive losing metadata.
+        // Create the store's directories before the disk fills up, because the file system cannot survive losing
+        // metadata.
         drop(
             SledBackend::open(volume.mount_point().join("store"), SledOptions::default()).unwrap(),
         );

@@ -45,7 +45,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Regression: two members lost their disks while the third was paused, and formed a new cluster with the same flags.
-/// The third accepted the new cluster's entries as its own.
+/// The third member then accepted the new cluster's entries as if they came from its own cluster.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn member_of_another_incarnation_is_refused() {
@@ -72,7 +72,7 @@ async fn member_of_another_incarnation_is_refused() {
     assert!(keys(third, true).await == kept, "its data is as it was");
     assert_eq!((count(one).await, count(other).await), (100, 100));
     assert!(third.ended().is_none(), "its data can be read");
-    // The remedy that the log line suggests.
+    // Apply the remedy that the log line suggests.
     third.kill().await;
     fs::remove_dir_all(&third.launched().data_dir).expect("remove the data");
     third.restart();
@@ -134,8 +134,8 @@ async fn first_member_with_an_old_disk_stops() {
     stops_with_old_disk(Server::spawn(&program_under_test(), &addresses, all, &[])).await;
 }
 
-/// A copy from before the first vote has an identity, but an empty log. Regression: while the other members had no
-/// leader, the restored member formed a new, empty cluster.
+/// A disk copy from before the member's first vote has an identity, but an empty log. Regression: while the other
+/// members had no leader, the restored member formed a new, empty cluster.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_a_disk_from_before_its_first_vote_forms_no_cluster() {

@@ -1,4 +1,4 @@
-//! Candidates in one election, whose programs detect whether two of them ever run at once.
+//! Candidates in one election. Each runs a program that detects whether another candidate's program is still running.
 //!
 //! Each program takes a file lock without waiting, and its children inherit the lock. The kernel releases the lock only
 //! when the program and all its children have exited. So if a program fails to take the lock, two programs have
@@ -71,7 +71,7 @@ impl Term {
     }
 }
 
-/// The election `job`.
+/// An election with the name `job`.
 pub(super) struct Contest {
     pub(super) folder: TempDir,
     pub(super) endpoints: String,
@@ -94,7 +94,7 @@ impl Contest {
         (server, contest)
     }
 
-    /// A command for `quoratectl` without a terminal, even if the tests have one.
+    /// Builds a `quoratectl` command that runs without a terminal, even if the tests run in a terminal.
     pub(super) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("setsid");
         command.arg(quoratectl()).args(&self.flags).args(arguments);
@@ -147,7 +147,8 @@ impl Contest {
         until(&format!("program {number} starts"), || self.terms().into_iter().nth(number))
     }
 
-    /// Whether a process of any program exists. This takes the file lock, so call it only while no program can start.
+    /// Whether any program, or a child of a program, is still running. The check takes the file lock, so call it only
+    /// while no program can start.
     pub(super) fn is_running(&self) -> bool {
         File::open(self.folder.path().join("running")).unwrap().try_lock().is_err()
     }

@@ -172,7 +172,7 @@ fn program_at_a_terminal_reads_it_and_gets_ctrl_c_once() {
     keyboard.write_all(b"one\ntwo\n").unwrap();
     until("the program has read", || (contest.file("log") == "one two\n").then_some(()));
     keyboard.write_all(b"\x03").unwrap();
-    // Type another line, because the shell may not run its trap before it has read one.
+    // Type another line, because the shell may not run its trap until it has read a line.
     keyboard.write_all(b"4\n").unwrap();
     assert_eq!(terminal.exit().0, Some(4));
     assert_eq!(contest.file("log"), "one two\nINT\n");

@@ -115,7 +115,7 @@ impl Run {
                 && let Some(code) = exited.0.wait().unwrap().code()
                 && ![0, 75].contains(&code)
             {
-                // Only a candidate that starts during an outage may give up.
+                // A candidate may give up only if it started during an outage.
                 let (_, error) = exited.exit();
                 let is_late = ["deadline exceeded", "timed out", "no leader"];
                 assert!(is_late.iter().any(|text| error.contains(text)), "exit {code}: {error}");
@@ -214,7 +214,7 @@ impl Run {
         }
     }
 
-    /// Ends the program cleanly, and returns the time until the next one started.
+    /// Ends the program cleanly, and returns the time until the next program started.
     fn hand_over(&mut self, term: &Term) -> Option<Duration> {
         // Skip the first two candidates: their programs ignore SIGTERM and cannot exit cleanly.
         term.candidate.parse::<usize>().ok().filter(|at| *at >= 2)?;

@@ -9,8 +9,8 @@ use super::relay::Relay;
 use crate::support::server::Server;
 use crate::support::skip::oracle;
 
-/// Hands over leadership twice: by a program's exit, and by revoking a lease. The TTLs are so long that the successor
-/// starts in time only if its predecessor confirms its exit.
+/// Hands over leadership twice: first because a program exits, then because a lease is revoked. The TTLs are so long
+/// that the successor starts in time only if its predecessor confirms that it has exited.
 fn confirmed_exits_hand_over(contest: &Contest) {
     let mut candidates = Vec::new();
     for (position, name) in ["a", "b", "c"].into_iter().enumerate() {

@@ -90,7 +90,8 @@ async fn enable(endpoint: &str) {
     auth.auth_enable(AuthEnableRequest {}).await.expect("there is a root");
 }
 
-/// In etcd, only members that have seen the login accept a simple token, and a restart invalidates it.
+/// etcd differs: it accepts a simple token only on members that have seen the login, and a restart invalidates the
+/// token.
 #[tokio::test]
 async fn token_is_valid_on_every_member_and_after_a_restart() {
     let mut cluster = Cluster::start_with(&program_under_test(), 3, CHEAP);
@@ -128,8 +129,8 @@ async fn changed_permissions_apply_immediately_under_load() {
     enable(&endpoints[0]).await;
     let root = login(&endpoints[0], "root", "root-password").await.expect("the right password");
     let user = login(&endpoints[0], "user", "user-password").await.expect("the right password");
-    // The current permission: 1 granted, 0 revoked, -1 changing. Changes are numbered, so that a client can tell
-    // whether one happened during its request.
+    // The current permission: 1 means granted, 0 revoked, and -1 changing. Changes are counted, so that a client can
+    // tell whether the permission changed during its request.
     let may = AtomicI8::new(1);
     let changes = AtomicU64::new(0);
     let checked = AtomicU64::new(0);
@@ -287,8 +288,8 @@ async fn logout_of_the_console_invalidates_its_token() {
     assert_eq!(refused.message(), "etcdserver: invalid auth token");
 }
 
-/// Regression: keep-alives that arrived together were refused together. If a client had no permission to renew one
-/// lease, its other leases expired.
+/// Regression: keep-alives that arrived together were refused together. So if a client lacked the permission to renew
+/// one of its leases, its other leases expired, too.
 #[tokio::test]
 async fn a_refused_keep_alive_stops_none_before_it() {
     let server = Server::start_alone_with(&program_under_test(), CHEAP);

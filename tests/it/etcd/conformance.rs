@@ -79,7 +79,7 @@ fn load(folder: &str) -> Vec<Topic> {
     topics
 }
 
-/// How members parse flags, variables and files: each case starts a process of its own.
+/// The topics that test how members parse flags, variables and files. Each of their cases starts its own process.
 fn settings_topics() -> Vec<Topic> {
     load("tests/scripts/settings")
 }
@@ -107,7 +107,8 @@ async fn assert_is_etcd(endpoint: &str) {
 
 /// Runs every topic against `endpoint` and panics with all differences from the recorded responses.
 ///
-/// If the server is a real etcd, it is compared with etcd's recorded responses even where Quorate differs on purpose.
+/// If the server is a real etcd, it must always give etcd's recorded responses, even in the cases where Quorate differs
+/// on purpose.
 async fn compare_with_recorded(endpoint: &str, is_etcd: bool) {
     let mut target = Target::connect(endpoint).await;
     let mut cases = 0;

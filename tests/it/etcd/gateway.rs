@@ -137,8 +137,8 @@ async fn websocket_sends_and_receives_concurrently() {
     assert!(event.starts_with(r#"81 {"result":{"header""#) && event.contains("MQ=="), "{event}");
     texts.0.write_all(&frame(r#"{"cancel_request":{"watch_id":"0"}}"#)).await.unwrap();
     assert!(texts.next().await.ends_with(r#""canceled":true}}"#));
-    // Ping and close frames are answered with the same payload. Regression: browsers reported an error after they had
-    // closed a socket.
+    // Ping and close frames must be answered with the payload that they carry. Regression: browsers reported an error
+    // after they had closed a socket.
     texts.0.write_all(b"\x89\x82\0\0\0\0a\n\x88\x82\0\0\0\0\x03\xe8").await.unwrap();
     let mut rest = Vec::new();
     texts.0.read_to_end(&mut rest).await.unwrap();

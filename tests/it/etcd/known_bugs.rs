@@ -167,7 +167,7 @@ async fn revision_never_decreases_after_compaction() {
     }
 }
 
-/// 18089 and 19179: a deletion at the compacted revision itself is still delivered.
+/// 18089 and 19179: a deletion that happened exactly at the compact revision is still delivered.
 #[tokio::test]
 async fn deletion_at_the_compacted_revision_is_sent() {
     let server = Server::start_alone(&program_under_test());

@@ -145,7 +145,7 @@ async fn leases_work_through_every_member() {
         until_gone(endpoint, &format!("{at}/x"), 1).await;
         assert_eq!(count(endpoint, &format!("{at}/y")).await.map(|seen| seen.0), Some(0));
     }
-    // A linearizable read first: the list comes from the member's local state, which may lag behind the other members.
+    // Do a linearizable read first, because the list comes from the member's local state, which may lag behind.
     kv(channel(&endpoints[0], DEADLINE)).range(client::get("x")).await.expect("a read");
     let listed = leases(&endpoints[0]).lease_leases(LeaseLeasesRequest {}).await;
     let listed = listed.expect("a list").into_inner().leases;
@@ -197,7 +197,7 @@ struct Kept {
 }
 
 /// Leaders are killed right after they have answered keep-alives, `QUORATE_KILLS` times. No lease may expire before its
-/// renewed TTL has elapsed. No lease may expire later than that by more than two seconds plus one election.
+/// renewed TTL has elapsed. No lease may outlive that TTL by more than two seconds plus the duration of the election.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn leader_failure_does_not_change_ttls() {
@@ -243,8 +243,8 @@ async fn leader_failure_does_not_change_ttls() {
     client::assert_same_data(&cluster.endpoints()).await;
 }
 
-/// Grants leases of several TTLs with three keys each, and keeps them alive for over a second. Afterwards, the last
-/// renewal of some leases is in the log, while that of other leases is only in memory.
+/// Grants leases of several TTLs with three keys each, and keeps them alive for over a second. Afterwards, some leases
+/// have their last renewal in the log, while other leases have it only in the leader's memory.
 async fn keep_some_alive(endpoint: &str, round: i64) -> Vec<Kept> {
     let began = clock::now();
     let mut kept: Vec<Kept> = (0..8)
@@ -289,8 +289,8 @@ async fn put_until(endpoint: &str, writer: usize, done: &Cell<bool>) -> Latencie
     latencies
 }
 
-/// The 99th percentile of the latencies of puts that began in a time span, and the number of these puts. With few puts,
-/// the percentile equals the maximum. Without any puts, it is 0.
+/// Returns the 99th percentile of the latencies of puts that began between `from` and `to`, and the number of these
+/// puts. With few puts, the percentile equals the maximum. Without any puts, it is 0.
 fn p99(latencies: &Latencies, from: Instant, to: Instant) -> (Duration, usize) {
     let in_span = latencies.iter().filter(|(began, _)| (from..to).contains(began));
     let mut in_span: Vec<Duration> = in_span.map(|(_, latency)| *latency).collect();

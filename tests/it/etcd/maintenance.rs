@@ -30,7 +30,7 @@ use crate::support::skip::oracle;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// The last running member of three responds as in etcd 3.7.1.
+/// When only one member of three is running, it responds as etcd 3.7.1 does.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn calls_without_a_majority_fail_like_in_etcd() {
@@ -226,8 +226,8 @@ async fn member_above_its_quota_refuses_writes() {
     let refused = loop {
         match kv.put(put(format!("k/{number}"), value())).await {
             Ok(_) => number += 1,
-            // Keep writing until the alarm is logged. An earlier refusal may be temporary, lasting only until the exact
-            // size has been measured.
+            // Keep writing until the alarm is logged. A refusal before that may be temporary: it is based on an
+            // estimate, and lasts only until the exact size has been measured.
             Err(status) if server.line("the quota is used up").is_some() => break status,
             Err(_) => {}
         }

@@ -81,8 +81,8 @@ async fn first_refusal_comes_with_the_alarm() {
     assert!(size > QUOTA * 9 / 10, "only {size} bytes are used");
 }
 
-/// Regression: the free space within the storage's files was unknown after a restart, and the alarm was raised again
-/// soon.
+/// Regression: after a restart, the member did not know how much space within the storage's files was free, so it soon
+/// raised the alarm again.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn recovery_from_an_exhausted_quota_survives_a_restart() {

@@ -1,4 +1,4 @@
-//! Server reflection. `tests/interop/grpc.sh` tries it with grpcurl.
+//! gRPC server reflection. `tests/interop/grpc.sh` also tests it with grpcurl.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

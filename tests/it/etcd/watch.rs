@@ -360,7 +360,7 @@ impl Run {
         }
     }
 
-    /// Watches until all events were received, on one stream after another.
+    /// Watches until all events have been received. Whenever a stream ends, resumes on a new stream.
     async fn watch(&self, mut recorder: Recorder, mut rng: fastrand::Rng) -> Recorder {
         loop {
             if self.last.get().is_some_and(|last| recorder.floor() >= last) {

@@ -25,7 +25,7 @@ async fn events(watch: &mut Watch, count: usize) -> Vec<Event> {
     events
 }
 
-/// A large deletion is published without its events, so all watchers read it from the storage.
+/// A large deletion is published without its events, so all watchers read those events from the storage.
 #[tokio::test]
 async fn watchers_survive_a_compaction_after_a_large_deletion() {
     const WATCHERS: usize = 2000;

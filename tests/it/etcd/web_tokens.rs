@@ -28,8 +28,8 @@ fn with<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-/// Regression: reads accepted a token whose auth revision was later than the member's. The expected results are those
-/// of etcd 3.7.1.
+/// Regression: reads accepted a token whose auth revision was later than the member's auth revision. The test expects
+/// the results that etcd 3.7.1 gives.
 #[tokio::test]
 async fn reads_need_the_revision_of_the_member() {
     let folder = tempfile::tempdir().unwrap();

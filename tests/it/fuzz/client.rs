@@ -63,14 +63,14 @@ impl Victim {
         let served = self.runtime.block_on(async {
             kv(channel(endpoint, SERVED_WITHIN)).put(put("honest", "client")).await
         });
-        // Allow the errors of alarms, because a mutated Alarm request may have activated one.
+        // Allow the errors that alarms cause, because a mutated Alarm request may have activated an alarm.
         let alarms = ["etcdserver: mvcc: database space exceeded", "etcdserver: corrupt cluster"];
         if let Err(status) = served {
             assert!(alarms.contains(&status.message()), "an honest client is refused: {status}");
         }
     }
 
-    /// Called after each input. Checks the member only now and then, since a check takes longer than an input.
+    /// Called after each input. Checks the member only now and then, since a check takes longer than sending an input.
     fn checked(&mut self) {
         self.inputs += 1;
         if self.inputs.is_multiple_of(32) || std::env::var_os("QUORATE_FUZZ_INPUT").is_some() {
@@ -197,7 +197,7 @@ fn fuzz_requests() {
             headers.push(("grpc-encoding".to_owned(), Bytes::from_static(b"gzip")));
         }
         let call = client.http("POST", path, Bytes::copy_from_slice(body), &headers);
-        // Any response is acceptable, and so is none.
+        // Accept any response, and also a missing response.
         drop(victim.runtime.block_on(async { timeout(HEARD_FOR, call).await }));
         victim.checked();
     });
@@ -300,7 +300,7 @@ fn fuzz_connections() {
         let cut = random.usize(..=input.len());
         let talk = async {
             let mut stream = TcpStream::connect(&address).await.expect("the member accepts");
-            // Sent in two parts; the member may close the connection before the second.
+            // Send the input in two parts. The member may close the connection before the second part.
             stream.write_all(&input[..cut]).await.ok();
             tokio::task::yield_now().await;
             stream.write_all(&input[cut..]).await.ok();
@@ -335,8 +335,8 @@ fn deepest_txn_can_be_decoded_everywhere() {
     assert_eq!(Proposal::decode(&proposal.encode_to_vec()[..]).unwrap(), proposal);
 }
 
-/// Regression: the API accepted Txns that were nested too deeply to be decoded from a log entry, because the entry adds
-/// a few levels of nesting. All members exited, and did so again after every restart, with no way to recover.
+/// Regression: the API accepted a deeply nested Txn that could not be decoded from its log entry, because the entry
+/// adds a few levels of nesting. All members exited, and did so again after every restart, with no way to recover.
 #[tokio::test]
 async fn deepest_accepted_txn_can_be_applied() {
     let mut server = Server::start_alone(&program_under_test());

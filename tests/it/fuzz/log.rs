@@ -1,6 +1,6 @@
-//! Damages the segments of the log. The log must either be refused, or open with an exact prefix of the records. It
-//! must be refused if there is evidence that records beyond that prefix were durable. Such evidence is an intact later
-//! record or, from format 2 on, the marker of the newest segment.
+//! Damages the segments of the log. Opening the log must either fail, or yield an exact prefix of the records. It must
+//! fail if there is evidence that records beyond that prefix were durable. Such evidence is an intact later record or,
+//! from format 2 on, the marker file that names the newest segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -238,8 +238,8 @@ fn fuzz_log(target: &str, test: &str, pristine: &Files) {
                 .is_some_and(|digits| digits.len() == 16 && u64::from_str_radix(digits, 16).is_ok())
         });
         if no_segment {
-            // Expect an empty log, like that of a new member. A check outside the log detects that the member is not
-            // new.
+            // Expect an empty log, like that of a new member. The log itself cannot tell that data was lost; a separate
+            // check detects that the member is not new.
             return assert_eq!(found, Held::default());
         }
         let at = held.iter().rposition(|held| *held == found);

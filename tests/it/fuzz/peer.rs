@@ -63,8 +63,8 @@ impl Cluster {
         Cluster { all_addresses, ids: ids.into_iter().map(|id| id.0).collect(), cluster_id }
     }
 
-    /// Initializes `path` as the first member's data directory. Otherwise the member would first query the others, to
-    /// find out whether it is new.
+    /// Initializes `path` as the first member's data directory. With an empty directory, the member would first ask the
+    /// other members whether it is new.
     fn claim(&self, path: &Path) {
         let mut data_dir = DataDir::open(path, None).expect("an empty directory");
         let cluster_id = ClusterId(self.cluster_id);
@@ -232,7 +232,7 @@ impl Cluster {
     }
 }
 
-/// The messages of a call, kept encoded, so that a malformed one does not affect the others.
+/// The messages of a call. They are kept encoded, so that a malformed message does not affect the other messages.
 #[derive(Clone, PartialEq, Message)]
 struct Call {
     #[prost(uint32, tag = "1")]

@@ -1,5 +1,5 @@
-//! Fuzzes the parser of the Redis protocol. It must terminate on any input, and find the same commands however the
-//! input is split.
+//! Fuzzes the parser of the Redis protocol. The parser must terminate on any input, and must find the same commands no
+//! matter how the input is split.
 
 use bytes::BytesMut;
 use quorate_redis::resp::{Bounds, Reader, Received};

@@ -27,7 +27,7 @@ use quorate::storage::memory::Memory;
 
 use crate::support::fuzz::fuzz;
 
-/// Log entries, kept encoded, so that a malformed one does not affect the others.
+/// Log entries. They are kept encoded, so that a malformed entry does not affect the other entries.
 #[derive(Clone, PartialEq, Message)]
 struct Log {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -270,7 +270,8 @@ fn fuzz_stored_pairs() {
     });
 }
 
-/// Uses a state that opened, which must not cause a panic.
+/// Reads from a state that was opened successfully, and applies commands to it. These operations may fail, but must not
+/// panic.
 fn use_state(state: &mut State<Memory>, random: &mut Rng) {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     if let Ok(mut plan) = state.range(&all) {
@@ -295,7 +296,7 @@ fn use_state(state: &mut State<Memory>, random: &mut Rng) {
     }
 }
 
-/// Regression: the stored last revision was damaged, and reading the history searched for revisions up to the highest
+/// Regression: if the stored last revision was damaged, reading the history searched for revisions up to the highest
 /// possible number. Also, a state that had lost its last records opened without an error.
 #[test]
 fn storage_with_a_wrong_last_revision_is_refused() {

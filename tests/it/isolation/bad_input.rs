@@ -128,7 +128,8 @@ async fn malformed_http_is_dropped() {
     assert_small_growth(&server, before, "what is no HTTP");
 }
 
-/// The length prefix of a gRPC message is unverified, so no memory may be reserved for it.
+/// A client can put any length into the prefix of a gRPC message, so the member must not reserve memory based on that
+/// length.
 #[tokio::test]
 async fn message_with_a_huge_length_is_refused_at_once() {
     const DATA: u8 = 0;
@@ -207,8 +208,8 @@ async fn memory_for_large_writes_is_bounded() {
     assert_serves(&server).await;
 }
 
-/// A burst of messages of a few bytes, each in its own frame, is legitimate: HTTP/2's protection against floods of
-/// small frames must not close the connection.
+/// A client may legitimately send a burst of tiny messages, each in its own frame. HTTP/2's protection against floods
+/// of small frames must not close such a connection.
 #[tokio::test]
 async fn burst_of_small_messages_keeps_the_connection() {
     const MESSAGES: usize = 60_000;
@@ -226,8 +227,8 @@ async fn burst_of_small_messages_keeps_the_connection() {
     assert_eq!(count, MESSAGES);
 }
 
-/// Calls may be canceled before the member reads them, for example when all their deadlines expire during a stall. That
-/// must not close the connection, which also carries watches.
+/// Calls may be canceled before the member reads them, for example when all their deadlines expire during a stall.
+/// These cancellations must not close the connection, which also carries watches.
 #[tokio::test]
 async fn canceled_calls_keep_the_connection() {
     const RST_STREAM: u8 = 3;
@@ -261,7 +262,8 @@ async fn canceled_calls_keep_the_connection() {
     }
 }
 
-/// Regression: storage and log need file descriptors, too, and a member that ran out of them exited.
+/// Regression: clients used up all file descriptors. The storage and the log need descriptors, too, so the member
+/// exited.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn clients_cannot_use_up_file_descriptors() {
@@ -289,7 +291,7 @@ async fn clients_cannot_use_up_file_descriptors() {
     }
     assert!(server.ended().is_none(), "{}", server.recent_log());
 
-    // Peers can still connect, up to a limit of their own.
+    // Other members can still connect, because peer connections have a separate limit.
     let peers = server.launched().addresses.peer_url.replace("http://", "");
     let mut members = Vec::new();
     for _ in 0..DESCRIPTORS {

@@ -87,8 +87,8 @@ impl SmallClients {
     }
 }
 
-/// Checks that memory stays bounded while `requests` asks for 400 MB and reads nothing. `smaller` is a request that
-/// needs some of that memory and must still complete.
+/// Checks that memory stays bounded while `requests` asks for 400 MB of responses and reads none of them. `smaller` is
+/// a request that competes for the same memory, and must still complete.
 async fn assert_bounded<T>(
     member: &Server,
     requests: impl Future<Output = T>,
@@ -259,7 +259,7 @@ async fn clients_that_read_get_all_responses() {
     until_metric(&member, "quorate_client_memory_bytes", |bytes| bytes < MIB).await;
 }
 
-/// Each client makes the member hold 500 kB more with every request, until it is disconnected.
+/// Each client makes the member hold 500 kB more with every request, until the member disconnects that client.
 #[tokio::test]
 async fn largest_consumer_is_disconnected() {
     const REQUESTS_MAX: usize = 100;

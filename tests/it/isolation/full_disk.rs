@@ -36,8 +36,8 @@ const FLAGS: [&str; 4] = [
 
 const VALUE_BYTES: usize = 100_000;
 
-/// At least this many values fit on a disk. A write may be refused before this number is reached, but only until the
-/// log has been purged.
+/// At least this many values fit on a disk. A write may be refused before this number is reached, but such a refusal
+/// lasts only until the log has been purged.
 const VALUES_MIN: usize = 100;
 
 /// Starts `count` members; `None` if this user may not mount.
@@ -189,8 +189,8 @@ async fn write_larger_than_the_free_space_is_refused() {
     assert_eq!(redis.call("set small 1").await, "+OK");
 }
 
-/// Regression: the size of a script says nothing about how much data it stores. A small script could therefore fill the
-/// disk, and the member then stopped applying entries.
+/// Regression: a small script could fill the disk, because the size of a script says nothing about how much data it
+/// stores. The member then stopped applying entries.
 #[tokio::test]
 async fn script_that_exceeds_the_disk_is_undone() {
     let Some(cluster) = start(1).await else { return };
@@ -265,7 +265,7 @@ async fn start_on_a_full_disk_waits_for_space() {
     let member = &mut cluster.members[0];
     assert!(Api::Redis.write(member, 0).await);
     member.kill().await;
-    // Removes the spare file, or the member would free it and start with that space.
+    // Remove the spare file. Otherwise the member would delete that file, and would have enough space to start.
     for file in files_below(&member.launched().data_dir) {
         if file.extension().is_some_and(|extension| extension == "spare") {
             fs::remove_file(file).unwrap();

@@ -1,4 +1,4 @@
-//! The data does not outgrow the memory of a member, although the limits of the data models would allow it.
+//! A member's data must not outgrow its memory, even if the configured limits of the data models would allow more data.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::support::server::{Launch, Server, program_under_test};
 const MEMORY_MIB: u64 = 384;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Regression: members ran out of memory while applying such writes, and again at every start.
+/// Regression: members ran out of memory while applying writes that did not fit, and again at every restart.
 #[tokio::test]
 async fn writes_beyond_the_memory_are_refused_until_data_is_deleted() {
     let dir = tempfile::tempdir().unwrap();

@@ -70,7 +70,8 @@ async fn script_may_take_longer_than_the_election_timeout() {
             }
         }
     }
-    // Require several rounds of requests, because the first may complete before the entry is applied.
+    // Require several rounds of requests, because the first round may complete before the members start to apply the
+    // entry.
     assert!(rounds >= 4, "members answer operators meanwhile: {rounds} times in {count} scripts");
     assert_eq!(terms(&cluster).await, before, "no other leader was elected");
 
@@ -147,7 +148,7 @@ async fn follower_keeps_up_during_long_reads() {
     let reads = Cell::new(0);
     let read = join_all(readers.iter_mut().map(async |reader| {
         loop {
-            // Without a timeout, because the readers wait for each other.
+            // Use no timeout, because the readers wait for each other.
             let length = reader.try_call("lcs text text len").await.unwrap();
             assert_eq!(length, format!(":{TEXT_BYTES}"));
             reads.set(reads.get() + 1);
@@ -167,14 +168,14 @@ async fn follower_keeps_up_during_long_reads() {
     }
 }
 
-/// Commands of this size are encoded, forwarded and decoded on other threads.
+/// Large commands are encoded, forwarded and decoded on separate threads.
 #[tokio::test]
 async fn large_commands_arrive_unchanged_through_every_member() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
     let leader = cluster.leader().await;
-    // The leader is used twice, because the first Redis command of a term sets the clocks and is therefore not encoded
-    // in advance.
+    // Write through the leader twice. The first Redis command of a term sets the clocks and is therefore not encoded in
+    // advance, so only the second write tests that path.
     for (at, letter) in [leader, 0, 1, 2].into_iter().zip(b'a'..) {
         let value = vec![letter; 5 << 20];
         let mut writer = Redis::to(&cluster.members[at]).await;

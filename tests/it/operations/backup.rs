@@ -159,8 +159,8 @@ async fn restored_majority_starts_at_the_latest_level() {
     until_raised(&dir(&all_addresses[2])).await;
 }
 
-/// Only one member has the backup. If the two empty members did not learn about it, they would form an empty cluster
-/// with each other.
+/// Only one member has the backup. If the two empty members did not learn about the backup, they would form an empty
+/// cluster with each other.
 #[tokio::test]
 async fn member_without_the_backup_gets_it_from_the_others() {
     let scratch = TempDir::new().unwrap();
@@ -197,7 +197,7 @@ async fn two_saved(dir: &Path) -> [(PathBuf, (u32, i64)); 2] {
     [(older, expected), (newer, hash(&source).await)]
 }
 
-/// Regression: a member without data was counted as one with data, so the cluster started from the older backup.
+/// Regression: a member without data was counted as a member with data, so the cluster started from the older backup.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn newest_backup_wins_even_if_its_member_starts_last() {
@@ -287,7 +287,7 @@ async fn member_does_not_start_beside_an_incomplete_backup() {
     member.until_line("run it again", DEADLINE).await;
 }
 
-/// Regression: a member without a majority, whose data may be old, was backed up as if it were current.
+/// Regression: a member without a majority was backed up as if its data were current, although the data may be stale.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn backups_are_current() {
@@ -312,7 +312,8 @@ async fn backups_are_current() {
     assert!(!refused.status.success(), "{refused:?}");
 }
 
-/// Without a revision bump, clients that remember a later revision than the backup's would wait for it forever.
+/// Without a revision bump, a client that remembers a revision later than the backup's would wait forever for the
+/// cluster to reach that revision.
 #[tokio::test]
 async fn revisions_can_be_skipped() {
     let scratch = TempDir::new().unwrap();

@@ -163,7 +163,7 @@ async fn log_in(at: &str, name: &str) -> String {
     format!("cookie: {}\r\n", cookie.split(';').next().unwrap())
 }
 
-/// The session is a cookie that is valid only below `/console/`.
+/// The session is stored in a cookie that is valid only for paths below `/console/`.
 #[tokio::test]
 async fn users_log_in_with_their_passwords() {
     let server = Server::start_alone_with(&program_under_test(), &["--bcrypt-cost=4"]);

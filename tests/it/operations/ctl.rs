@@ -45,7 +45,7 @@ fn output_for_keys_and_members_equals_etcdctls() {
     compare("ctl_compare.sh", endpoints.trim_start_matches("http://").as_ref());
 }
 
-/// The script waits a fixed time for etcdctl to react. On a busy machine, etcdctl may take longer than that.
+/// The script waits a fixed time for etcdctl to react, so this test can fail on a busy machine.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn coordination_output_equals_etcdctls() {
@@ -224,7 +224,8 @@ fn get_with_watch_prints_later_changes() {
     assert_eq!(refused.status.code(), Some(128));
 }
 
-/// Regression: a later watcher reused the token of the first one, and was refused if that token was no longer valid.
+/// Regression: a later watcher reused the token of the first watcher, and was refused if that token was no longer
+/// valid.
 #[test]
 fn further_watchers_log_in_again() {
     let ctl = Ctl::start();
@@ -244,7 +245,7 @@ fn further_watchers_log_in_again() {
     assert_eq!(watch.lines(3), "PUT\nb\nsecond\n");
 }
 
-/// Regression: the command waited forever.
+/// Regression: the replacement command waited forever for a new member that had been removed.
 #[test]
 fn replacement_fails_if_the_new_member_is_removed() {
     let ctl = Ctl::start();
@@ -296,7 +297,7 @@ fn checks_measure_performance_and_delete_their_keys() {
     let ctl = Ctl::start();
     // Ignore the exit status: whether the check passes depends on the load of this machine.
     let perf = ["check", "perf", "--duration=1s", "--auto-compact"];
-    // An endpoint that cannot be reached does not matter.
+    // The command must work even if one endpoint cannot be reached.
     let endpoints = format!("--endpoints=unix:///missing.sock,{}", ctl.server.endpoint());
     let perf = ctl.command(&[&perf[..], &[endpoints.as_str()]].concat()).output().unwrap();
     let perf = String::from_utf8(perf.stdout).unwrap();
@@ -325,7 +326,7 @@ fn benches_lose_nothing() {
     assert_eq!(range["keys_read"], 50);
 }
 
-/// A snapshot contains all values and password hashes.
+/// A snapshot must be private, because it contains all values and password hashes.
 #[test]
 fn only_the_owner_can_read_snapshots() {
     let ctl = Ctl::start();

@@ -1,5 +1,5 @@
-//! Checks the files in `deploy/`. A file is run if that is possible here. Otherwise it is validated by the program that
-//! reads it.
+//! Checks the files in `deploy/`. Each file is run if the test machine allows that. Otherwise it is validated by the
+//! program that would read it in production.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -52,7 +52,7 @@ fn metrics_in(text: &str) -> BTreeSet<String> {
     words.filter(|word| prefixes.iter().any(|it| word.starts_with(it))).map(str::to_owned).collect()
 }
 
-/// An alert rule or a panel for a metric that does not exist stays silent, without any error.
+/// If an alert rule or a panel uses a metric that does not exist, it shows nothing and reports no error.
 #[tokio::test]
 async fn rules_and_dashboards_use_existing_metrics() {
     let apis = [
@@ -148,7 +148,7 @@ fn list<'a>(manifest: &'a str, name: &str) -> Vec<&'a str> {
     lines.map_while(|line| line.trim().strip_prefix("- ")).collect()
 }
 
-/// A misspelt flag would otherwise surface only when a user applies the manifest.
+/// Without this test, a misspelt flag would surface only when a user applies the manifest.
 #[test]
 fn manifests_are_valid_and_use_existing_flags() {
     let manifest = text("kubernetes/quorate.yaml");
@@ -223,7 +223,7 @@ fn the_backup_job_saves_a_snapshot() {
     assert_eq!(saved.count(), 1);
 }
 
-/// Runs the job's own command with a snapshot of this member. Its flags must match those in `quorate.yaml`.
+/// Runs the job's own command with a snapshot of this member. The job's flags must match the flags in `quorate.yaml`.
 #[test]
 fn the_restore_job_creates_the_data_of_the_first_member() {
     let server = Server::start_alone(&program_under_test());
@@ -248,7 +248,7 @@ fn the_restore_job_creates_the_data_of_the_first_member() {
     assert!(folder.path().join("data/restore/db").is_file());
 }
 
-/// `--fresh` removes data directories, but never those of running members.
+/// `--fresh` removes data directories, but never the directories of running members.
 #[test]
 fn new_local_cluster_does_not_affect_a_running_one() {
     let folder = tempfile::tempdir().unwrap();
@@ -380,8 +380,8 @@ fn systemd_is_notified_when_the_member_is_ready() {
     assert_eq!(&output[..length], b"READY=1");
 }
 
-/// Checks only the contents; `tests/machines/runbook.sh` installs the package. Any program with `--help` can stand in
-/// for the server.
+/// Checks only the contents of the package; `tests/machines/runbook.sh` tests its installation. Any program with
+/// `--help` can stand in for the server here.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn the_package_is_complete() {
@@ -431,7 +431,7 @@ async fn image_needs_no_other_files() {
     fs::create_dir(&image).unwrap();
     fs::create_dir(&root).unwrap();
     let archive = scratch.path().join("image.tar");
-    // Regression: with such a umask, only root could run the programs.
+    // Regression: if the image was built with umask 077, only root could run the programs.
     let mut script = Command::new("sh");
     script.args(["-c", "umask 077 && exec \"$0\" -o \"$1\""]).arg(deploy("image.sh")).arg(&archive);
     script.env("QUORATE_BIN", program_under_test()).env("QUORATECTL_BIN", quoratectl());

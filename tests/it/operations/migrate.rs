@@ -135,7 +135,8 @@ async fn znodes_of_a_real_zookeeper_keep_versions_and_sequences() {
 async fn migrate_znodes(source: String, is_raised: bool) {
     let to = Server::start_alone_with(&program_under_test(), &[ZOOKEEPER_URLS]);
     let target = zookeeper::address(&to).await;
-    // Builds quoratectl first: the session is silent until the migration is over, and would expire during a build.
+    // Build quoratectl before opening the session. The session sends no pings until the migration is over, and would
+    // expire during a build.
     let ctl = quoratectl();
     let session = zookeeper::new_session(40_000);
     let mut client = ZooKeeper::connect(&source, &session).await.expect("it serves");

@@ -42,7 +42,7 @@ async fn probes_respond_like_etcds() {
     assert_eq!(http_get(at, "/readyz/none").await, "404 page not found\n");
 }
 
-/// Regression: operations inside transactions were not counted, but Kubernetes writes only with Txn.
+/// Regression: operations inside transactions were not counted. That matters because Kubernetes writes only with Txn.
 #[tokio::test]
 async fn operations_inside_txns_are_counted() {
     let server = Server::start_alone(&program_under_test());

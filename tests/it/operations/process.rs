@@ -22,8 +22,8 @@ use crate::support::skip::skip;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Regression: log rotation and some supervisors send these signals. Each killed the member immediately, and its
-/// clients had to wait for an election.
+/// Regression: each of these signals killed the member immediately, and its clients had to wait for an election. Log
+/// rotation and some supervisors send them.
 #[tokio::test]
 async fn signals_cause_a_graceful_shutdown_or_are_ignored() {
     let mut server = Server::start_alone(&program_under_test());
@@ -129,7 +129,8 @@ async fn graceful_shutdown_completes_writes_in_progress() {
     }
 }
 
-/// Regression: a signal in the first milliseconds killed the process, partly because it re-executes itself once.
+/// Regression: a signal in the first milliseconds killed the process, partly because the process re-executes itself
+/// once at startup.
 #[tokio::test]
 async fn early_signals_are_ignored() {
     let scratch = tempfile::tempdir().unwrap();
@@ -161,8 +162,8 @@ fn ignores_hang_up() -> bool {
     signals("self", "SigIgn:") & 1 == 1
 }
 
-/// Programs shipped with their own C library are started through the dynamic loader. Regression: when the member
-/// re-executed itself, it started the loader without the program.
+/// A program that is shipped with its own C library is started through the dynamic loader. Regression: when such a
+/// member re-executed itself, it started the loader without passing the program as an argument.
 #[tokio::test]
 async fn dynamic_loader_can_start_a_member() {
     let maps = fs::read_to_string("/proc/self/maps").unwrap();

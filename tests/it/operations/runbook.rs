@@ -1,8 +1,8 @@
 //! The chapters of `docs/operations.md` work as written, under the restrictions of the systemd unit.
 //!
-//! Each chapter runs on its own simulated machines: directories with addresses on the loopback interface, where
-//! `systemctl`, `scp` and others are scripts. `tests/machines/runbook.sh` runs the same chapters on Debian machines
-//! with systemd.
+//! Each chapter runs on its own simulated machines. A machine is a directory with an address on the loopback interface,
+//! and commands such as `systemctl` and `scp` are replaced by scripts. `tests/machines/runbook.sh` runs the same
+//! chapters on Debian machines with systemd.
 //!
 //! If a code block lists machine names after `sh`, it runs on those machines. Any other block runs on the operator's
 //! machine. Comments that begin with `test:` name an event to simulate first, such as `m2 dies`, or a precondition,
@@ -47,7 +47,7 @@ const SCRIPTS: [(&str, &str); 5] = [
     ),
     (
         "chown",
-        // Maps the users of the simulated machines to their IDs. Without root, there is nothing to change.
+        // This script maps the users of the simulated machines to their IDs. It does nothing unless it runs as root.
         "#!/bin/bash\n[ \"$(id -u)\" = 0 ] || exit 0\nwords=()\nfor word in \"$@\"; do\n\
          if [[ $word = *: ]]; then id=$(cat \"$LAB/users/${word%:}\"); word=$id:$id; fi\nwords+=(\"$word\")\ndone\n\
          PATH=/usr/bin:/bin exec chown \"${words[@]}\"\n",
@@ -64,7 +64,7 @@ struct Lab {
 impl Lab {
     fn new() -> Lab {
         let dir = TempDir::new().unwrap();
-        // The services run as their own users, who need access.
+        // The services run as separate users, which need access to this directory.
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let net = format!("127.{}.{}.", fastrand::u8(1..255), fastrand::u8(..));
         for machine in MACHINES {

@@ -75,7 +75,7 @@ fn command_runs_once_for_each_revision_and_after_a_restart() {
     assert_eq!(follower.next(), "1");
     let file = folder.path().join("keys.yaml");
     fs::write(&file, "/app: {a: 1, b: {c: 2}, ../escaped: 3}").unwrap();
-    // Let the revisions pile up.
+    // Pause `sync`, so that several revisions are pending when it resumes.
     follower.signal(Signal::STOP);
     output(command(at).args(["import", "--yes"]).arg(&file));
     for line in ["put /apple 1", "put /app/a 2", "del /app/b --prefix"] {
@@ -144,7 +144,7 @@ async fn files_follow_a_compaction_and_restores() {
         (false, &["del /app/a", "put /app/b 1", "put x 1", "compaction 5"][..], "5 b:1"),
         (true, &[], "2 a:saved"),
         (false, &["put /app/lost 1"], "3 a:saved lost:1"),
-        // The restored cluster is already past the revision of the files.
+        // When `sync` resumes, the restored cluster has already passed the revision that the files are at.
         (true, &["put /app/c 1", "put x 1"], "4 a:saved c:1"),
         (false, &["del /app/c"], "5 a:saved"),
     ] {

@@ -328,7 +328,8 @@ async fn etcd_3_4_is_taken_over_from_its_log() {
     assert_eq!(output("root:top", &["member", "list"]).lines().count(), 1, "the learner is gone");
 }
 
-/// Regression: writes that etcd had refused because of an alarm took effect, since they are in its log.
+/// Regression: writes that etcd had refused because of an alarm took effect after the takeover, because they are in
+/// etcd's log.
 #[tokio::test]
 async fn writes_that_etcd_refused_are_not_taken_over() {
     let scratch = TempDir::new().unwrap();
@@ -393,8 +394,8 @@ async fn failed_takeover_leaves_etcd_unchanged() {
     assert_eq!(hash(&member).await, EXPECTED);
 }
 
-/// Release 0.2.0 moved etcd's files before the takeover. It may then have been killed, or may have refused the files.
-/// The current release must still take over such a directory.
+/// Release 0.2.0 moved etcd's files before it took them over. After the move, it may have been killed, or may have
+/// refused the files. The current release must still take over such a directory.
 #[tokio::test]
 async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     let scratch = TempDir::new().unwrap();
@@ -413,7 +414,7 @@ async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     assert_eq!(hash(&member).await, EXPECTED);
 }
 
-/// Wherever the process crashes during a takeover, the member then starts with all data.
+/// No matter where the process crashes during a takeover, the member starts with all data afterwards.
 #[cfg(feature = "failpoints")]
 #[tokio::test]
 async fn crash_during_a_takeover_loses_nothing() {

@@ -96,9 +96,9 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
     assert!(waiting.read().await.unwrap().starts_with("-NOGROUP"));
 }
 
-/// Regression: a new stream entry woke all consumers of the group, and an arbitrary consumer received it. Also, the
-/// last consumer was counted as blocked before its first read attempt, and that attempt then took the entry out of
-/// turn.
+/// Regression: a new stream entry woke all consumers of the group, and an arbitrary consumer received the entry. Also,
+/// the last consumer was counted as blocked before its first read attempt. That attempt then took the entry, although
+/// other consumers had waited longer.
 async fn consumers_are_served_in_order(member: &Server, client: &mut Redis) {
     client.call("xgroup create jobs workers $ mkstream").await;
     let mut all = Vec::new();
@@ -324,7 +324,8 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
     let cut = format!(" rpush many{} ... (11 more arguments) ", &words[..2 * 29]);
     assert!(slow.contains(&cut), "{slow}");
     assert!(slow.contains(" set slow 1 ") && slow.contains(" ping "), "{slow}");
-    // Logins are not logged: checking a password is slow, so they would displace all other commands.
+    // Logins are left out of the slow log. Checking a password is always slow, so they would displace all other
+    // commands.
     assert!(!slow.contains(" auth ") && !slow.contains(" hello "), "{slow}");
 }
 
@@ -471,7 +472,7 @@ async fn clients_of_sentinel_find_a_live_member() {
         assert!(clock::now() < deadline, "{masters} {sentinels}");
     }
     assert!(client.call("role").await.starts_with("master "));
-    // Regression: Redisson failed without these fields.
+    // Regression: the client library Redisson failed if the fields `master-host` and `master-port` were missing.
     let replicas = client.call("sentinel replicas mymaster").await;
     let (_, port) = old.split_once(':').expect("an address has a port");
     let fields = format!(" master-host 127.0.0.1 master-port {port} ");

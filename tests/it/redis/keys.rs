@@ -105,7 +105,8 @@ async fn counter_is_exact_while_members_are_killed() {
 async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
     let cluster = Cluster::start_with(&program_under_test(), 3, &[REDIS_URL_FLAG]);
     let mut clients = join_all(cluster.members.iter().map(Redis::to)).await;
-    // Regression: WAIT blocked forever on followers, which know only that a majority has the write.
+    // Regression: WAIT blocked forever on a follower. A follower knows only that a majority has the write, not whether
+    // all members have it.
     for client in &mut clients {
         assert_eq!(client.call("set key value").await, "+OK");
         let others = client.call("wait 2 0").await;
@@ -150,7 +151,7 @@ async fn keys_messages_and_blocked_clients_are_shared_by_all_members() {
         while !asked.call("info clients").await.contains("blocked_clients:1") {
             assert!(clock::now() < deadline, "the client waits");
         }
-        // Regression: the client counted as blocked before `$` was resolved, and missed this entry.
+        // Regression: the client counted as blocked before `$` was resolved to an id, and so missed this entry.
         third.call("xadd log 2-1 new entry").await;
     };
     let (read, ()) = tokio::join!(read, added);
@@ -194,7 +195,7 @@ async fn exec_notices_a_watched_key_that_came_and_went() {
     }
     assert_eq!(exec(&mut watching).await, ":1");
 
-    // All members make the same decision, even one that was restarted after the removal.
+    // All members must agree whether EXEC runs, even a member that was restarted after the key was removed.
     assert_eq!(watching.call("watch queue").await, "+OK");
     other.call("set queue job").await;
     other.call("del queue").await;
@@ -342,7 +343,7 @@ async fn keys_survive_a_kill_and_a_backup() {
     let file = dir.path().join("snapshot.db");
     std::fs::write(&file, save(member.endpoint()).await).unwrap();
     if let Some(etcdutl) = oracle("ETCDUTL") {
-        // The snapshot contains data that etcd does not know; etcdutl ignores it.
+        // The snapshot contains Redis data, which etcd does not know. etcdutl must ignore that data.
         output(Command::new(etcdutl).args(["snapshot", "status"]).arg(&file));
     }
     let restored = dir.path().join("restored");

@@ -31,7 +31,8 @@ async fn binary_input_does_not_stop_the_member() {
     assert_eq!(client.call("ping").await, "+PONG");
 }
 
-/// Regression: unread pub/sub messages went to the output buffer, whose limit is much higher.
+/// Regression: unread pub/sub messages went to the output buffer, whose limit is much higher than the limit for
+/// subscribers.
 #[tokio::test]
 async fn subscriber_that_reads_nothing_is_disconnected() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -49,7 +50,8 @@ async fn subscriber_that_reads_nothing_is_disconnected() {
     assert!(count >= 30 * 4, "disconnected after {count} messages");
 }
 
-/// Regression: each subscription took time in proportion to the number of earlier ones, and blocked the worker thread.
+/// Regression: the time to add a subscription grew with the number of existing subscriptions, which blocked the worker
+/// thread.
 #[tokio::test]
 async fn many_subscriptions_take_linear_time() {
     const CHANNELS: usize = 60_000;
@@ -80,7 +82,7 @@ async fn subscriber_that_has_missed_a_message_is_disconnected() {
     unaffected.call("subscribe news").await;
     paused.signal(Signal::STOP);
     // The call that delivers the first message to the paused member times out. The second message is then not sent to
-    // that member at all, and no further message is published.
+    // that member at all. The subscriber must be disconnected even though no further message is published.
     for _ in 0..2 {
         publisher.call("publish news missed").await;
         assert_eq!(unaffected.read().await.unwrap(), "message news missed");
@@ -179,7 +181,7 @@ async fn silent_clients_leave_file_descriptors_to_other_protocols() {
     member.until_line("maxclients is reduced", TIMEOUT).await;
 }
 
-/// Regression: WAIT in MULTI waited for members that do not exist, and the size of a transaction did not include the
+/// Regression: WAIT in MULTI waited for members that do not exist. Also, the size of a transaction did not include the
 /// overhead of each command and watched key.
 #[tokio::test]
 async fn transactions_neither_wait_nor_grow_without_limit() {
@@ -255,8 +257,8 @@ async fn pubsub_shows_only_channels_that_the_user_may_read() {
     }
 }
 
-/// Regression: if the cluster had no leader when XREAD arrived, `$` was not resolved to an entry id. Each retry then
-/// waited for entries newer than that retry, so the client never received an entry.
+/// Regression: if the cluster had no leader when XREAD arrived, `$` was not resolved to an entry id. Each retry of the
+/// read then resolved `$` again and waited for still newer entries, so the client never received an entry.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn xread_returns_although_it_began_without_a_leader() {

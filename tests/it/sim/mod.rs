@@ -90,8 +90,8 @@ pub(crate) fn run_seed(seed: u64) -> Report {
     let run = thread.spawn(move || drop(sender.send(run::run(seed)))).unwrap();
     match receiver.recv_timeout(REAL_TIME_MAX) {
         Err(RecvTimeoutError::Timeout) => {
-            // Exit the whole process, because the stuck thread cannot be killed, and its simulated time may have
-            // stopped.
+            // Exit the whole process. The stuck thread cannot be killed, and it may never time out because its
+            // simulated time may have stopped.
             eprintln!("seed {seed} has not ended after {REAL_TIME_MAX:?} of real time");
             eprintln!(
                 "  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds"

@@ -23,7 +23,7 @@ use crate::support::skip::skip;
 /// The number of seeds within which a mutant must be caught.
 const SEEDS_MAX: u64 = 200;
 
-/// Seeds that run before the scenarios.
+/// The number of seeds that run before the scenarios.
 const SEEDS_FIRST: u64 = 10;
 
 /// Seeds per scenario.
@@ -153,7 +153,7 @@ fn mutants_are_all_caught() {
     }
 }
 
-/// Runs some seeds, then the scenarios and the model test, then more seeds, until one reports a violation.
+/// Runs some seeds, then the scenarios and the model test, then more seeds. Stops at the first violation.
 fn catch(first: u64) -> Option<Caught> {
     let seeds = |seeds: Range<u64>| catch_by_seeds(first, seeds);
     seeds(0..SEEDS_FIRST)

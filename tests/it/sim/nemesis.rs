@@ -167,8 +167,8 @@ impl<'w> Nemesis<'w> {
             host.disk().limit_bytes(None);
             host.disk().fail_flush_at(u64::MAX);
         }
-        // Upgrade all remaining members. This includes running members, because a member with an older release may
-        // still be running even though it has received the new feature level.
+        // Upgrade all remaining members, including those that are running. A member with an older release may still be
+        // running even though it has received the new feature level.
         for host in self.hosts.iter().filter(|host| host.installed() < level::LATEST) {
             host.allow_error(TOO_OLD);
             host.stop().await;
@@ -237,8 +237,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Starts a member. Does not wait for the start of a joining member: that member waits for a majority, and the
-    /// members of that majority may have to be started after it.
+    /// Starts a member. If the member is joining, does not wait for its start to complete. A joining member waits for a
+    /// majority, and the caller may still have to start the members of that majority.
     async fn start(&self, host: usize) {
         let is_space = |remedy: &Remedy| matches!(remedy, Remedy::Space(of) if *of == host);
         let space_at = self.remedies.iter().filter(|(_, it)| is_space(it)).map(|(at, _)| *at).min();
@@ -366,8 +366,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Whether `victim` may be damaged. The damaged members must remain a minority, even if some of the damage has not
-    /// been detected yet.
+    /// Whether `victim` may be damaged. The damaged members must remain a minority, counting also members whose damage
+    /// has not been detected yet.
     fn may_damage(&self, victim: usize) -> bool {
         let is_quiet = !self.damaged.contains(&victim) && !self.hosts[victim].is_starting();
         is_quiet && (self.damaged.len() + 1) * 2 < self.hosts.len()
@@ -403,8 +403,8 @@ impl<'w> Nemesis<'w> {
     /// Replaces a member that never returns with one on a new machine, in a single change.
     async fn replace(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
-        // Allow this error before the change: if the old member has joined but is not a voter yet, it is removed
-        // immediately.
+        // Allow this error before requesting the change. If the old member has joined but is not a voter yet, the
+        // change removes it immediately.
         self.hosts[victim].allow_error(&[REMOVED]);
         let add = AddMember { peer_urls: peer_urls(victim), is_learner: false, replaces: old };
         if self.change(victim, &Change::Add(add)).await {
@@ -413,7 +413,7 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Replaces a member in etcd's order: the old one is removed first.
+    /// Replaces a member in etcd's order: removes the old member first, then adds the new member.
     async fn remove_and_add(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
         self.hosts[victim].allow_error(&[REMOVED]);
@@ -489,7 +489,8 @@ impl<'w> Nemesis<'w> {
     async fn change_release(&mut self, victim: usize) {
         let host = &self.hosts[victim];
         if host.is_starting() {
-            // Skips the member: it may be about to join, which requires the same release as the others.
+            // Skip a member that is starting. It may be about to join, and for that it needs the same release as the
+            // other members.
             return;
         }
         // Allow this error: the member may be downgraded just before the feature level rises.

@@ -165,7 +165,7 @@ impl<'w> Operators<'w> {
         }));
     }
 
-    /// Whether any member knows that the one at `host` was removed.
+    /// Whether any member knows that the member on `host` was removed.
     fn is_removed(&self, host: &Host) -> bool {
         let Some(id) = host.id() else { return false };
         let knows = |other: &Arc<Host>| {
@@ -243,8 +243,8 @@ impl<'w> Operators<'w> {
                 return Some(format!("{} starts", host.name()));
             }
             if self.is_removed(host) {
-                // If all members that this member knows have been removed, none of them can tell it about its own
-                // removal. Stop and retire it here.
+                // This member was removed. If all members that it knows have been removed as well, no running member
+                // can notify it. So stop and retire it here.
                 let known = host.with(|member, _| member.members()).unwrap_or_default();
                 if !known.iter().any(|it| ids.contains(&it.id)) {
                     host.crash(Crash::Kill).await;
@@ -256,8 +256,8 @@ impl<'w> Operators<'w> {
                 host.start().await;
                 return Some(format!("{} is down", host.name()));
             }
-            // A running member may be missing because the list is stale. The leader that supplied the list may have
-            // been paused and deposed, or its state disk may have hung.
+            // A running member may be missing from the list because the list is stale. The leader that supplied the
+            // list may have been paused and deposed, or its state disk may have hung.
             if host.id().is_some_and(|id| !ids.contains(&id)) {
                 return Some(format!("{} runs, and is not listed", host.name()));
             }

@@ -136,7 +136,7 @@ impl Plan {
             restoration,
         };
         if operators || restoration {
-            // Turn these faults off: a disk that an operator treats as the last intact copy must be intact.
+            // Turn these faults off, because an operator may rely on a disk as the last intact copy of the data.
             faults.bad_disks = false;
             faults.restored_disks = false;
             faults.releases = false;

@@ -2,8 +2,8 @@
 //! a copy that lists only that member.
 //!
 //! The restored member must exit before it answers any client, because the other members have made progress since the
-//! copy. It could not detect this if they were all unreachable, so the disk is restored only after the other faults
-//! have ended. Clients read and write all the time, and the checkers detect lost writes.
+//! copy. It can detect that its disk is old only if it reaches another member, so the disk is restored only after the
+//! other faults have ended. Clients read and write all the time, and the checkers detect lost writes.
 
 use std::sync::Arc;
 use std::time::Duration;

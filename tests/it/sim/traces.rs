@@ -50,7 +50,7 @@ struct Trace {
     text: String,
     /// The names of the members in the trace.
     names: BTreeMap<usize, &'static str>,
-    /// The last entry before the scenario; entries are numbered from the next one.
+    /// The index of the last entry before the scenario. The trace numbers entries relative to this index.
     before: u64,
     /// The highest entry index sent so far, per sender, receiver and kind of message.
     sent: BTreeMap<(usize, usize, &'static str), u64>,
@@ -176,9 +176,9 @@ fn description(
             }
         }
         ("PreVote" | "Vote" | "InstallSnapshot", _) => return recovery(name, is_request, message),
-        // Leave these out: members without a leader keep asking whether they were removed.
+        // Leave these calls out of the trace: members without a leader keep asking whether they were removed.
         ("Standing", _) => return None,
-        // Leave these out, too: members poll each other's wall clocks periodically.
+        // Leave these calls out, too: members poll each other's wall clocks periodically.
         ("RedisStatus", _) => return None,
         ("Range", false) => {
             let revision = RangeResponse::decode(message).ok()?.header?.revision;

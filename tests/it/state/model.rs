@@ -247,7 +247,7 @@ impl Model {
     }
 }
 
-/// Whether two operations of a branch might modify the same key, determined by trying every key.
+/// Whether two operations of a branch might modify the same key. The check simply tries every key.
 ///
 /// There are two exceptions, as in etcd. A delete whose range extends to the end of the key space conflicts only with
 /// puts that keep the old value or lease. A delete in a nested Txn does not conflict with a put in an earlier nested

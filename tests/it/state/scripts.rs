@@ -1,4 +1,4 @@
-//! Golden scripts on a state: each file lists commands with their results, and reads as one scenario.
+//! Golden-file tests of the state. Each script lists commands with their results, and describes one scenario.
 //!
 //! `QUORATE_BLESS=1` rewrites the results; explain in the commit why they changed.
 

@@ -53,8 +53,8 @@ async fn a_member_answers_as_zookeeper() {
 async fn t1_events_come_before_the_data(at: &str) {
     let mut one = ZooKeeper::open(at).await;
     let mut other = ZooKeeper::open(at).await;
-    // First comes the reply to the request that sets the watch, then the event of the client's own write, then the
-    // reply to that write.
+    // The expected order is: the reply to the request that sets the watch, then the watch event for the client's own
+    // write, then the reply to that write.
     one.send(&[exists("/t1", true), create("/t1", flag::PERSISTENT), get_data("/t1", true)]).await;
     let mut order = Vec::new();
     while order.len() < 4 {

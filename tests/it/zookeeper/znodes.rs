@@ -225,7 +225,7 @@ async fn requests_before_the_end_of_a_connection_are_executed() {
     while careless.reply().await.is_ok() {}
     other.call(exists("/short", false)).await.unwrap();
 
-    // Regression: a malformed request discarded the replies before it.
+    // Regression: a malformed request made the member discard the replies to earlier requests.
     let mut malformed = ZooKeeper::open(&at).await;
     malformed.send(&[exists("/live", false)]).await;
     malformed.send_raw(&[0, 0, 0, 1, 7]).await;
@@ -265,7 +265,7 @@ async fn a_member_without_leader_lets_its_clients_go() {
     assert!(ZooKeeper::connect(&addresses[0], &new_session(4000)).await.is_err());
 }
 
-/// Regression: a request of 16 kB took 60 MiB on every member, and one of 1 MB crashed them.
+/// Regression: a request of 16 kB used 60 MiB of memory on every member, and a request of 1 MB crashed the members.
 #[tokio::test]
 async fn acls_that_would_copy_identities_too_often_are_invalid() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -294,7 +294,7 @@ async fn acls_that_would_copy_identities_too_often_are_invalid() {
     }
 }
 
-/// Regression: the interval could not be set, and 2,500 containers took three minutes.
+/// Regression: the interval could not be set, and deleting 2,500 containers took three minutes.
 #[tokio::test]
 async fn idle_containers_are_deleted_at_the_configured_interval() {
     const INTERVAL: &str = "--quorate-zookeeper-settings=znode.container.checkIntervalMs=500";

@@ -1,4 +1,4 @@
-//! The subset of protoc that prost's build script uses: descriptors of some files, with imports.
+//! The subset of protoc that prost's build script uses: writes the descriptors of the given files and their imports.
 //!
 //! `protoc --include_imports --include_source_info -o OUT -I DIR... FILE...`
 

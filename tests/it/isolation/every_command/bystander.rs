@@ -143,7 +143,7 @@ async fn hold_locks(member: &Addresses, record: &Mutex<Record>, ready: oneshot::
 
     let mut session = ZooKeeper::open(&member.zookeeper).await;
     session.call(zookeeper::create("/bystander", flag::EPHEMERAL)).await.unwrap();
-    // This client cannot ping while it waits for a reply, so the writes have a session of their own.
+    // Use a separate session for the writes, because the test client cannot ping while it waits for a reply.
     let writer = ZooKeeper::connect(&member.zookeeper, &zookeeper::new_session(40_000)).await;
     let mut writer = writer.unwrap();
 

@@ -101,7 +101,7 @@ fn cases(names: &Names) -> Vec<(&'static str, Value)> {
         ),
         ("UpdateItem", on_load(update)),
         ("BatchWriteItem", json!({"RequestItems": {"load": all(19, &put)}})),
-        // Sized for the limit: the conditions of a transaction may search at most 1 GB.
+        // The number of conditions is chosen to approach the limit: a transaction's conditions may search at most 1 GB.
         ("TransactWriteItems", json!({"TransactItems": all(12, &check)})),
         (
             "DeleteItem",

@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers};
 use crate::support::client::{channel, get, kv, put, revision};
 
-/// RPCs that need the role `root` because they affect other clients by design.
+/// RPCs that are exempt from this test. They affect other clients by design, and therefore need the role `root`.
 const EXEMPT: &str =
     "MemberAdd MemberRemove MemberUpdate MemberPromote Replace MoveLeader Downgrade AuthEnable";
 
@@ -43,14 +43,14 @@ const SMALL_KEYS: usize = 1600 * TXN_OPS_MAX_DEFAULT;
 const LARGE_KEYS: usize = 32;
 const LEASE: i64 = 7;
 
-/// How often a Txn that writes may scan a large range; see `docs/limits.md`.
+/// How many scans of a large range a writing Txn may contain; see `docs/limits.md`.
 const SCANS_MAX: usize = 8;
 
 struct Case {
     /// The RPC, and optionally what is special about the case.
     name: &'static str,
     messages: Vec<Bytes>,
-    /// The number of responses after which a stream that does not end is closed.
+    /// For an endless stream: the number of responses after which the test closes it.
     responses_max: usize,
 }
 

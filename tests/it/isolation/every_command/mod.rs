@@ -5,9 +5,9 @@
 //! and a Redis lock, and makes small writes. It must not lose the lease, the session or the lock, and none of its
 //! writes may take longer than the running time of one script. No member may exit or exceed its memory limit.
 //!
-//! Each API has a file of cases, which checks that the cases cover the API's command table. So a new command fails
-//! `cargo test` until it has a case. To run only some cases, set `QUORATE_CASES` to a comma-separated list of name
-//! prefixes.
+//! Each API has a file of cases, with a test that checks that the cases cover the API's command table. So after a
+//! command is added, `cargo test` fails until the command has a case. To run only some cases, set `QUORATE_CASES` to a
+//! comma-separated list of name prefixes.
 
 mod bystander;
 mod dynamodb;
@@ -71,7 +71,7 @@ enum Outcome {
     Executed,
     /// The member refused the request to protect itself.
     Refused(String),
-    /// The case is wrong.
+    /// The request of the case is invalid, which is a bug in the test.
     Invalid(String),
 }
 

@@ -10,7 +10,7 @@ use quorate_redis::command::{self, flag};
 use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers, exchange};
 use crate::support::redis::Redis;
 
-/// Commands that need the role `root` because they affect other clients by design.
+/// Commands that are exempt from this test. They affect other clients by design, and therefore need the role `root`.
 const EXEMPT: [&str; 1] = ["flushall"];
 
 /// The limits of `docs/redis.md`.
@@ -25,10 +25,10 @@ const ELEMENTS: usize = 400_000;
 
 const ENDLESS: &str = "while(1)do(redis.call)('exists','n')end";
 
-/// Parts of the errors with which a member protects itself.
+/// Substrings of the errors that a member returns to protect itself.
 const REFUSALS: [&str; 5] = ["OOM ", "TRYAGAIN", "too expensive", "too large", "timed out"];
 
-/// Parts of the errors that mean that a case is wrong.
+/// Substrings of the errors that indicate a bug in a test case.
 const MISTAKES: [&str; 7] =
     ["wrong number", "syntax", "WRONGTYPE", "unknown command", "NOSCRIPT", "compiling", "NOGROUP"];
 
@@ -144,7 +144,7 @@ async fn prepare(member: &Addresses, keys: &[&str]) {
     send(member, b"select 1\r\nflushdb\r\nselect 0\r\nflushdb\r\n", 1).await;
     for request in keys.iter().filter_map(|key| creation(key)) {
         let deadline = clock::now() + TIMEOUT;
-        // Retry, because the space of the last case is freed in the background.
+        // Retry, because the space that the previous case used is freed in the background.
         while let Outcome::Refused(reason) = send(member, &request, 1).await {
             assert!(clock::now() < deadline, "the members do not recover: {reason}");
         }

@@ -41,7 +41,7 @@ async fn restart_repeats_no_record() {
     audited.assert_writes(&[json!({"revision": 2})]).await;
     assert_eq!(fs::metadata(&audited.path).unwrap().permissions().mode() & 0o777, 0o600);
     audited.member.kill().await;
-    // Truncate the line, as a crash could.
+    // Remove the newline at the end of the last line, as a crash could.
     let text = fs::read_to_string(&audited.path).unwrap();
     fs::write(&audited.path, text.trim_end()).unwrap();
     audited.member.restart();

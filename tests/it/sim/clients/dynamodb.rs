@@ -254,7 +254,7 @@ impl<'w> Clients<'w> {
                 holder.to_owned()
             }
         };
-        // If the holder is this call, an earlier attempt has taken the lock.
+        // If this very call is the holder, one of its earlier attempts has taken the lock.
         if holder == owner {
             let from = self.now();
             sleep(Duration::from_millis(rng.u64(..HELD_MS_MAX))).await;

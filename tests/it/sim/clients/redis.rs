@@ -299,8 +299,8 @@ impl<'w> Clients<'w> {
     }
 }
 
-/// Regression: until the first write, TIME returned the cluster clock, which had been initialized from one leader's
-/// wall clock and did not follow later changes of the wall clocks.
+/// Regression: until the first write, TIME returned the cluster clock. That clock had been initialized from one
+/// leader's wall clock, and did not follow later changes of the wall clocks.
 pub(crate) fn time_does_not_jump_at_the_first_write(seed: u64) -> Vec<String> {
     const HOUR_MS: i64 = 3_600_000;
     run_scenario(seed, async |cluster| {
@@ -345,7 +345,7 @@ pub(crate) fn keys_set_after_an_outage_keep_their_ttl(seed: u64) -> Vec<String> 
         let clients = Clients::new(&cluster.world, &cluster.hosts);
         let rng = &mut Rng::with_seed(seed);
         let set = words(&format!("set key x PX {}", TTL.as_millis()));
-        // Sets the clock once before the outage. It has to be set again after the restart.
+        // Set the clock of Redis keys once before the outage. The cluster has to set it again after the restart.
         while clients.execute(rng, set.clone()).await.is_none() {
             sleep(cluster.world.plan.heartbeat_interval).await;
         }

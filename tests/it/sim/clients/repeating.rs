@@ -1,8 +1,8 @@
 //! etcd clients that send their writes with request ids, and retry them on other members.
 //!
 //! The history records all attempts of a write as one call. The checkers therefore require that the write took effect
-//! once, and that the client got the response of that one execution. This also holds in plans with lost or restored
-//! disks, because those faults lose no committed entry, and therefore no request id.
+//! once, and that the client got the response of that one execution. This also holds in runs with lost or restored
+//! disks: those faults lose no committed entry, so the cluster still knows every request id.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -77,8 +77,8 @@ impl ClusterClient for RepeatingClient {
                 return outcome;
             }
         }
-        // Return the outcome of the first attempt. An error describes only its own attempt, so the first attempt may
-        // take effect even though a retry was refused.
+        // Return the outcome of the first attempt. A refusal of a retry says nothing about the first attempt, which may
+        // still take effect.
         first
     }
 

@@ -1,7 +1,8 @@
 //! A member applies only entries that are durable in its own log.
 //!
-//! Source: `src/raft/mod.rs`. Raft allows a member to apply any entry that a majority has stored. But if a crash leaves
-//! the state ahead of the member's own log, the log has a gap or contradicts the state.
+//! Source: `src/raft/mod.rs`. Raft allows a member to apply any entry that a majority has stored. Quorate is stricter,
+//! because a crash could otherwise leave the state ahead of the member's own log. The log would then have a gap or
+//! contradict the state.
 
 use super::Violation;
 

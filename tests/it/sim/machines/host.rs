@@ -105,8 +105,8 @@ pub(crate) const DAMAGED: &[&str] = &["is damaged", "is missing"];
 /// Error texts of a member that has lost its disk.
 pub(crate) const EMPTY: &[&str] = &["has already been bootstrapped"];
 
-/// Error texts of a joining member that is not yet in the member list of any member it reached. The next start may
-/// reach other members.
+/// Error texts of a joining member that was not yet listed by any of the members that it reached. The error is
+/// transient, because the next start may reach other members.
 pub(crate) const NOT_ADDED: &[&str] = &["no new member of the running cluster"];
 
 /// The error text of a member that was removed.
@@ -201,7 +201,7 @@ impl Host {
         self.machine.joins.load(Ordering::Relaxed) && self.inner.lock().state_dir.owner().is_none()
     }
 
-    /// The current disk. It is replaced when the machine is.
+    /// The current disk. Replacing the machine also replaces the disk.
     pub(crate) fn disk(&self) -> SimDisk {
         self.inner.lock().disk.clone()
     }
@@ -402,7 +402,7 @@ impl Host {
         self.inner.lock().is_lost = true;
     }
 
-    /// Requests a membership change from this member; `None` if it is down or stops meanwhile.
+    /// Requests a membership change from this member; `None` if the member is down or stops meanwhile.
     pub(crate) async fn change_members(&self, change: Change) -> Option<Result<u64, Error>> {
         let member = self.with(|member, _| Arc::clone(member))?;
         let scope = self.inner.lock().process.as_ref().map(|process| process.scope.clone())?;
@@ -411,7 +411,8 @@ impl Host {
         tokio::time::timeout(Duration::from_secs(15), changing).await.ok()?.ok()
     }
 
-    /// Runs a client's request at this member, without a connection; `None` if it is down, refuses, or stops meanwhile.
+    /// Runs a client's request at this member, without a connection. Returns `None` if the member is down, refuses the
+    /// request, or stops meanwhile.
     pub(crate) async fn call<F, T>(&self, call: impl FnOnce(Arc<Member>, Client) -> F) -> Option<T>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
@@ -647,7 +648,7 @@ impl bootstrap::MemberFiles for MemberFiles {
             open_log(&world.plan, identity, &machine, disk, cluster_version).map_err(Refusal)?;
         let state =
             open_state(&world.plan, &state_dir).map_err(|error| Refusal(error.to_string()))?;
-        // Ignore term 0, which marks the last entry of restored data: no leader wrote it.
+        // Ignore term 0. It marks the last entry of restored data, which no leader wrote.
         let applied = state.applied().filter(|at| at.term > 0).map(|at| at.index);
         check_together(&log, applied).map_err(Refusal)?;
         world.checks.opened(machine.number, state.applied().map(|at| at.index));

@@ -547,7 +547,7 @@ async fn send_call(
     }
 }
 
-/// Votes and queries are idempotent. Proposals are not, and are never repeated.
+/// Whether the call `path` is idempotent, as votes and queries are. Proposals are not, and are never duplicated.
 fn is_idempotent(path: &str) -> bool {
     ["/Vote", "/PreVote", "/ReadIndex", "/TransferLeader", "/LeaseTimeToLive", "/LeaseRenew"]
         .iter()
@@ -711,7 +711,8 @@ async fn forward_frames(
                 return Ok(());
             }
         }
-        // The sender's process has exited without closing the stream. If its machine is on, it resets the connection.
+        // The sender's process has exited without closing the stream. If its machine is still on, the machine resets
+        // the connection.
         let is_on =
             !matches!(call.net.inner.state.lock().endpoints.get(&route.0), Some(Endpoint::Silent));
         if is_on {

@@ -24,7 +24,7 @@ const UNWRITTEN_MAX: usize = 4096;
 #[derive(Default)]
 pub(crate) struct Volume {
     now: Memory,
-    /// Whether it is the member's current state, not a snapshot being received.
+    /// True for the member's current state, false for a snapshot that is being received.
     counts: AtomicBool,
     disk: Mutex<Written>,
     /// Whether the disk hangs. If so, the storage reports a backlog that is too long for further commits.
@@ -53,8 +53,8 @@ impl Written {
 }
 
 impl Volume {
-    /// The state after a crash. `kept` receives the number of commits since the last checkpoint, and returns how many
-    /// of them survive.
+    /// The state after a crash. `kept` is called with the number of commits since the last checkpoint, and returns how
+    /// many of them survive.
     fn after_crash(&self, kept: impl FnOnce(usize) -> usize) -> Volume {
         let mut disk = self.disk.lock();
         let commits = kept(disk.unwritten.len());

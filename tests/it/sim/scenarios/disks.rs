@@ -94,7 +94,7 @@ pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String
     })
 }
 
-/// A member restarts with an older copy of its disk while another one lags, and then the leader fails.
+/// A member restarts with an older copy of its disk while another member lags, and then the leader fails.
 pub(crate) fn a_restored_disk_beside_a_member_that_lags(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;
@@ -168,7 +168,7 @@ pub(crate) fn the_newest_segment_is_lost(seed: u64) -> Vec<String> {
     })
 }
 
-/// A member without data must not join as a new one while the others still list it.
+/// A member that has lost its data must not join as a new member while the other members still list it.
 pub(crate) fn an_empty_disk_is_refused(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let at = cluster.leader(0..3).await;
@@ -192,8 +192,8 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
             cluster.hosts[at].install_release(known);
             cluster.hosts[at].start().await;
             cluster.put(at, 10, 100).await;
-            // Only the leader raises the feature level. The restarts of the other members have made m2 the leader, so
-            // transfer the leadership to the member that was just restarted.
+            // Transfer the leadership to the member that was just restarted. Only the leader raises the feature level,
+            // and without the transfer, the restarts of the other members would leave m2 as the leader.
             let leader = cluster.leader(0..3).await;
             if leader != at {
                 let id = member_id(at);

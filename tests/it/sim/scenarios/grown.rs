@@ -84,7 +84,7 @@ impl SimCluster {
             sleep(Duration::from_millis(20)).await;
         }
         self.wait_for("it ends", || !self.hosts[0].is_up()).await;
-        // The restored member must not lead after another restart either.
+        // Restart the restored member once more. It must still not become the leader.
         self.hosts[0].start().await;
         if !self.hosts[0].is_lost() {
             self.violated(RULE, "it starts again".to_owned());
@@ -172,7 +172,7 @@ pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<Stri
 }
 
 /// Regression: the other voter had just become the leader, and could not commit anything alone. It therefore did not
-/// report its commit index, and the restored member became the leader with its old state.
+/// report its commit index. The restored member then became the leader, with its old state.
 pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 1), async |cluster| {
         cluster.leader(0..1).await;
@@ -198,9 +198,9 @@ pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec
     })
 }
 
-/// Regression: after an outage of all machines, the restored member led alone until the others were back. Its former
-/// learner then voted only for candidates with the entries that the restored member had committed alone. No other
-/// member had these entries, so there was no leader.
+/// Regression: after an outage of all machines, the restored member led alone until the other members were back. Its
+/// former learner then voted only for candidates with the entries that the restored member had committed alone. No
+/// other member had these entries, so no leader could be elected.
 pub(crate) fn a_learner_returns_after_its_restored_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 2), async |cluster| {
         let copy = cluster.grow_by_a_learner().await;

@@ -37,7 +37,7 @@ async fn put_and_get(cluster: &SimCluster, at: usize) -> Duration {
 /// Regression: if a round trip took longer than the heartbeat interval, all responses to heartbeats were ignored, and
 /// the cluster elected one leader after another. Reads at followers timed out.
 pub(crate) fn round_trips_outlast_heartbeat_intervals(seed: u64) -> Vec<String> {
-    // A call of the simulation takes up to two round trips, because it connects first.
+    // In the simulation, a call takes up to two round trips, because it connects first.
     let heartbeat_interval = Duration::from_millis([100, 200][seed as usize % 2]);
     let delay_min = heartbeat_interval * 52 / 100;
     let delay_max = heartbeat_interval * 56 / 100;
@@ -121,7 +121,8 @@ pub(crate) fn messages_reach_a_member_that_is_back(seed: u64) -> Vec<String> {
 /// Regression: sessions that could not be renewed without a majority expired as soon as the majority was back, and
 /// their ephemeral nodes were deleted.
 pub(crate) fn zookeeper_sessions_outlast_a_lost_majority(seed: u64) -> Vec<String> {
-    // With the longer timeout, the leader notices the outage only after the sessions would have expired.
+    // With the longer of the two election timeouts, the leader notices the outage only after the sessions would have
+    // expired.
     let election_timeout = Duration::from_secs([1, 5][seed as usize % 2]);
     let heartbeat_interval = election_timeout / 10;
     let plan = Plan { election_timeout, heartbeat_interval, ..Plan::without_faults(seed) };

@@ -204,7 +204,8 @@ pub(crate) fn new_leader_does_not_count_an_outage(seed: u64) -> Vec<String> {
         let leader = cluster.leader(0..3).await;
         let (restarted, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
         cluster.settle().await;
-        // Of the two followers, only the survivor receives the grant, so only the survivor can win the next election.
+        // One follower is killed before the grant. Only the other follower, `survivor`, receives the grant, so only
+        // that follower can win the next election.
         cluster.hosts[restarted].crash(Crash::Kill).await;
         cluster.grant(survivor).await;
         cluster.hosts[leader].crash(Crash::Kill).await;
@@ -228,7 +229,7 @@ pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<Strin
         cluster.renew_for(0, TROUBLE_TIME).await;
         let asked_at = clock::now();
         let promised = cluster.keep_alive(0).await.unwrap_or_default();
-        // The acknowledged TTL holds even if none of the renewals reach the disk.
+        // The acknowledged TTL must be honoured even if none of the renewals reach the disk.
         cluster.hosts[0].crash(Crash::PowerLoss).await;
         cluster.hosts[0].stall(Duration::ZERO);
         cluster.hosts[0].start().await;
@@ -240,8 +241,8 @@ pub(crate) fn only_member_renews_leases_without_its_disk(seed: u64) -> Vec<Strin
     })
 }
 
-/// Regression: a member that still received messages from the leader but applied no entries kept its clients connected.
-/// A leader that applied no entries kept its leadership.
+/// Regression: a follower that still received messages from the leader, but had stopped applying entries, kept its
+/// clients connected. A leader that had stopped applying entries kept its leadership.
 pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<String> {
     let troubles = [Trouble::LogHangs, Trouble::StateHangs, Trouble::DiskIsFull, Trouble::CutOff];
     let scenario = |trouble| {
@@ -253,7 +254,7 @@ pub(crate) fn clients_learn_of_changes_or_are_disconnected(seed: u64) -> Vec<Str
             let session = cluster.hosts[victim].call(open_session).await.expect("it is healthy");
             cluster.hosts[victim].allow_error(NO_ROOM);
             cluster.set_trouble(trouble, victim, true);
-            // Enough to fill the free space in the log's files.
+            // Write enough data to fill the free space in the log's files.
             let changed = cluster.put(healthy, 100, 1024).await.pop_last();
             sleep(6 * SECOND).await;
             let seen = cluster.hosts[victim].with(|member, _| {

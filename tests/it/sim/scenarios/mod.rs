@@ -312,8 +312,8 @@ fn deposed_leader_requests_confirmation(seed: u64) -> Vec<String> {
 }
 
 /// A leader is partitioned, an interim leader takes over, and then the first leader is elected again. The interim
-/// leader's lease clock is behind. It writes nothing to the log, but it answers a keep-alive from memory. The lease
-/// must last for a full TTL after that answer.
+/// leader's lease clock is behind. The interim leader writes nothing to the log, but answers a keep-alive from memory.
+/// The lease must last for a full TTL after that answer.
 fn leader_with_a_fast_lease_clock_returns(seed: u64) -> Vec<String> {
     const TTL_SECONDS: i64 = 20;
     run_scenario(seed, async |cluster| {
@@ -376,8 +376,8 @@ fn leader_with_a_fast_lease_clock_returns(seed: u64) -> Vec<String> {
     })
 }
 
-/// A keep-alive reaches a follower after its lease has expired, while the leader cannot commit the expiry. The follower
-/// must not query the leader in a tight loop.
+/// A keep-alive reaches a follower after the lease has expired, but while the leader cannot commit the expiry. The
+/// follower must not query the leader in a tight loop.
 fn keep_alive_waits_for_a_pending_expiry(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;
@@ -454,7 +454,7 @@ fn slow_follower_holds_no_log(seed: u64) -> Vec<String> {
         let mut longest = 0;
         for _ in 0..ROUNDS {
             let begun = clock::now();
-            // Four times what the link can carry in a second.
+            // Write four times as much data as the link can carry in a second.
             let written = cluster.put(leader, 32, 16 << 10).await;
             // Compaction keeps the snapshot small.
             let revision = *written.last().expect("they are acknowledged");
@@ -475,8 +475,8 @@ fn slow_follower_holds_no_log(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: members had two networks, and the first one failed. Appends switched to the second one, but votes, reads
-/// and forwarded writes did not.
+/// Regression: members had two networks, and the first network failed. Appends switched to the second network, but
+/// votes, reads and forwarded writes did not.
 fn first_network_is_lost(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;
@@ -560,8 +560,8 @@ fn fast_receiver_needs_one_snapshot(seed: u64) -> Vec<String> {
     })
 }
 
-/// A follower receives an uncommitted entry, and then a snapshot before its disk has flushed that entry. Users of
-/// openraft have reported a panic here. This implementation waits for the disk.
+/// A follower receives an uncommitted entry, and then receives a snapshot before its disk has flushed that entry. Users
+/// of openraft have reported a panic in this situation. Quorate avoids it by waiting for the flush.
 fn snapshot_overtakes_a_flush(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;
@@ -587,8 +587,8 @@ fn snapshot_overtakes_a_flush(seed: u64) -> Vec<String> {
     })
 }
 
-/// A follower cannot decode what its leader sends: the leader gets the reason in every response, and the follower logs
-/// it once.
+/// A follower cannot decode the appends of its leader. The leader must get the reason in every response, and the
+/// follower must log the reason only once.
 fn undecodable_append_is_reported(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

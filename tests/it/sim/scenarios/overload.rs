@@ -20,8 +20,8 @@ use crate::support::workload::ClusterClient;
 pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
     const WRITERS: usize = 6;
     const LARGE: usize = 600 << 10;
-    // The number of large writes per client. The limit bounds the memory of the run, and is high enough because each
-    // small write waits for only a few entries.
+    // The number of large writes per client. The limit bounds the memory of the run. The large writes still outlast the
+    // small writes, because each small write waits for only a few entries.
     const WRITES_MAX: usize = 30;
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

@@ -41,7 +41,7 @@ struct Clients<'c> {
     cluster: &'c SimCluster,
     is_stopped: Cell<bool>,
     acknowledged: RefCell<Vec<Increment>>,
-    /// The number of increments that had been applied before their successful attempt was sent.
+    /// The number of increments whose acknowledged attempt was a retry of a write that had already been applied.
     replayed: Cell<usize>,
 }
 
@@ -101,7 +101,7 @@ async fn lose_responses_and_leader(cluster: &SimCluster, crash: Crash) {
     sleep(Duration::from_millis(200)).await;
     cluster.hosts[leader].crash(crash).await;
     links().for_each(|(at, client)| net.cut(at, client));
-    // Let the calls fail first, or healing the links would deliver their responses.
+    // Let the calls fail first. Otherwise healing the links would deliver their responses.
     sleep(Duration::from_millis(1)).await;
     net.heal();
     cluster.leader(0..3).await;

@@ -27,7 +27,7 @@ const TWO_POLLS: Duration = Duration::from_secs(25);
 struct Write {
     situation: &'static str,
     revision: i64,
-    /// The true time of day from the start to the end of the call.
+    /// The range of true times of day between the start and the end of the call.
     unix_ms: RangeInclusive<u64>,
 }
 

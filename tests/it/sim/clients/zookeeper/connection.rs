@@ -293,7 +293,8 @@ impl ClientConnection {
         // Keeps the number of nodes small.
         let known = self.known.lock().nodes.first().cloned();
         if let Some(path) = known.filter(|_| self.rng.bool()) {
-            // Bypasses `update_known`: the request may be executed even if the client has given up this connection.
+            // Forget the node directly instead of through `update_known`, because the delete may be executed even if
+            // the client has abandoned this connection.
             self.known.lock().nodes.remove(&path);
             let deleted = self.write(open, Write::Delete { path: &path, version: -1 }).await?;
             if !matches!(deleted, None | Some(Ok(_))) {
@@ -328,8 +329,8 @@ impl ClientConnection {
         let begun = self.now();
         let command = Command::RenewSessions(vec![open.caller.session]);
         open.member.zookeeper_write(&open.client, &command).await?;
-        // The renewal counts only if the session still exists. If the session expired before the renewal, this member
-        // has applied the expiry by now.
+        // The renewal counts only if the session still exists. The local state is recent enough to tell: if the session
+        // expired before the renewal, this member has applied the expiry by now.
         let session = open.caller.session;
         if open.connection.read(|tree, _, _| tree.session(session).is_some()) {
             self.update_known(|known| known.renewed = Some(begun));

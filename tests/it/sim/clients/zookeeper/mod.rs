@@ -42,7 +42,7 @@ struct Observed {
     versions: Increments,
     /// The numbers of sequential nodes.
     sequence: Vec<TimedResponse<i64>>,
-    /// The number of sessions that were opened, moved and found expired.
+    /// Three counts: sessions that were opened, sessions that moved, and sessions that were found expired.
     sessions: [usize; 3],
 }
 
