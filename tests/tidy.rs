@@ -175,7 +175,7 @@ fn collect(root: &Path, dir: &Path, files: &mut BTreeMap<String, String>) {
                 collect(root, &path, files);
             }
         } else if name == ".git" {
-            // In a git worktree this is a file with the path of the repository.
+            // Skip `.git`. In a git worktree, it is a file that contains the path of the repository.
         } else if let Ok(text) = fs::read_to_string(&path) {
             let relative = path.strip_prefix(root).expect("the path begins with the root");
             files.insert(relative.to_string_lossy().into_owned(), text);

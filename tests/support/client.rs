@@ -90,7 +90,7 @@ pub(crate) async fn save(endpoint: &str) -> Vec<u8> {
         file.extend_from_slice(&part.blob);
         totals.push(part.remaining_bytes + file.len() as u64);
     }
-    // The last chunk is the checksum, which `remaining_bytes` of the earlier chunks does not count.
+    // The last chunk is the checksum. The earlier chunks do not include it in their `remaining_bytes`.
     assert_eq!(totals.pop(), Some(file.len() as u64));
     assert!(totals.iter().all(|total| *total == file.len() as u64 - 32), "{totals:?}");
     file

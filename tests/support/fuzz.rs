@@ -4,9 +4,9 @@
 //! file of `tests/corpus/<target>/`, and then mutations of both until its time is up. A failing input is written to a
 //! file, and the panic message says how to reproduce it. Such an input should be added to the corpus permanently.
 //!
-//! This file uses no fuzzing crate. The bugs in question are found by structure-aware mutations (fields, lengths,
-//! nesting) and by the checks, not by coverage guidance, and a crate would add compile time. The file is also compiled
-//! into the unit tests of the library and of `quoratectl`, because their decoders are private.
+//! This file uses no fuzzing crate, because a crate would add compile time for little benefit. The bugs in the decoders
+//! are found by structure-aware mutations (fields, lengths, nesting) and by the checks, not by coverage guidance. The
+//! file is also compiled into the unit tests of the library and of `quoratectl`, because their decoders are private.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -25,7 +25,7 @@ use fastrand::Rng;
 /// An input that takes longer counts as a hang.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Larger inputs find no additional bugs.
+/// The maximum size of an input. Larger inputs find no additional bugs.
 const INPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of mutations applied to one input.
@@ -234,7 +234,7 @@ impl Mutator {
             }
             3 => fields[at].number = self.random.u64(1..12),
             4 => {
-                // Deep nesting is rare, since it is by far the most expensive.
+                // Nest deeply only rarely, since deep nesting is by far the most expensive mutation.
                 let depth = if self.random.u32(..10) == 0 { 120 } else { 5 };
                 for _ in 0..self.random.u32(1..=depth) {
                     let number = fields[at].number;

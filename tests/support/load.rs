@@ -1,9 +1,9 @@
 //! Clients that record acknowledged writes, and a check that each of them was applied exactly once.
 //!
 //! There are two kinds of clients. A putter writes each of its keys once, so a key with version 2 reveals a write that
-//! was applied twice. A counter client increments shared numbers by compare-and-swap. The load detects at once if two
-//! clients reach the same value, or if a read misses an acknowledged increment. Everything runs on the thread of the
-//! test; nothing here is `Send`.
+//! was applied twice. A counter client increments shared numbers by compare-and-swap. The load panics at once if two
+//! clients increment a counter to the same value, or if a read misses an acknowledged increment. Everything runs on the
+//! thread of the test; nothing here is `Send`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 
 use super::client::{channel, get, kv, put, read_all, revision};
 
-/// Request timeout. The outcome of the request is then unknown, and the client switches to another member.
+/// Request timeout. After a timeout, the outcome of the request is unknown, and the client switches to another member.
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// Delay before a client retries after a failure.
@@ -54,7 +54,7 @@ pub(crate) struct Ledger {
 
 #[derive(Debug, Default)]
 struct Counter {
-    /// Acknowledged values, with the revisions of those writes.
+    /// The acknowledged values of the counter, each with the revision of its write.
     reached: BTreeMap<i64, i64>,
     /// The number of increments with unknown outcome.
     in_doubt: usize,
@@ -105,7 +105,8 @@ impl Load {
         ledger.in_doubt.len() + ledger.counters.values().map(|count| count.in_doubt).sum::<usize>()
     }
 
-    /// Waits until `count` more writes are acknowledged. Panics if none is acknowledged for `limit`.
+    /// Waits until `count` more writes are acknowledged. Panics if the time `limit` passes without an acknowledged
+    /// write.
     pub(crate) async fn until_more(&self, count: usize, limit: Duration) {
         let enough = self.acknowledged() + count;
         let began = clock::now();

@@ -11,8 +11,9 @@ pub(crate) fn quoratectl() -> &'static Path {
         let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("quoratectl");
         let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-        // Remove the variables that cargo has set for this test. The build script of `ring` reruns when they change, so
-        // both this build and the next would recompile `ring` and the server.
+        // Remove the variables that cargo has set for this test. The build script of `ring` reruns whenever they
+        // change. If they stayed, this build would recompile `ring` and the server, and so would the next ordinary
+        // build.
         for (name, _) in env::vars_os() {
             let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_"];
             if name.to_str().is_some_and(|name| prefixes.iter().any(|it| name.starts_with(it))) {

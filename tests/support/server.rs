@@ -1,9 +1,9 @@
 //! A member process: started with etcd's flags, killed when dropped.
 //!
-//! The same code starts Quorate and a real etcd, because both accept the same flags and both print `ready to serve
-//! client requests` on stderr. Each member gets free ports below the range that the kernel uses for outgoing
-//! connections. Otherwise an outgoing connection could take a member's port before its start, or between a kill and the
-//! restart.
+//! The same code starts Quorate and a real etcd, because both accept the same flags and both print
+//! `ready to serve client requests` on stderr. Each member gets free ports below the range that the kernel uses for
+//! outgoing connections. Otherwise an outgoing connection could take a member's port before the member starts, or
+//! between a kill and the restart.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -147,8 +147,7 @@ impl Launch {
         let mut command = Command::new(words.next().expect("the binary at least"));
         command.args(words).args(self.flags());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        // As in etcd: a variable ETCD_X sets the flag --x, so the variables of the test process must not reach the
-        // member.
+        // Remove the test process's `ETCD_*` variables, because, as in etcd, a variable `ETCD_X` sets the flag `--x`.
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(|name| name.starts_with("ETCD_")) {
                 command.env_remove(name);
@@ -207,7 +206,8 @@ impl Server {
         server
     }
 
-    /// Starts a member whose data are kept when it is dropped. Does not wait until it is ready.
+    /// Starts a member whose data directory is kept when the `Server` is dropped. Does not wait until the member is
+    /// ready.
     pub(crate) fn launch(launch: Launch) -> Server {
         let log = Arc::new(Mutex::new(Vec::new()));
         let mut child = launch.spawn();

@@ -8,8 +8,9 @@
 //! | `whole x: 1` | a line of a configuration file without these settings |
 //! | `stop INT` | the signal that stops a ready member; default: `TERM` |
 //!
-//! `$C`, `$P` and `$D` are the member's client URL, its peer URL, and a directory of its own. If the member became
-//! ready, the output is `serves` and the signal that stopped it. Otherwise the output is the exit code and the reason.
+//! `$C` stands for the member's client URL, `$P` for its peer URL, and `$D` for its own directory. If the member became
+//! ready, the output is `serves` and the signal that stopped the member. Otherwise the output is the exit code and the
+//! reason.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

@@ -32,7 +32,7 @@ pub(crate) type Done = (Reply, Vec<Event>);
 impl Store {
     /// The result of `op` in this state, or the reason for its refusal. [`Store::apply`] makes the changes.
     ///
-    /// Only for operations that read or change pairs: no leases, no compactions, no past revisions.
+    /// Supports only operations that read or change pairs. Leases, compactions and past revisions are not modelled.
     pub(crate) fn run(&self, op: &Op) -> Result<Done, String> {
         let mut step = Step { store: self, changed: BTreeMap::new(), events: Vec::new() };
         let reply = match op {
@@ -207,7 +207,7 @@ pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
             TargetUnion::Version(wanted) => kv.version.cmp(wanted),
             TargetUnion::CreateRevision(wanted) => kv.create_revision.cmp(wanted),
             TargetUnion::ModRevision(wanted) => kv.mod_revision.cmp(wanted),
-            // As in etcd: a missing key has no value, so it does not even satisfy "not equal".
+            // As in etcd, a missing key has no value, so every compare of its value fails, even "not equal".
             TargetUnion::Value(_) if none => return false,
             TargetUnion::Value(wanted) => kv.value.cmp(wanted),
             TargetUnion::Lease(wanted) => kv.lease.cmp(wanted),

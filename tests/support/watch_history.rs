@@ -69,7 +69,7 @@ impl Recorder {
             last = revision;
             span.events.entry(revision).or_default().push(event.clone());
         }
-        // Also detects a revision whose events are split over two responses.
+        // This check also detects a revision whose events are split over two responses.
         assert!(header >= span.floor, "from {} back to {header}", span.floor);
         span.floor = header;
     }
@@ -94,7 +94,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Merges the events of all watchers of all keys.
+    /// Merges the events of the recorders that watch all keys.
     pub(crate) fn of(recorders: &[Recorder]) -> History {
         let mut history = History::default();
         for recorder in recorders.iter().filter(|recorder| recorder.end == "\0") {

@@ -110,7 +110,7 @@ pub(crate) struct Mix {
     pub(crate) txns: usize,
     /// Clients that append to several lists in one Txn.
     pub(crate) appenders: usize,
-    /// Clients that read ranges: current, stale and past ones.
+    /// Clients that read ranges: linearizably, serializably, and at past revisions.
     pub(crate) readers: usize,
     /// Clients that hold leases, and let some of them expire.
     pub(crate) leases: usize,
@@ -151,9 +151,9 @@ impl Default for Mix {
 
 /// Clients that run until they are stopped.
 ///
-/// The test runs `run` concurrently with its faults. After all faults have ended, `stop` lets the clients finish their
-/// calls and read everything at each member once more. `run` returns when all watchers have received everything. The
-/// history can be read at any time, also after `run` was cancelled.
+/// The test calls `run` while it injects faults. After all faults have ended, the test calls `stop`. The clients then
+/// finish their calls, and read all keys at each member once more. `run` returns when all watchers have received all
+/// events. The history can be read at any time, even after `run` was cancelled.
 pub(crate) struct Workload {
     seed: u64,
     mix: Mix,
@@ -161,7 +161,7 @@ pub(crate) struct Workload {
     /// The last revision that watchers have to receive.
     last: Cell<Option<i64>>,
     history: RefCell<History>,
-    /// For unique values and keys.
+    /// A counter for generating unique values and keys.
     next_number: Cell<u64>,
     /// For each watcher of all keys, the revision up to which it has received every event.
     floors: RefCell<BTreeMap<usize, i64>>,

@@ -196,7 +196,7 @@ impl ZooKeeper {
         Ok(Message::Reply { xid, reply })
     }
 
-    /// The next reply; events before it are kept.
+    /// Returns the next reply. Events that arrive before the reply are stored in `events`.
     pub(crate) async fn reply(&mut self) -> Result<Reply<'static>> {
         loop {
             match self.receive().await? {

@@ -43,8 +43,8 @@ fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module
     imports
 }
 
-/// Collects the re-exported names with their targets, and all other paths with the modules that use them. A re-export
-/// does not count as an import: a module that uses `B` through `pub use a::B` depends directly on `a`.
+/// Returns two collections: each re-exported name with its target, and each other path with the module that uses it. A
+/// re-export does not count as an import: a module that uses `B` through `pub use a::B` depends directly on `a`.
 fn paths_within(
     modules: &BTreeMap<Module, String>,
 ) -> (BTreeMap<Module, Module>, Vec<(Module, Module)>) {

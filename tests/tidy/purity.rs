@@ -1,5 +1,5 @@
-//! Checks that pure crates use nothing nondeterministic. A crate is pure if every member has to compute the same result
-//! with it from the log.
+//! Checks that pure crates use nothing nondeterministic. A crate has to be pure if members use it to apply the log,
+//! because all members must compute the same result.
 
 use crate::Finding;
 use crate::source::{paths_in, words};

@@ -1,7 +1,8 @@
 //! Checks that the commands in pages, comments and scripts run the tests that they are meant to run, and that tests
 //! report their skips.
 //!
-//! `cargo test` succeeds if its filter matches no test, and silently leaves out the tests that are marked as slow.
+//! The check is needed because `cargo test` succeeds even if its filter matches no test, and silently leaves out the
+//! tests that are marked as slow.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ enum Mark {
     None,
     /// A script runs it; see `tests/run.sh`.
     Slow,
-    /// A measurement, or a child process of a test.
+    /// Not a real test: a benchmark, or a function that another test runs as a child process.
     NoTest,
 }
 
@@ -173,7 +174,7 @@ pub(crate) fn check(files: &BTreeMap<String, String>) -> Vec<Finding> {
             let subject = line.split('|').nth(1).filter(|_| path == TABLE).unwrap_or_default();
             let files: Vec<&str> = subject.split('`').skip(1).step_by(2).collect();
             let selections = selections_in(line);
-            // Do not check the files of a table row with several commands: each command covers only some of them.
+            // If a table row has several commands, do not require each command to cover all of the row's files.
             let files = if selections.len() == 1 { &files[..] } else { &[] };
             let problems = selections.iter().filter_map(|it| it.problem(&tests, files));
             findings.extend(problems.map(|problem| Finding::new(path, number + 1, problem)));

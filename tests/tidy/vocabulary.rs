@@ -44,7 +44,8 @@ const RETIRED: &[(&str, &str)] = &[
     ("wishes", "requests"),
 ];
 
-/// Exceptions for names in messages and files, and for quotations: the start of a path, and the text allowed there.
+/// Places where a retired word is allowed, because it is a quotation or a name in a message or file. Each entry is a
+/// path prefix and the text that is allowed in those files.
 const ALLOWED: &[(&str, &str)] = &[
     // The name of a user without permissions.
     ("crates/state/src/auth/tests.rs", "nobody"),
@@ -81,7 +82,7 @@ pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
     }
     let allowed: Vec<&str> =
         ALLOWED.iter().filter(|(at, _)| path.starts_with(at)).map(|(_, text)| *text).collect();
-    // Most files contain no retired word, not even within another one.
+    // As a fast path, find the retired words that occur anywhere in the file, even as substrings. Most files have none.
     let lower = text.to_ascii_lowercase();
     let retired: Vec<_> = RETIRED.iter().filter(|(word, _)| lower.contains(word)).collect();
     let mut findings = Vec::new();

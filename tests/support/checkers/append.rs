@@ -14,7 +14,7 @@
 //! - G-single: a cycle with exactly one read that misses a write.
 //! - G2: a cycle with several reads that miss a write.
 //!
-//! The suffix `-realtime` means that the cycle contains a Txn that had ended before another Txn began.
+//! The suffix `-realtime` means that the cycle includes a real-time edge: one Txn had ended before another began.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub(crate) fn check_history(history: &History) -> Verdict {
             Taken::Nothing => {}
             Taken::Txn(txn) => txns.push(txn),
             Taken::Doubtful(txn) => {
-                // Keep a write of unknown outcome only if it was observed. Otherwise it may not have happened.
+                // Keep a write of unknown outcome only if it was observed. A write that was never observed may not have
+                // happened.
                 let seen = |(key, list): &(&Bytes, &[u8])| observed.contains(&(*key, last(list)));
                 if txn.writes.iter().any(seen) {
                     txns.push(txn);
@@ -206,7 +207,8 @@ fn observed(history: &History) -> HashSet<(&Bytes, &[u8])> {
     for (key, list) in &longest {
         observed.extend(groups(list).map(|group| (*key, group)));
     }
-    // Skip prefixes of the longest list, which nearly all lists are: their groups were added above.
+    // Skip lists that are prefixes of the longest list, because their groups were added above. Nearly all lists are
+    // such prefixes.
     for (key, list) in lists {
         if !longest[key].starts_with(list) {
             observed.extend(groups(list).map(|group| (key, group)));
@@ -220,7 +222,7 @@ fn observed(history: &History) -> HashSet<(&Bytes, &[u8])> {
 struct Order<'h> {
     longest: &'h [u8],
     groups: Vec<&'h [u8]>,
-    /// The lengths of its prefixes, in bytes.
+    /// The length in bytes of each prefix of the list.
     lengths: Vec<usize>,
     /// The transaction that wrote each group.
     writers: Vec<Option<usize>>,

@@ -39,7 +39,7 @@ impl Default for Tolerance {
 /// The observations of one lease.
 #[derive(Debug, Default)]
 struct Lease<'h> {
-    /// Acknowledged grant and renewals: the time of the request, and the call.
+    /// The acknowledged grant and renewals, each with the time of its request.
     renewals: Vec<(Duration, &'h Call)>,
     /// The latest time at which the lease may have been renewed.
     last: Duration,
@@ -208,8 +208,8 @@ fn check_late(
     }
 }
 
-/// Whether the revision in the response header is guaranteed to be at least the revision that was current when the call
-/// began.
+/// Whether the call's response is guaranteed to be recent: its header revision is at least the revision that was
+/// current when the call began.
 fn is_recent(call: &Call) -> bool {
     let is_ordered = matches!(call.op, Op::Range(_) | Op::Put(_) | Op::Txn(_) | Op::Delete(_));
     is_ordered && !call.op.is_serializable() && call.outcome.reply().is_some()

@@ -11,7 +11,8 @@
 //!
 //! - A write whose value was read took effect before that read. If the write was conditional, the value that it
 //!   compared against was written even earlier, and so on.
-//! - A write whose value is never needed can be left out, because no response that is checked here depends on it.
+//! - A write whose value was neither read nor compared against can be left out, because no response that is checked
+//!   here depends on it.
 //! - A delete may take effect at any time after it began, or never.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -261,7 +262,7 @@ struct Parts<'k> {
 impl Parts<'_> {
     fn read(&mut self, key: &Bytes, value: Value) {
         let access = self.found.entry(key.clone()).or_default();
-        // A read of the call's own earlier write adds no information.
+        // If a call reads its own earlier write, the read adds no information.
         if access.left.is_none() && access.found.is_none() {
             access.found = Some(value);
         }
@@ -350,8 +351,8 @@ impl Parts<'_> {
 impl Register<'_> {
     /// Decides which writes of unknown outcome took effect, and by when.
     ///
-    /// A value identifies its write only if no other call writes the same value. Otherwise the write may take effect at
-    /// any time.
+    /// A read of a value sets a deadline for a write only if no other call writes the same value. If several calls
+    /// write that value, the write may take effect at any time.
     fn resolve_unknown_writes(&mut self) {
         let mut needed_by = HashMap::<&Bytes, Duration>::new();
         for step in &self.steps {
@@ -365,7 +366,8 @@ impl Register<'_> {
         for value in all.filter_map(|step| step.access.left.as_ref()?.as_ref()) {
             *writers.entry(value).or_default() += 1;
         }
-        // If the value of a write with an unknown outcome was needed, returns the time by which the write took effect.
+        // For a write of unknown outcome whose value some call observed, returns the time by which the write took
+        // effect.
         let over_by = |needed_by: &HashMap<&Bytes, Duration>, step: &Step<'_>| {
             let value = step.access.left.as_ref()?.as_ref()?;
             let needed_by = *needed_by.get(value)?;
@@ -402,8 +404,8 @@ enum Failure {
 /// A state of the search: the in-flight calls that have taken effect, as a bit mask over `Slots`, and the key's value.
 type Configuration = (u128, u32);
 
-/// The possible configurations. Each maps to the smallest number of deletes with an unknown outcome that is needed to
-/// reach it.
+/// The possible configurations. Each maps to the minimum number of deletes of unknown outcome that must have taken
+/// effect to reach that configuration.
 type Configurations = HashMap<Configuration, usize>;
 
 /// A step with its values encoded as numbers; 0 means "does not exist".

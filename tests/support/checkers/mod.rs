@@ -1,10 +1,10 @@
 //! Checkers: each one reads a client history and reports the violations of one guarantee.
 //!
-//! All checkers are pure functions. [`timeline`] reconstructs the actual history of the store from the watchers of all
-//! keys. Their events are complete, because every revision changes a key. Four checkers compare against this timeline:
-//! [`revisions`] checks every write, [`serializable`] every read, [`watch`] every watcher and [`lease`] every lease.
-//! [`linearizable`] and [`append`] do not trust revisions: they use only the values that clients wrote and read, and
-//! the times of the calls.
+//! All checkers are pure functions. [`timeline`] reconstructs the actual history of the store from the watchers that
+//! watch all keys. These watchers see every revision, because every revision changes a key. Four checkers compare
+//! against this timeline: [`revisions`] checks every write, [`serializable`] every read, [`watch`] every watcher and
+//! [`lease`] every lease. [`linearizable`] and [`append`] do not trust revisions: they use only the values that clients
+//! wrote and read, and the times of the calls.
 
 use std::fmt;
 

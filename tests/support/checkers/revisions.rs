@@ -65,7 +65,7 @@ pub(crate) fn check_history<'h>(
 
 /// The highest revision known to any client, over time.
 pub(crate) struct Seen {
-    /// (time, highest revision known then), both ascending.
+    /// Pairs of a time and the highest revision known at that time. Both values are ascending.
     known: Vec<(Duration, i64)>,
 }
 
@@ -483,8 +483,8 @@ impl<'h, 't> Search<'h, 't> {
     }
 }
 
-/// Assigns to the unexplained revision `at` a call that no other revision uses. Reassigns the calls of other revisions
-/// if necessary (bipartite matching, Kuhn 1955).
+/// Finds a call that can have caused the unexplained revision `at`, and that is not assigned to another revision. If
+/// necessary, reassigns the calls of other revisions (bipartite matching, Kuhn 1955).
 fn assign(
     unexplained: &[UnexplainedRevision<'_>],
     at: usize,
@@ -510,7 +510,7 @@ fn expired(store: &Store, events: &[Event]) -> Option<i64> {
 /// Checks that each call is ordered after all revisions known when it began, and before all calls that began after it
 /// had returned.
 fn check_real_time(history: &History, writers: &Writers, seen: &Seen, verdict: &mut Verdict) {
-    // For each revision, consider the calls that caused it or an earlier revision, and record which of them began last.
+    // For each revision, record the call that began last among the calls that caused this or an earlier revision.
     let mut latest: Vec<(i64, &Call)> = Vec::new();
     for (&revision, writer) in writers {
         if let Writer::Call(call) = writer {

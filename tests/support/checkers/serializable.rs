@@ -1,9 +1,9 @@
 //! Checks that every read returns the contents of the store at the read's revision. That is the requested revision if
 //! there is one, and otherwise the revision in the response header.
 //!
-//! That applies to linearizable, serializable and past reads alike; `revisions` checks how recent a linearizable read
-//! is. Reads of compacted revisions must be refused, and reads of other revisions must not. Source: etcd API guarantees
-//! (serializable reads are stale but consistent); `RangeRequest.revision`.
+//! This rule applies equally to linearizable reads, serializable reads and reads of past revisions. `revisions` checks
+//! how recent a linearizable read is. Reads of compacted revisions must be refused, and reads of other revisions must
+//! not. Source: etcd API guarantees (serializable reads are stale but consistent); `RangeRequest.revision`.
 
 use std::collections::BTreeMap;
 

@@ -14,7 +14,7 @@ use quorate::pb::mvccpb::{Event, KeyValue};
 
 use crate::support::history::{Call, Op, Outcome, Reply};
 
-/// Maximum number of pairs that are listed; more are only counted.
+/// Maximum number of pairs that are listed. Further pairs are only counted.
 const PAIRS_MAX: usize = 8;
 
 /// A call in one line.

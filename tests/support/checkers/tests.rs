@@ -486,8 +486,8 @@ async fn clients_leave_a_member_that_refuses_connections() {
     }
 }
 
-/// Runs the model with up to 100 seeds, until all `wanted` rules were reported as violated. Returns the wanted rules
-/// that were never reported, and all rules that were.
+/// Runs the model with up to 100 seeds, until all `wanted` rules have been reported as violated. Returns the wanted
+/// rules that were never reported, and the set of all reported rules.
 async fn missed(
     fault: Fault,
     wanted: &[&'static str],

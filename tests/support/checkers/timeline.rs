@@ -1,4 +1,4 @@
-//! The history of the store, merged from the watchers of all keys.
+//! The history of the store, merged from the events of the watchers that watch all keys.
 //!
 //! Rules: the watchers agree about each revision, no revision is missing, and each event continues the previous state
 //! of its key (create revision, version). Source: etcd's API guarantees of watches (ordered, atomic, reliable) and of

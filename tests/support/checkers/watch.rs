@@ -82,7 +82,7 @@ fn prevs(timeline: &Timeline) -> BTreeMap<(i64, Bytes), KeyValue> {
     prevs
 }
 
-/// The revisions at which a compaction was requested. The events of these revisions may have lost their previous pairs.
+/// The revisions that clients asked to compact to. The events of these revisions may have lost their previous pairs.
 fn compacted(history: &History) -> Vec<i64> {
     let compactions = history.calls.iter().filter_map(|call| match &call.op {
         Op::Compact(compact) => Some(compact.revision),

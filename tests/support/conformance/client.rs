@@ -1,7 +1,7 @@
 //! A gRPC client for raw messages: it sends bytes, and returns bytes or a status.
 //!
-//! Every method is called as a stream, since a unary response has the same format on the wire. So malformed bodies and
-//! unknown methods take the same path as valid requests.
+//! Every method is called as a stream, since a unary response has the same format on the wire. Because the client
+//! handles only bytes, it sends malformed bodies and calls unknown methods in the same way as valid requests.
 
 use std::future::poll_fn;
 
@@ -38,7 +38,7 @@ pub(crate) struct Client {
     endpoint: String,
     channel: Channel,
     grpc: Grpc<Channel>,
-    /// The token of requests that have no metadata `token` of their own.
+    /// The default token, for requests that do not set the metadata `token` themselves.
     pub(crate) token: Option<Bytes>,
 }
 

@@ -22,9 +22,10 @@
 //!
 //! # The language
 //!
-//! A line is a verb and fields `name=value`; a bare `name` means `true`. The names are those of the protobuf messages,
-//! so every field can be set. Bytes are written with `\x00` escapes, and `x*100` repeats; numbers are `7`, `rev+1`,
-//! `L1`, `max`, `min`; enums are names or raw numbers.
+//! A line consists of a verb and fields of the form `name=value`; a bare `name` means `true`. The names are the field
+//! names of the protobuf messages, so every field can be set. Bytes are written with `\x00` escapes, and `x*100`
+//! repeats `x` 100 times. Numbers have forms such as `7`, `rev+1`, `L1`, `max` and `min`. Enums are names or raw
+//! numbers.
 //!
 //! | verb | request |
 //! |---|---|
@@ -82,9 +83,9 @@
 //! `L1` to `L9` are leases whose ids the case chooses. `N1`, `N2`… are leases whose ids the server chose, numbered in
 //! the order in which they were seen. `{L1}` at the end of a key stands for that lease's id in hexadecimal digits.
 //!
-//! A case ends with a fence, which proves that no other message was in flight: on each watch stream, the runner creates
-//! one more watcher and triggers it with a put. Messages that arrive before the responses for this watcher are printed
-//! as `unread`. Then the case's leases are revoked.
+//! A case ends with a fence, which proves that no other message was in flight. For the fence, the runner creates one
+//! more watcher on each watch stream, and triggers that watcher with a put. Messages that arrive before the responses
+//! for this watcher are printed as `unread`. Then the case's leases are revoked.
 //!
 //! The runner also checks these invariants for every watcher, and prints violations in capitals:
 //!

@@ -15,7 +15,8 @@ use super::scope::Scope;
 use super::script::{Case, Topic};
 use super::session::Session;
 
-/// Timeout of a case. The longest one syncs 2,300 puts one after the other, which takes minutes on a busy machine.
+/// Timeout of a case. The longest case makes 2,300 puts, each of which waits for a disk sync. That takes minutes on a
+/// busy machine.
 const CASE_SECONDS_MAX: u64 = 600;
 
 /// The output of one case.
@@ -37,7 +38,7 @@ impl Target {
     /// Connects to `endpoint`. The cases of this run use keys and leases that no other run uses.
     pub(crate) async fn connect(endpoint: &str) -> Target {
         let client = Client::connect(endpoint).await;
-        // Below 2^31, so that the lease ids derived from it are positive.
+        // Keep the nonce below 2^31, so that the lease ids derived from it are positive.
         let nonce = fastrand::u32(1..1 << 31);
         Target { client, identity: Identity::default(), nonce, cases: 0 }
     }

@@ -36,7 +36,7 @@ pub(crate) struct Scope {
 impl Scope {
     /// The scope of case `number` in the run `nonce`. `base` is the store's revision at the start of the case.
     ///
-    /// The prefix always has the same length, so that error messages with sizes are constant.
+    /// The prefix always has the same length, so that error messages that contain sizes are the same in every run.
     pub(crate) fn new(nonce: u32, number: u32, base: i64) -> Scope {
         let prefix = format!("{nonce:08x}/{number:04}/").into_bytes();
         let leases = (i64::from(nonce) << 20) + i64::from(number) * LEASES_PER_CASE;
@@ -53,7 +53,7 @@ impl Scope {
         }
     }
 
-    /// A key for the runner's own use, which no script can write.
+    /// The key that the runner puts for the fence at the end of a case. No script can write this key.
     pub(crate) fn fence_key(&self) -> Bytes {
         [b"fence/", self.prefix.as_slice()].concat().into()
     }
@@ -88,7 +88,7 @@ impl Scope {
                 (Some(b'M'), _) => {
                     let at = usize::try_from(decimal(&text[1..]) - 1).expect("M1, M2…");
                     let members = self.members.borrow();
-                    // A member that was not added has the id 0, which does not exist.
+                    // Use the id 0 for a member that was not added, because no member has that id.
                     members.get(at).copied().unwrap_or_default().cast_signed()
                 }
                 _ => decimal(text),

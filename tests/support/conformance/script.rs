@@ -12,8 +12,8 @@ const DEVIATION: &str = "--- quorate: ";
 /// The header line of a file whose cases need a store without any writes.
 const NEEDS_FRESH: &str = "# needs: fresh store";
 
-/// Prefix of the header line of a file whose cases use a service other than KV. The method follows, and optionally a
-/// message for probing it.
+/// Prefix of the header line in a file whose cases use a service other than KV. The prefix is followed by the method's
+/// name, and optionally by a message for probing the method.
 const NEEDS_METHOD: &str = "# needs: method ";
 
 /// One script file.

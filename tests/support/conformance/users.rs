@@ -15,7 +15,7 @@ use super::client::Client;
 use super::request;
 use super::scope::Scope;
 
-/// The users with a name.
+/// The users that log in with a name and a password.
 const NAMES: [&str; 5] = ["root", "both", "reader", "writer", "other"];
 
 /// The requests that create these users and enable auth.

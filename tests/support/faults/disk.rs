@@ -24,7 +24,7 @@ impl Disk {
         fs::create_dir_all(&mount_point).expect("make a directory");
         let file = File::create(&image).expect("make a file");
         file.set_len(mib << 20).expect("a file with a hole");
-        // Reserve no blocks for root, because the test runs as root.
+        // Reserve no blocks for root. The members run as root, and could use those blocks on an otherwise full disk.
         let make = ["mkfs.ext4".as_ref(), "-q".as_ref(), "-m".as_ref(), "0".as_ref()];
         run(&[&make[..], &[image.as_os_str()]].concat())?;
         let mount = ["mount".as_ref(), "-o".as_ref(), "loop".as_ref()];
@@ -43,8 +43,8 @@ impl Disk {
             let all = statvfs(&self.mount_point).expect("a mounted disk reports its free space");
             let free = all.f_bavail * all.f_frsize;
             let Some(bytes) = free.checked_sub(left + GRAIN_BYTES) else { return };
-            // The first file tries to take all of these bytes. That may fail, because other processes allocate space
-            // too. Each further file takes half of the remaining bytes.
+            // The first file tries to take all of `bytes`. That may fail, because other processes allocate space too.
+            // Each further file takes half of the remaining bytes.
             let bytes = if number == 0 { bytes } else { bytes / 2 };
             let ballast = self.ballast().join(number.to_string());
             fs::create_dir_all(self.ballast()).ok();
@@ -77,7 +77,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // A lazy unmount, because a member may still be exiting.
+        // Unmount lazily, because a member may still be exiting.
         run(&["umount".as_ref(), "-l".as_ref(), self.mount_point.as_os_str()]).ok();
     }
 }

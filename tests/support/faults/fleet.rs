@@ -129,7 +129,7 @@ impl Fleet {
         self.members[at].page.within(&self.library)
     }
 
-    /// The network. Panics without one, so only network faults may call it.
+    /// The network. Panics if the fleet has no network, so only network faults may call this.
     pub(crate) fn network(&mut self) -> &mut Network {
         self.network.as_mut().expect("this fault is only drawn where there is a network")
     }
@@ -194,7 +194,7 @@ impl Fleet {
         member.server.restart();
         member.is_down = false;
         member.is_starting = true;
-        // The disk may still be full, if this restart ends another fault while a full-disk fault is active.
+        // Faults can overlap, so a full-disk fault may still be active when the member restarts.
         member.had_full_disk = member.disk.as_ref().is_some_and(Disk::is_filled);
     }
 

@@ -17,7 +17,7 @@ const PREFIX: &str = "quorate-faults-";
 /// Prefix of bridges. Their alias contains the process id.
 pub(crate) const BRIDGE_PREFIX: &str = "qo";
 
-/// The alias of the bridges; the process id follows.
+/// Prefix of the alias of a bridge; the process id follows.
 pub(crate) const ALIAS: &str = "quorate fault test of process ";
 
 /// The prefix of names created by this process.
@@ -25,7 +25,7 @@ pub(crate) fn own_prefix() -> String {
     format!("{PREFIX}{}-", std::process::id())
 }
 
-/// A scratch directory that a later run removes if this one cannot.
+/// Creates a scratch directory. If this run is killed before it removes the directory, a later run removes it.
 pub(crate) fn scratch() -> TempDir {
     tempfile::Builder::new().prefix(&own_prefix()).tempdir().expect("a scratch directory")
 }

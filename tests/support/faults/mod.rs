@@ -3,12 +3,12 @@
 //! ```text
 //!              clients of the test
 //!                      │
-//!   ═══════════════════╧═══════════════════  a bridge of the kernel
+//!   ═══════════════════╧═══════════════════  a Linux bridge
 //!     │                │                │
-//!   ┌─┴──────┐     ┌───┴────┐     ┌─────┴──┐  a network namespace each: links that go down,
-//!   │ member │     │ member │     │ member │  routes that reject or drop packets, a bad link
+//!   ┌─┴──────┐     ┌───┴────┐     ┌─────┴──┐  one network namespace per member, with links that go down,
+//!   │ member │     │ member │     │ member │  routes that reject or drop packets, and unreliable links
 //!   └─┬──────┘     └───┬────┘     └─────┬──┘
-//!   page, disk       page, disk       page, disk   a wall clock to shift, a disk to fill and slow down
+//!   page, disk       page, disk       page, disk   the page shifts the clock and slows flushes; the disk can be filled
 //! ```
 //!
 //! | file | contents |

@@ -78,7 +78,7 @@ impl Network {
                 Ok(_) => return network.create_namespaces(),
                 Err(error) => problem = error,
             }
-            // Skip `Drop`, which would remove the bridge: it belongs to another run.
+            // Skip `Drop`, because it would remove the bridge, which belongs to another run.
             std::mem::forget(network);
         }
         Err(problem)
@@ -203,7 +203,7 @@ impl Network {
         self.must(&format!("ip -n {space} link set wire0 up"));
         for &to in to {
             let to = self.address(to);
-            // Ignore errors: a cut of the same path takes precedence over this route.
+            // Ignore errors: if the same path has been cut, the cut takes precedence over this route.
             run_line(&format!("ip -n {space} route add {to}/32 dev wire0 src {own}")).ok();
         }
         self.wires.push(wire);

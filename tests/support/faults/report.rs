@@ -29,7 +29,7 @@ pub(crate) struct Report {
     pub(crate) reasons: BTreeMap<String, usize>,
     pub(crate) watch_streams: usize,
     pub(crate) events: usize,
-    /// The longest time without an acknowledged write, including faults, and when it began.
+    /// The longest time without an acknowledged write, even while faults were active, and when that time began.
     pub(crate) longest_gap: (Duration, Duration),
 }
 

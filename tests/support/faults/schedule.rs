@@ -188,8 +188,8 @@ impl Nemesis {
 
     /// Injects the faults of `plan`, each at its time, and undoes each after its duration.
     ///
-    /// `goes_on` returns whether a write was acknowledged after a given time. If `goes_on` is given, a fault is undone
-    /// only after a write has succeeded while the fault was active. Panics if no write succeeds within `outage_max`.
+    /// `goes_on` returns whether a write was acknowledged after a given time. If `goes_on` is given, each fault stays
+    /// active until a write has succeeded despite the fault. Panics if no write succeeds within `outage_max`.
     pub(crate) async fn run(
         &mut self,
         fleet: &mut Fleet,
@@ -325,7 +325,7 @@ fn begin_network(fleet: &mut Fleet, fault: &Fault, at: usize) -> Undo {
     match fault.kind {
         Kind::Split | Kind::SplitRefused => {
             let how = if fault.kind == Kind::Split { Cut::Silent } else { Cut::Refused };
-            // The smaller side: at least member `at`, never a majority.
+            // Choose the smaller side of the partition. It includes member `at`, and is never a majority.
             let minority_max = (fault.order.len() - 1) / 2;
             let with = minority_max.saturating_sub(1).min((fault.severity * 2.0) as usize);
             let (mates, rest) = others.split_at(with);

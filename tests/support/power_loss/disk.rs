@@ -2,7 +2,8 @@
 //!
 //! The model guarantees no more than POSIX does. The bytes and the size of a file are durable after a sync of the file.
 //! The name of a file is durable after a sync of its directory. Two changes are ordered only if there is a sync between
-//! them. Real file systems guarantee more, and a program that relies on those extra guarantees fails here.
+//! them. Real file systems guarantee more, so a program that relies on those extra guarantees works on them, but fails
+//! with this model.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -330,8 +331,8 @@ fn apply_name(names: &mut Names, change: &Name) {
             names.remove(path);
         }
         Name::Rename(from, to, node) => {
-            // Remove the old name only if it refers to this file. If the change that gave the file that name was lost,
-            // the name may still belong to another file.
+            // Remove the old name only if it refers to this file. If the change that gave this file the old name was
+            // lost, the name may still belong to another file.
             if names.get(from) == Some(node) {
                 names.remove(from);
             }

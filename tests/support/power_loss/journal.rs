@@ -14,7 +14,7 @@ pub(crate) enum Record {
     /// Created an empty file.
     Create {
         path: PathBuf,
-        /// Its inode, which a deleted file may have used before.
+        /// The file's inode. A deleted file may have had the same inode.
         inode: u64,
     },
     /// Truncated or extended a file.

@@ -1,4 +1,5 @@
-//! Simulated power loss: a program is killed, and restarted on any disk contents that a real power loss could leave.
+//! Simulated power loss. A program is killed, and then restarted on disk contents that a real power loss could have
+//! left.
 //!
 //! ```text
 //!  member ──► file_layer.so ──► files below the root
@@ -47,7 +48,7 @@ pub(crate) struct SimulatedDisk {
 
 impl SimulatedDisk {
     /// A disk for a program that keeps its files below the existing directory `root`. Records are written to the file
-    /// `journal` outside of it, and each sync takes up to `sync_us` microseconds.
+    /// `journal`, which is outside of `root`. Each sync takes up to `sync_us` microseconds.
     pub(crate) fn new(root: &Path, journal: &Path, sync_us: u32) -> SimulatedDisk {
         let root = root.canonicalize().expect("the root exists");
         let disk = Disk::of(&root);
@@ -130,7 +131,8 @@ fn layer() -> &'static Path {
     LAYER.get_or_init(|| {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let path = dir.join("file_layer.so");
-        // Build under a name of our own, because another test process may be building the library, too.
+        // Build under a name that is unique to this process, because another test process may be building the library,
+        // too.
         let unfinished = dir.join(format!("file_layer.{}.so", std::process::id()));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/power_loss/file_layer.c");
         let mut compiler = Command::new("cc");

@@ -49,7 +49,7 @@ impl ThinVolume {
         &self.mount_point
     }
 
-    /// Resizes the store to `room_kib` KiB more than it currently uses.
+    /// Resizes the backing store, so that it has `room_kib` KiB of free space.
     pub(crate) fn give(&self, room_kib: u64) -> Result<(), String> {
         let used = rustix::fs::statvfs(&self.store).expect("a mounted disk tells its space");
         let used_kib = (used.f_blocks - used.f_bfree) * used.f_frsize / 1024;
@@ -57,9 +57,9 @@ impl ThinVolume {
         run_line(&format!("mount -o remount,size={size_kib}k {}", self.store.display())).map(drop)
     }
 
-    /// Writes everything back, and then leaves room for `room_kib` KiB.
+    /// Writes all cached data back, and then leaves `room_kib` KiB free in the backing store.
     pub(crate) fn limit(&self, room_kib: u64) -> Result<(), String> {
-        // Unlike a sync, `lose_power` also moves metadata from the journal to its final blocks.
+        // Use `lose_power` instead of a sync, because it also moves metadata from the journal to its final blocks.
         self.lose_power()?;
         self.give(room_kib)
     }

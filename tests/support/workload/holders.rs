@@ -145,7 +145,7 @@ impl Workload {
                 client.connection.sleep(Duration::from_millis(rng.u64(20..400))).await;
                 None
             }
-            // The outcome is unknown, so the lock may be held after all.
+            // The outcome is unknown, so read the lock's key to find out whether this client holds the lock.
             None => match self.call(client, rng, Op::Range(get(LOCK))).await {
                 Some(Reply::Range(reply)) => {
                     let held = reply.kvs.iter().find(|kv| kv.value == *mine);

@@ -119,7 +119,7 @@ impl Workload {
             let from = self.compacted.get().max(1);
             let newest = self.newest.get().max(from);
             let past = match rng.u8(..5) {
-                // Revisions that may be compacted, and future ones.
+                // Sometimes read a revision that may be compacted, or a future revision.
                 0 => from - rng.i64(1..5),
                 1 => newest + rng.i64(0..3),
                 _ => rng.i64(from..=newest),

@@ -14,7 +14,8 @@ impl Printer<'_> {
     pub(super) fn auth(&mut self, shape: Shape, message: &Bytes) -> bool {
         match shape {
             Shape::AuthChange => {
-                // Decode any change as UserAdd: the responses to all changes consist of a header only.
+                // Decode the response to any change as a UserAdd response, because all these responses contain only a
+                // header.
                 let response: AuthUserAddResponse = decode(message);
                 let head = self.header(0, response.header.as_ref());
                 self.line(0, format!("changed {head}"));

@@ -192,7 +192,7 @@ impl<'a> Printer<'a> {
         self.lines.push(format!("{}{text}", "  ".repeat(depth)));
     }
 
-    /// Prints a header: only its revision, unless its other fields are wrong.
+    /// Prints the revision of a header. The other fields are printed only if they are wrong.
     ///
     /// As in etcd: the headers inside a Txn contain only the revision.
     fn header(&mut self, depth: usize, header: Option<&ResponseHeader>) -> String {
@@ -354,8 +354,8 @@ impl<'a> Printer<'a> {
         );
     }
 
-    /// Prints the properties of each member. Equal members are folded into one line, so that their number does not
-    /// matter.
+    /// Prints the properties of each member. Members with equal properties are folded into one line, so that the output
+    /// does not depend on the size of the cluster.
     fn members(&mut self, response: &MemberListResponse) {
         let head = self.header(0, response.header.as_ref());
         let sorted = response.members.is_sorted_by_key(|member| member.id);

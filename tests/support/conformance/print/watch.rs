@@ -133,7 +133,7 @@ impl Printer<'_> {
         }
     }
 
-    /// Prints all of a response except its events.
+    /// Prints a response without its events.
     fn watch_head(&mut self, name: &str, response: &WatchResponse, log: &mut WatchLog) {
         let complaints = log.check(response);
         self.complain(name, &complaints);

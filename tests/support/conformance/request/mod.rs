@@ -37,7 +37,7 @@ pub(crate) struct Step {
     pub(crate) quiet: bool,
 }
 
-/// The message type as which a response is printed.
+/// The message type that is used to decode and print a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Range,
@@ -134,7 +134,7 @@ impl<'a> Fields<'a> {
         Some(word.split_once('=').map_or("true", |(_, value)| value))
     }
 
-    /// Removes the only word, which is a count.
+    /// Removes the line's only remaining word, and parses it as a count.
     pub(super) fn count(&mut self) -> usize {
         let word = self.words.pop().unwrap_or("1");
         word.parse().unwrap_or_else(|_| panic!("`{word}` is not a count, in: {}", self.line))
