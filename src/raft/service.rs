@@ -502,7 +502,7 @@ impl Node {
     ) -> Result<(), Status> {
         let log = &self.replica().log;
         if log.saved_vote().is_some_and(|vote| vote > request.vote) {
-            // The leader is outdated, so leave it to openraft to reject the request.
+            // An outdated leader. openraft rejects it.
             return Ok(());
         }
         let entries = request.entries.iter().map(|entry| entry.log_id);
