@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 /// Notifies one connection that the member is stopping.
 ///
-/// The server waits at shutdown until all watch receivers are dropped. This value therefore holds the receiver that
-/// `stopped` returns for as long as the connection lives.
+/// At shutdown, the server waits until all receivers of a watch channel are dropped. The future `stopped` returns one
+/// such receiver. This value keeps it for as long as the connection lives, so that the server waits for the connection.
 pub(crate) struct Shutdown(MaybeDone<BoxFuture<'static, watch::Receiver<bool>>>);
 
 impl Shutdown {

@@ -103,7 +103,7 @@ impl WatchHandler {
                 never = self.stream.charge_while_paused(&mut self.memory) => match never {},
             }
             if self.send_waiting()? {
-                // Handle a pending request here too, so that a client that reads slowly is still served.
+                // Handle a pending request here too, so that sending to a slow client does not starve its requests.
                 if is_open && let Some(request) = requests.next().now_or_never() {
                     is_open = self.handle_request(request).await?;
                 }
@@ -203,13 +203,13 @@ impl WatchHandler {
         });
     }
 
-    /// Cancels the watchers that are no longer permitted after a change of permissions. Returns whether the watcher
-    /// `id` was canceled. This differs from etcd, where existing watchers keep running.
+    /// If permissions have changed, cancels the watchers that are no longer permitted. (etcd lets such watchers keep
+    /// running.) Returns whether the watcher `id` was canceled.
     ///
     /// # Errors
     /// Fails if the stream's token is missing or outdated. The whole stream then ends with `Unavailable`, which makes
-    /// the client log in again and resume its watchers. If the watchers were canceled instead, clientv3 would neither
-    /// resume them nor report an error.
+    /// the client log in again and resume its watchers. If the watchers were canceled instead, etcd's Go client
+    /// (clientv3) would neither resume them nor report an error.
     fn recheck_permissions(&mut self, id: i64) -> Result<bool, Status> {
         self.permissions_version = self.api.member.permissions_version();
         // Authenticate again: authentication may have been enabled after the stream was opened.
@@ -257,7 +257,7 @@ impl WatchHandler {
         let now = self.api.member.revisions();
         let header = Some(self.api.member.header(now.current));
         let response = WatchResponse { header, created: true, ..Default::default() };
-        // Events of the new watcher are sent after this response.
+        // Respond right away. Any events of the new watcher are sent after this response.
         self.respond(match self.stream.create(wanted, now) {
             Ok(created) => WatchResponse { watch_id: created.id, ..response },
             Err(error) => WatchResponse {
@@ -307,7 +307,8 @@ impl WatchHandler {
         Ok(())
     }
 
-    /// As in etcd: splits the events into messages below the size limit, each with at least one event.
+    /// Sends the events in several messages, as etcd does. Each message stays below the size limit if possible, but
+    /// holds at least one event.
     fn send_fragments(&mut self, parts: &Parts, events: &[SharedEvent]) -> Result<(), Status> {
         let bytes_max = self.api.message_bytes_max;
         self.write_prefix(parts, true);

@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: eight stalled uploads used up the memory for request bodies for a minute.
+    /// Regression: for a whole minute, eight stalled uploads held all the memory that request bodies may use.
     #[tokio::test(start_paused = true)]
     async fn stalled_bodies_end_soon() {
         type Part = Result<Frame<Bytes>, Infallible>;

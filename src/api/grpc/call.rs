@@ -157,7 +157,8 @@ impl Call {
     /// The version that the client reports, if any.
     ///
     /// # Errors
-    /// Fails if the version is not valid UTF-8. So does etcd, which uses the version as a metric label.
+    /// Fails if the version is not valid UTF-8. etcd refuses such a version too, because it uses the version as a
+    /// metric label.
     pub(crate) fn version(&self) -> Result<Option<&str>, Status> {
         let version = self.version.as_ref().map(|version| std::str::from_utf8(version.as_bytes()));
         version.transpose().map_err(|_| {

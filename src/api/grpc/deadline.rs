@@ -78,7 +78,7 @@ impl Deadlines {
         .await
     }
 
-    /// Waits until `deadline`; forever if there is none.
+    /// Waits until `deadline`, or forever if it is `None`.
     pub(crate) async fn sleep_until(self: &Arc<Self>, deadline: Option<Instant>) {
         let never = std::pin::pin!(std::future::pending::<()>());
         // The result is always `DeadlineExceeded`.

@@ -49,7 +49,7 @@ fn header_problem(message: &[u8]) -> Option<&'static str> {
     (!message.starts_with(&MAGIC)).then_some("gzip: invalid header")
 }
 
-/// Go's text for an error after the header, as far as it is known.
+/// Go's text for an error that occurs after the header, in the cases where that text is known.
 fn problem(error: &Error) -> String {
     if error.kind() == ErrorKind::UnexpectedEof {
         return "unexpected EOF".to_owned();

@@ -227,7 +227,7 @@ fn decode_status(context: &str, failure: DecodeFailure) -> Status {
         DecodeFailure::Malformed => "proto: cannot parse invalid wire-format data",
         DecodeFailure::NotUtf8 => "string field contains invalid UTF-8",
         DecodeFailure::TooDeepForGo => "proto: exceeded maximum recursion depth",
-        // Only Txns can be nested this deep.
+        // Return the error for a Txn with too many operations, because only Txns can be nested this deeply.
         DecodeFailure::TooDeep => {
             return Status::new(Code::InvalidArgument, RequestError::TooManyOps.to_string());
         }

@@ -54,7 +54,8 @@ impl<B: RequestBody> RequestStream<B> {
         next
     }
 
-    /// Charges the memory of the requests that arrive while the handler is paused. Never completes. Cancel-safe.
+    /// Call this while the handler is not taking requests. Charges the memory of the requests that arrive meanwhile.
+    /// Never completes. Cancel-safe.
     pub(crate) async fn pause(&mut self) -> Infallible {
         while self.body.is_some() && self.buffer.len() < READ_AHEAD_BYTES {
             self.read_frame().await;
@@ -93,7 +94,8 @@ impl<B: RequestBody> RequestStream<B> {
         }
     }
 
-    /// As in grpc-go: an incomplete prefix at the end is ignored, an incomplete message is an error.
+    /// Handles the end of the stream. As in grpc-go, an incomplete prefix is ignored, but an incomplete message is an
+    /// error.
     fn ended(&self) -> Result<Option<Bytes>, Status> {
         if self.buffer.len() < PREFIX_BYTES {
             return Ok(None);

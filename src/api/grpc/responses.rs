@@ -41,7 +41,7 @@ pub(crate) struct StreamLimits {
     pub(crate) response_bytes_max: usize,
     /// Approximate size of the buffered responses at which the handler has to wait.
     pub(crate) buffered_bytes_max: usize,
-    /// The connection, which is charged for the buffers.
+    /// The connection's memory account, which is charged for the buffers.
     pub(crate) memory: Consumer,
 }
 

@@ -86,7 +86,8 @@ fn make_unknown(field: &mut [u8], table: &Message) {
     let is_free = |number: &u8| table.fields.iter().all(|it| it.number != u32::from(*number));
     let number = (1..16).rev().find(is_free).expect("no message has fields 1 to 15");
     field[0] = number << 3 | WireType::LengthDelimited as u8;
-    // The length may be encoded in one byte more than necessary, so that the field ends where it ended before.
+    // Choose how many bytes encode the length, so that the field keeps its size. This may be one byte more than the
+    // length needs.
     let rest = field.len() - 1;
     let width = (1..).find(|width| rest - width < 1 << (7 * width)).expect("a field has an end");
     let mut length = rest - width;

@@ -18,7 +18,7 @@ use super::error;
 use crate::api::grpc::{Body, CommonName};
 use crate::config::Url;
 
-/// etcd's text, which clients compare.
+/// etcd's error text. It must match exactly, because clients compare it.
 const NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored \
                             and not used as expected";
 

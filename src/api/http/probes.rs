@@ -37,8 +37,8 @@ impl Check {
         }
     }
 
-    /// Runs the check. While the member starts, `pages` is `None` and only the linearizable read fails, as in an etcd
-    /// without a leader.
+    /// Runs the check. While the member starts, `pages` is `None`. In that case only the linearizable read fails, as it
+    /// does on an etcd member without a leader.
     async fn run(self, pages: Option<&Pages>) -> Result<(), String> {
         let Some(Pages { member, worker, .. }) = pages else {
             return match self {

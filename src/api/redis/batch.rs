@@ -1,4 +1,5 @@
-//! Executes pipelined commands together. The first write and all commands after it are proposed as one log command.
+//! Executes pipelined commands together. The first write and all commands after it are combined into a single command
+//! in the Raft log.
 //!
 //! ```text
 //! GET a   GET b   SET c 1   GET c   PING   INCR d
@@ -399,7 +400,7 @@ impl Session {
             return;
         }
         let set = |view: &View<'_>| view.trace_scripts(is_on);
-        // Ignore an error: the script then fails as well.
+        // Ignore an error here: if this read fails, the script fails as well.
         drop(self.api.member.redis_read(&self.client, 0, true, set).await);
     }
 
@@ -433,7 +434,7 @@ pub(super) fn touches_keys(is_no_touch: bool, arguments: &[Bytes]) -> bool {
     !is_no_touch || arguments[0].eq_ignore_ascii_case(b"touch")
 }
 
-/// The replies to `count` commands: if the attempt failed, the same error for each.
+/// Returns the replies to `count` commands. If the attempt failed, each command gets the same error.
 fn results_or_errors(result: Result<Option<Vec<Reply>>, Error>, count: usize) -> Vec<Reply> {
     match result {
         Ok(replies) => replies.unwrap_or_default(),

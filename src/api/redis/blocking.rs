@@ -78,7 +78,7 @@ impl Session {
         pubsub.yield_to_woken(|| keys.iter().map(|key| (number, Data::clone(key))).collect()).await;
         let group = consumer_group(&call.arguments).map(|group| Data::from(&group[..]));
         let keys = std::sync::Arc::new(AwaitedKeys { database: number, keys, group });
-        // Store the keys in the session, whose `Drop` ends the wait if the client is evicted.
+        // Store the keys in the session, so that its `Drop` can end the wait if the client is evicted.
         self.awaited = Some(std::sync::Arc::clone(&keys));
         self.charge();
         if self.memory.consumer().is_evicted() {
@@ -149,7 +149,7 @@ impl Session {
             self.entry.info.lock().is_blocked = true;
             match self.wait_for_wakeup(until, connection).await {
                 Wakeup::Ready { is_for_all } => passes_on = !is_for_all,
-                // As in Redis: a null array for all commands.
+                // As in Redis, every blocking command replies to a timeout with a null array.
                 Wakeup::Timeout => break Some(Reply::NullArray),
                 Wakeup::Unblocked => {
                     break Some(Reply::Error(Refusal::new(
@@ -203,7 +203,7 @@ impl Session {
             tokio::select! {
                 // Check the connection first, so that no element is removed for a client that has disconnected.
                 biased;
-                // Further commands remain in the input buffer.
+                // Any further commands that arrive stay in the input buffer until the wait is over.
                 is_open = connection.receive() => {
                     if !matches!(is_open, Ok(true)) {
                         return Wakeup::Disconnected;

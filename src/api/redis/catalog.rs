@@ -95,7 +95,7 @@ fn keys(arguments: &[Bytes], with_flags: bool) -> Result<Reply, Error> {
         return Err(Error::new("ERR Invalid number of arguments specified for command"));
     }
     let keys = spec.keys_of(arguments);
-    // Scripts may have no keys.
+    // An empty list of keys is an error, except for scripts, which need not have keys.
     if keys.is_empty() && !spec.name.starts_with("eval") {
         return Err(Error::new(if spec.is(flag::MOVABLEKEYS) {
             "ERR Invalid arguments specified for command"

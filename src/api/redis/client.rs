@@ -13,7 +13,7 @@ use super::session::{Call, ReplyMode, Session};
 use crate::clock;
 use crate::state::Caller;
 
-/// Checks a client name. CLIENT LIST separates fields by spaces, so names cannot contain any.
+/// Checks a client name. Names cannot contain spaces, because CLIENT LIST uses spaces to separate fields.
 pub(super) fn parse_name(name: &Bytes) -> Result<String, Error> {
     if !name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
         return Err(Error::new(

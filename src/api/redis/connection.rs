@@ -121,7 +121,7 @@ impl Connection {
         };
         self.output = match bytes <= INLINE_BYTES_MAX {
             true => encode(),
-            // Boxed, because it is rare.
+            // Box this rarely used future, so that it does not enlarge the future of every call.
             false => Box::pin(offload(bytes, encode)).await,
         };
         self.memory.append(memory, self.output.len());

@@ -180,7 +180,7 @@ impl Session {
             connection.input = bytes::BytesMut::new();
         }
         tokio::select! {
-            // Replies are sent before the timeout ends the connection.
+            // Poll `receive` first, so that it sends pending replies before the timeout can end the connection.
             biased;
             is_open = connection.receive() => is_open,
             message = self.next_message() => {
@@ -286,7 +286,7 @@ impl Session {
         self.is_closing |= connection.wait_sent().await.is_err();
     }
 
-    /// Validates a command. A refused command is counted in the statistics.
+    /// Validates a command. If the command is refused, the refusal is counted in the statistics.
     fn check(&mut self, arguments: Vec<Bytes>) -> Result<Call, Error> {
         match self.spec_of(&arguments) {
             Ok(spec) => {
@@ -320,7 +320,7 @@ impl Session {
         if spec.is(flag::NO_MULTI)
             && let Some(transaction) = &mut self.transaction
         {
-            // As in Redis: WATCH is refused, too, but does not abort the transaction.
+            // As in Redis, a refused WATCH does not abort the transaction, but any other refused command does.
             match spec.name {
                 "watch" => transaction.count(arguments),
                 _ => transaction.abort(),

@@ -56,7 +56,7 @@ impl Session {
             let own: usize = replies.iter().map(own_bytes).sum();
             memory.hold(own);
             let encoded = replies.iter().map(Reply::bytes).sum();
-            // Boxed, because it is rare.
+            // Box this rarely used future, so that it does not enlarge the future of every call.
             if Box::pin(connection.send_during(memory.reserve(encoded))).await.is_err() {
                 self.omit_large(&mut replies);
             }
@@ -69,7 +69,7 @@ impl Session {
     /// Replaces the large replies by errors.
     fn omit_large(&mut self, replies: &mut [Reply]) {
         for reply in replies.iter_mut().filter(|reply| reply.bytes() > SMALL_BYTES_MAX / 16) {
-            // Disconnect a subscriber that misses a message.
+            // If the omitted reply is a pub/sub message, the subscriber has missed it and must be disconnected.
             self.is_closing |= matches!(reply, Reply::Push(_));
             *reply = Reply::Error(OMITTED);
         }

@@ -49,8 +49,8 @@ pub(super) fn published_channel(call: &Call) -> Option<Subscription> {
 }
 
 impl Session {
-    /// Counts a changed subscription. After every [`SUBSCRIPTIONS_AT_ONCE`] changes, updates the memory charge and
-    /// yields to other clients.
+    /// Counts an added or removed subscription. After every [`SUBSCRIPTIONS_AT_ONCE`] changes, updates the memory
+    /// charge and yields to other clients.
     async fn pace(&mut self) {
         self.changed_subscriptions += 1;
         if self.changed_subscriptions.is_multiple_of(SUBSCRIPTIONS_AT_ONCE) {
@@ -174,7 +174,7 @@ impl Session {
         Reply::count(self.api.member.publish_message(&channel, &payload).await)
     }
 
-    /// Whether the user may subscribe to the channel `name`. If not, the channel's name is hidden from the user, too.
+    /// Whether the user may subscribe to the channel `name`. PUBSUB hides the channels for which this is false.
     fn may_read_channel(&self, name: &[u8], is_sharded: bool) -> bool {
         let command = if is_sharded { "ssubscribe" } else { "subscribe" };
         let arguments = [Bytes::from_static(command.as_bytes()), Bytes::copy_from_slice(name)];

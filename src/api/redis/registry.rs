@@ -87,10 +87,10 @@ pub(super) struct ClientInfo {
     pub(super) queued: Option<usize>,
     /// Number of subscribed channels, patterns and sharded channels.
     pub(super) subscriptions: [usize; 3],
-    /// The connection executes a blocking command.
+    /// Whether the connection is executing a blocking command.
     pub(super) may_block: bool,
-    /// The blocking command has found no data. Its first attempt is complete, so a write that is sent from now on is
-    /// ordered after that attempt.
+    /// Whether the blocking command has found no data. Once this is set, the command's first attempt is complete, so
+    /// any write that is sent afterwards is ordered after that attempt.
     pub(super) is_blocked: bool,
     pub(super) is_monitor: bool,
     /// CLIENT NO-TOUCH: reads do not count for eviction.
@@ -301,7 +301,7 @@ impl ClientRegistry {
         }
     }
 
-    /// Adds a connection, unless there are too many. `address` is the client's.
+    /// Adds a connection from the client at `address`, unless there are too many connections.
     pub(super) fn register(
         &self,
         address: String,
@@ -392,7 +392,7 @@ impl ClientRegistry {
         self.pause.lock().is_some_and(|pause| pause.until > clock::now())
     }
 
-    /// Waits while CLIENT PAUSE is in effect. A pause of writes only is ignored unless `writes` returns true.
+    /// Waits while CLIENT PAUSE is in effect. If only writes are paused, waits only if `writes` returns true.
     pub(super) async fn wait_while_paused(&self, writes: impl Fn() -> bool) {
         loop {
             let resumed = self.resumed.notified();
@@ -457,7 +457,7 @@ impl ClientRegistry {
             }
             Bytes::from(shown)
         };
-        // As in Redis, the last argument says how many were omitted.
+        // As in Redis, a list that is too long is cut, and its last element says how many arguments were omitted.
         let kept = match arguments.len() {
             count if count > SLOW_ARGUMENTS_MAX => SLOW_ARGUMENTS_MAX - 1,
             count => count,

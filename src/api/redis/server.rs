@@ -110,7 +110,7 @@ impl Session {
         }
     }
 
-    /// TIME. Keys expire by the same clock.
+    /// TIME. It reads the same clock that is used to expire keys.
     pub(super) async fn time(&self) -> Reply {
         let now_us = self.api.member.redis_unique_us().await;
         let parts = [now_us / 1_000_000, now_us % 1_000_000];
@@ -160,7 +160,7 @@ impl Session {
                 self.reset_stats();
                 Reply::OK
             }
-            // REWRITE: settings are persistent already.
+            // CONFIG REWRITE has nothing to do, because settings are already persistent.
             _ => Reply::OK,
         }
     }
@@ -236,8 +236,8 @@ impl Session {
     }
 
     /// WAIT: counts the other members that have stored the client's writes. A write is acknowledged only after a
-    /// majority has stored it, so any member can report a majority. Only the leader learns when further members have
-    /// stored the write, so on a follower WAIT returns at once.
+    /// majority has stored it, so any member can report at least that majority. Only the leader learns when further
+    /// members have stored the write. A follower's count would never grow, so WAIT returns at once there.
     pub(super) async fn wait(
         &mut self,
         arguments: &[Bytes],
@@ -256,7 +256,7 @@ impl Session {
             }
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(10)) => {}
-                // Further commands remain in the input buffer.
+                // Any further commands that arrive stay in the input buffer until the wait is over.
                 is_open = connection.receive() => self.is_closing |= !matches!(is_open, Ok(true)),
             }
             if self.is_closing || self.entry.is_killed.load(Relaxed) {

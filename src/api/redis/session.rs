@@ -80,7 +80,7 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    /// Makes EXEC fail. The commands are no longer needed.
+    /// Makes EXEC fail, and drops the queued commands, which are no longer needed.
     pub(super) fn abort(&mut self) {
         self.is_aborted = true;
         self.calls = Vec::new();
@@ -308,7 +308,8 @@ impl Session {
         subscribers.any(|subscriber| subscriber.is_slow(unsent_bytes))
     }
 
-    /// Closes the connection if permissions have changed and the client may no longer have one of its subscriptions.
+    /// Marks the connection for closing if the permissions have changed and now forbid one of the client's
+    /// subscriptions, or its use of MONITOR.
     pub(super) fn recheck_permissions(&mut self) {
         let mark = self.api.member.permissions_version();
         if std::mem::replace(&mut self.permissions_version, mark) == mark {
@@ -397,7 +398,7 @@ impl Session {
         is_wanted.then_some(Reply::Push(parts))
     }
 
-    /// Updates what other connections see of this one.
+    /// Updates the information about this connection that CLIENT LIST shows.
     pub(super) fn update_info(&self) {
         let mut info = self.entry.info.lock();
         info.database = self.database;
@@ -462,7 +463,7 @@ impl Session {
     }
 }
 
-/// The next message for `subscriber`. Never completes if there is none.
+/// The next message for `subscriber`. Never completes if `subscriber` is `None`.
 async fn next_of(subscriber: &mut Option<Subscriber>) -> Option<Message> {
     match subscriber {
         Some(subscriber) => subscriber.next().await,

@@ -171,7 +171,8 @@ impl Stats {
     /// Adds the commands that scripts have called since the previous call of this function. `totals` returns the
     /// current totals.
     pub(super) fn add_scripts(&self, totals: impl FnOnce() -> ScriptStats) {
-        // Take the lock before calling `totals`, so that another client cannot add older totals after newer totals.
+        // Take the lock before calling `totals`. Otherwise two clients could race, and older totals could be recorded
+        // after newer ones.
         let mut before = self.scripts.lock();
         let now = totals();
         for (name, calls) in &now.commands {
@@ -219,7 +220,7 @@ impl Stats {
         }
     }
 
-    /// LATENCY. Only HISTOGRAM has results, because there are no latency events.
+    /// LATENCY. Only the subcommand HISTOGRAM returns data, because Quorate records no latency events.
     pub(super) fn latency(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         Ok(match find_subcommand("latency", subcommands_of("latency"), arguments)? {
             "histogram" => self.histograms(&arguments[2..]),

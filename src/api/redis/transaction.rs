@@ -183,7 +183,7 @@ impl Session {
         let mut all = Vec::with_capacity(transaction.calls.len());
         for call in transaction.calls {
             self.show_to_monitors(self.database, &call);
-            // Connection commands are not part of the log entry.
+            // Commands that do not access keys were not part of the log entry, so they are handled here.
             if let Some(refusal) = refusal_in_exec(call.spec.name) {
                 all.push(Reply::Error(Error::new(refusal)));
                 continue;

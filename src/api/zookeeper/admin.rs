@@ -150,7 +150,7 @@ impl ZooKeeperApi {
         let node = self.member.node();
         let servers = status::servers(&self.member);
         if servers.len() == 1 {
-            // The response of a standalone ZooKeeper server.
+            // Respond as a standalone ZooKeeper server does.
             return json!({ "error": "server is not initialized" });
         }
         let leader = servers.iter().find(|server| Some(server.id) == node.leader());
@@ -273,7 +273,8 @@ fn respond(status: StatusCode, content_type: &'static str, text: String) -> Resp
 mod tests {
     use super::*;
 
-    /// Regression: the admin server listed paths to every machine, although the four-letter words did not.
+    /// Regression: the admin server listed paths for clients on any machine, although the four-letter words did so only
+    /// for local clients.
     #[test]
     fn only_this_machine_lists_paths() {
         let [local, remote] = [[127, 0, 0, 1], [192, 0, 2, 1]].map(|ip| Some((ip, 1).into()));

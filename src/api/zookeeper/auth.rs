@@ -15,7 +15,7 @@ const IDS_BYTES_MAX: usize = 16 * 1024;
 /// identities. For one request, the copies may take this many bytes plus [`COPIED_PER_REQUEST_BYTE`] times the size of
 /// the request.
 const COPIED_BYTES_MAX: u64 = 1 << 20;
-/// Enough for a `multi` of any size that creates znodes for a client with several identities.
+/// This factor is enough for a client with several identities to create znodes in a `multi` of any size.
 const COPIED_PER_REQUEST_BYTE: u64 = 16;
 
 /// Whether protected mode admits a client because of this identity. The scheme `digest` proves nothing, because it
@@ -109,7 +109,8 @@ impl Session {
     }
 
     /// Takes the next step of a SASL exchange, and returns the token for the reply. Fails if no users are configured.
-    /// In that case ZooKeeper sends a null token without an error, which makes kazoo repeat its request forever.
+    /// ZooKeeper instead sends a null token without an error in that case, which makes the Python client kazoo repeat
+    /// its request forever.
     pub(super) fn continue_sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Code> {
         let Some(file) = &self.api.config.settings.login_config else {
             return Err(Code::AuthFailed);

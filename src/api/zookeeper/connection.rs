@@ -240,7 +240,8 @@ impl Connection {
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.input.len() >= 4 + self.frame_bytes_max {
-            // Stop reading. The buffer can fill up only while a request executes; at other times the caller drains it.
+            // Stop reading while the buffer is full. That can happen only while a request is being executed; at other
+            // times the caller drains the buffer.
             return Poll::Pending;
         }
         let received = self.socket.poll_receive(context, &mut self.input);

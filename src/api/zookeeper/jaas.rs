@@ -75,7 +75,7 @@ impl Parser<'_> {
         JaasError { line: self.line, reason }
     }
 
-    /// Parses a section after its name. Returns the options of all its login modules.
+    /// Parses a section whose name has already been consumed. Returns the options of all its login modules.
     fn section(&mut self) -> Result<Vec<(String, String)>, JaasError> {
         const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
         let mut options = Vec::new();
@@ -151,7 +151,7 @@ impl Parser<'_> {
         c
     }
 
-    /// Skips a comment after its first slash.
+    /// Skips a comment whose first slash has already been consumed.
     fn skip_comment(&mut self) {
         if self.rest.next_if_eq(&'*').is_none() {
             while self.rest.next_if(|c| !is_line_end(*c)).is_some() {}
@@ -166,7 +166,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses a string after its first quote.
+    /// Parses a string whose opening quote has already been consumed.
     fn quoted(&mut self) -> String {
         let mut text = String::new();
         while let Some(c) = self.rest.next_if(|c| !is_line_end(*c)) {
@@ -179,7 +179,7 @@ impl Parser<'_> {
         text
     }
 
-    /// The character for an escape sequence after its backslash.
+    /// Decodes an escape sequence whose backslash has already been consumed.
     fn escaped(&mut self) -> Option<char> {
         Some(match self.take()? {
             'a' => '\x07',
@@ -191,7 +191,7 @@ impl Parser<'_> {
             'v' => '\x0b',
             digit @ '0'..='7' => {
                 let mut code = digit.to_digit(8)?;
-                // Up to three octal digits, but at most 377.
+                // An octal escape has up to three digits, and its value is at most octal 377.
                 for _ in 0..if digit <= '3' { 2 } else { 1 } {
                     let digit = self.rest.next_if(|c| c.is_digit(8)).and_then(|c| c.to_digit(8));
                     let Some(digit) = digit else { break };

@@ -98,7 +98,8 @@ impl Session {
                 never = connection.receive_ahead() => match never {},
                 () = self.link.events().changed() => {}
             }
-            // The end of the session was queued as an event before the outcome was returned.
+            // Collect pending events. The event for the end of the session is queued before the outcome is returned, so
+            // it is available once the outcome has arrived.
             self.link.update().await;
             match self.link.events().status() {
                 ConnectionStatus::Open => {}

@@ -91,8 +91,8 @@ pub(super) struct Session {
     /// them.
     renewed_until: Instant,
     statistics: Arc<ConnectionStatistics>,
-    /// A command was refused for lack of space. Until there is space again, writes that add data are not batched with
-    /// other writes.
+    /// Whether a command was refused for lack of space. Until there is space again, writes that add data are not
+    /// batched with writes that do not.
     lacks_space: bool,
 }
 
@@ -181,7 +181,7 @@ impl Session {
     }
 
     /// The approximate memory of the queued requests, the watches and the identities. Identities count twice, because
-    /// the member has a copy.
+    /// the member keeps a second copy of them.
     fn memory_bytes(&self) -> usize {
         let ids = self.caller.ids.iter().map(|id| size_of::<Id>() + id.id.len());
         self.frames_bytes + self.link.watch_bytes() + 2 * ids.sum::<usize>()
@@ -320,8 +320,8 @@ impl Session {
             let is_refused =
                 matches!(outcome, Err(Error::Request(RequestError::NoSpace) | Error::NoMemory));
             self.lacks_space = is_refused || (self.lacks_space && adding == 0);
-            // A refused command has executed nothing. Retry it if only some of its writes add data: the next attempt
-            // batches the writes that add no data separately, so that they can succeed.
+            // None of the writes in a refused command were executed. Retry if only some of them add data. The next
+            // attempt puts the writes that add no data into separate batches, so that they can succeed.
             if !(is_refused && is_mixed) {
                 if outcome.is_err() {
                     // Report the error only for the writes before the first read. That read is executed next, and the

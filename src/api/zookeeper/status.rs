@@ -148,7 +148,7 @@ impl Watched {
     }
 }
 
-/// A member as a server of an ensemble.
+/// A member, described as a server of a ZooKeeper ensemble.
 pub(super) struct Server {
     /// The member's id.
     pub(super) id: u64,
@@ -212,7 +212,7 @@ pub(super) fn directory_bytes(directory: &Path) -> u64 {
     entries.flatten().map(bytes).sum()
 }
 
-/// The software and the machine, with ZooKeeper's names.
+/// Describes the software and the machine, using ZooKeeper's property names.
 pub(super) fn environment() -> [(&'static str, String); 5] {
     let read = |name| {
         let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}"));

@@ -73,16 +73,16 @@ pub(super) fn answer(asset: &Asset, member: &Member, fields: &HeaderMap) -> Resp
     response
 }
 
-/// The members' client URLs as a list for `connect-src`. The page switches to another member if this one stops
-/// responding.
+/// The members' client URLs as a list for the `connect-src` directive. The page needs access to these URLs, because it
+/// switches to another member if this member stops responding.
 fn other_members(member: &Member) -> String {
     let members = member.members();
     let urls = members.iter().flat_map(|member| &member.client_ur_ls);
     urls.filter_map(|url| source(url)).map(|source| format!(" {source}")).collect()
 }
 
-/// Formats `url` as a source in a content security policy. Returns `None` if the URL could inject directives, because
-/// the URLs that members announce are untrusted.
+/// Formats `url` as a source in a content security policy. Returns `None` if the URL could inject directives into the
+/// policy. The check is needed because the URLs that members announce are untrusted.
 fn source(url: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');

@@ -35,7 +35,7 @@ struct MemberOverview {
     peer_urls: Vec<String>,
     client_urls: Vec<String>,
     is_learner: bool,
-    /// `None` if the member did not respond, or if its release has no reports.
+    /// `None` if the member did not respond, or if it runs a release that does not serve reports.
     report: Option<Value>,
     /// Why the member did not respond.
     error: Option<String>,
