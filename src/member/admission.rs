@@ -93,7 +93,7 @@ impl Member {
             return Err(Error::NotCapable);
         }
         // These commands are exempt, so that a user over the rate limit can still release locks, and root can still
-        // lift its own limit.
+        // lift a limit on its own writes.
         let is_exempt = matches!(command, Body::LeaseRevoke(_) | Body::RateLimit(_));
         if !is_exempt && !self.rate_limiter.take(client.caller(), requests_in(&command), clock::now)
         {
@@ -129,7 +129,7 @@ impl Member {
         reservation.map(Some)
     }
 
-    /// Reserves `space`, and room for the response to a request with an id.
+    /// Reserves `space`. If the request has an id, also reserves room to store its response.
     fn reserve_with_request_id(&self, command: &Body, space: Space) -> Result<Reservation, Error> {
         self.reserve_fixed(space.with_request_id(command)).or_else(|_| {
             // Report `TooManyRequestIds` only if the command would fit without its request id. A deletion always fits.

@@ -1,17 +1,18 @@
 //! Batching of proposals: decides when queued commands are written as the next log entry.
 //!
-//! The fixed cost of a log entry is about that of fifty commands, so commands are batched into shared entries:
+//! A log entry has a fixed cost of about fifty times the cost of a command, so commands are batched into shared
+//! entries:
 //!
 //! - If no entry is in flight and no other client was active recently, a command is proposed immediately.
 //! - While an entry is in flight, new commands wait until that entry completes, or until enough commands are queued to
 //!   justify another entry.
 //! - Clients that got their responses together usually send their next requests together. The next entry therefore
-//!   waits until it has as many commands as the previous entry had. The maximum wait depends on how long the previous
-//!   entry took.
+//!   waits for these *returning* clients, until it has as many commands as the previous entry had. The maximum wait
+//!   depends on how long the previous entry took.
 //! - At moderate load, a cluster of several members keeps a minimum interval between entries instead; see [`spacing`].
-//! - A single-member cluster waits only if its disk is slow. It then expects the commands that arrived during the
-//!   previous entry in addition to those of the returning clients. Otherwise the clients would split into two groups
-//!   that alternate, and every client would wait for two flushes.
+//! - A single-member cluster waits only if its disk is slow. The number of commands that it waits for then includes
+//!   both the returning clients and the commands that arrived during the previous entry. Otherwise the clients would
+//!   split into two groups that alternate, and every client would wait for two flushes.
 
 mod spacing;
 
@@ -22,8 +23,8 @@ use spacing::Spacing;
 /// With this many queued commands, an entry is proposed even if other entries are in flight.
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
 
-/// The maximum time to wait for the next commands of clients that got their responses together, so that they share an
-/// entry.
+/// The maximum time to wait for returning clients (clients that got their responses together), so that their next
+/// commands share an entry.
 const PROPOSAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The time that clients take to send their next command after a response.
@@ -32,7 +33,7 @@ const CLIENT_THINK_TIME: Duration = Duration::from_millis(2);
 /// The minimum wait, which is the resolution of timers. Shorter waits are skipped.
 const PROPOSAL_WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// Backoff after a wait that gathered too few commands: skip waiting for 2, 4, … up to this many proposals.
+/// The maximum backoff. After waits that gather too few commands, the next 2, 4, 8, … proposals do not wait.
 const BACKOFF_MAX: u32 = 64;
 
 /// Decides when to propose the queued commands. Each try to write a log entry is called an attempt.
@@ -57,7 +58,7 @@ pub(super) struct Batching {
 /// The role of this member in writing the next entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The only member. Its entries are cheap, except for the time that a slow disk takes.
+    /// The only member of the cluster. Its entries are cheap unless its disk is slow.
     SoleMember,
     /// Writes the entries for all members.
     Leader,
@@ -86,8 +87,8 @@ pub(super) struct FinishedAttempt {
     pub(super) commands: usize,
     /// Number of commands that are queued when the attempt ends.
     pub(super) waiting: usize,
-    /// How many of the `waiting` commands were queued before the attempt's clients got their responses. No client is
-    /// counted in both `commands` and `early`.
+    /// How many of the `waiting` commands were queued before the attempt's clients got their responses. These commands
+    /// must come from other clients, so no client is counted in both `commands` and `early`.
     pub(super) early: usize,
     pub(super) took: Duration,
 }

@@ -24,7 +24,8 @@ pub struct Client {
     request: Bytes,
 }
 
-/// The part of an address that identifies a client for per-client limits. An IPv6 host usually has a whole /64 network.
+/// The part of an address that identifies a client for per-client limits. For IPv6 this is the /64 prefix, because a
+/// single host usually has a whole /64 network.
 pub fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -55,9 +55,10 @@ const QUEUED_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// Whether a compaction has to wait for the storage. `background_bytes` is the compaction's queued work, and
 /// `backlog_bytes` the queued writes of clients.
 ///
-/// Removing a byte is estimated at half the work of writing it, so with this limit the compaction of adjacent records
-/// keeps up with writes. Scattered records cost more to remove, so compaction can fall behind on them. It catches up as
-/// such records accumulate, because several of them then share a B-tree leaf.
+/// The limit grows by half of `backlog_bytes`, because removing a byte is estimated to take half the work of writing
+/// it. That is enough for the removal of adjacent records to keep up with writes. Scattered records cost more to
+/// remove, so the compaction can fall behind. It catches up as such records accumulate, because several of them then
+/// share a B-tree leaf.
 fn is_ahead(background_bytes: usize, backlog_bytes: usize) -> bool {
     background_bytes > QUEUED_BYTES_MIN + backlog_bytes / 2
 }
@@ -219,8 +220,8 @@ impl Compactor {
             (state.oldest_revision(), state.compact_revision())
         };
         self.wait_for_watchers(oldest, revision).await;
-        // Pin `revision`, so that this run deletes no history beyond it. If a later compaction is pending, dropping the
-        // pin starts the next run, which waits for the watchers again.
+        // Pin `revision`, so that this run deletes no history beyond it. If a later compaction is pending when the pin
+        // is dropped, another run starts and waits for the watchers again.
         let _pin = replica.state.read().pin(revision);
         let began = clock::now();
         let revision_before = replica.state.read().revision();
@@ -299,7 +300,7 @@ mod tests {
         assert_eq!(few.pause(128, u64::MAX), COMPACTION_PAUSE, "there is always a pause");
         assert_eq!(few.pause(0, 0), COMPACTION_PAUSE, "while it only reads");
         assert_eq!(records_per_second(Speed::at(0, Duration::ZERO), 1), 50_000, "at the start");
-        // Regression: steps with long records had the pause of a full step.
+        // Regression: a step that removed only a few large records was followed by the same pause as a full step.
         assert_eq!(few.pause(32, 1) * 4, few.pause(128, 1));
     }
 

@@ -40,7 +40,7 @@ pub struct Contender {
 /// Leases, and the queues of locks and elections. Such a queue consists of keys that are attached to leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coordination {
-    /// How many of the searched leases the client may see.
+    /// The number of leases that were searched and that the client may see.
     pub lease_count: usize,
     /// The leases that expire first, up to a limit.
     pub leases: Vec<LeaseOverview>,
@@ -77,7 +77,7 @@ impl SharedCoordination {
         self.0.iter().find(|it| it.caller == *caller).map(|it| Arc::clone(&it.found))
     }
 
-    /// Shares `result` with other clients, and returns its content.
+    /// Adds `result` to the cache for other clients, and returns its content.
     pub(super) fn add(&mut self, result: SharedResult) -> Arc<Coordination> {
         if self.0.len() == SHARED_MAX {
             self.0.remove(0);

@@ -72,8 +72,9 @@ fn all_differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeS
     differing_members(replies, members).into_iter().chain(in_models).collect()
 }
 
-/// Whether the data of a starting member may be wrong. `replies` begins with its own checksum, which must match the
-/// majority of the members that respond. If only one other member responds and differs, either of the two may be wrong.
+/// Whether the data of a starting member may be wrong. `replies` begins with the starting member's checksum, which must
+/// match the majority of the members that respond. If only one other member responds and its checksum differs, either
+/// of the two members may be wrong.
 fn is_suspect(replies: &[(u64, HashReply)]) -> bool {
     let differing = all_differing_members(replies, replies.len());
     let differs = replies.first().is_some_and(|(own, _)| differing.contains(own));
@@ -134,8 +135,8 @@ impl Member {
         replies.len() > 1 || members == 1
     }
 
-    /// Writes a no-op to each data model in use. This is needed because a model saves its checksum for a point in time
-    /// only when it applies the next entry.
+    /// Writes a no-op to each data model in use. A model saves the checksum for a point in time only when it applies a
+    /// later entry, and the no-op provides that entry.
     async fn complete_model_sums(&self, client: &Client) {
         let mut used = ModelKind::ALL.to_vec();
         {

@@ -26,8 +26,8 @@ pub enum Error {
     /// Like `Timeout`, and the leader failed during the request.
     #[error("etcdserver: request timed out, possibly due to previous leader failure")]
     TimeoutLeaderFailure,
-    /// Like `Timeout`, but the write was never appended to a log, and there is no leader. In etcd, proposals wait for a
-    /// leader until their context ends, and its clients retry on this error.
+    /// Like `Timeout`, but the write was never appended to a log, and there is no leader. etcd returns this error when
+    /// a proposal has waited for a leader until its context ended. etcd's clients retry on this error.
     #[error("context deadline exceeded")]
     TimeoutNoLeader,
     /// This member did not apply all entries up to the read index in time.

@@ -1,9 +1,9 @@
 //! Snapshots for clients: a file in etcd's format, created from the current state while the member keeps running.
 //!
-//! Two buckets may be large: one holds etcd's history, and the other holds the remaining data models. Their pages can
-//! only be laid out once the lengths of all records are known. The lengths normally come from the index. If the index
-//! lacks some lengths or has too many entries, a first pass over the records collects them instead. Another pass then
-//! reads the records. Nothing is written to disk, and only a few leaf pages are in memory at a time.
+//! Two buckets of the file may be large: one holds etcd's history, and the other holds the remaining data models. Their
+//! pages can only be laid out once the lengths of all records are known. The lengths normally come from the index. If
+//! the index lacks some lengths or has too many entries, an extra pass over the records collects the lengths. The
+//! records are then read and sent. Nothing is written to disk, and only a few leaf pages are in memory at a time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -96,7 +96,7 @@ const MODELS_STEP_BYTES: usize = 2 * 1024 * 1024;
 /// The name of the bucket with the leases.
 const LEASES: &str = "lease";
 
-/// The name of the bucket with the times and authors of revisions. etcd and earlier releases ignore it.
+/// The name of the bucket with the times and authors of revisions. etcd and earlier Quorate releases ignore it.
 pub(crate) const STAMPS_BUCKET: &str = "quorate_stamps";
 
 /// Names of the large buckets, in file order.

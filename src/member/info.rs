@@ -45,8 +45,8 @@ impl Member {
     }
 
     /// Waits until no expensive entry is being applied, and no entry is waiting for reads to finish. Call this before
-    /// any synchronous function that locks the state; otherwise the worker thread could block, and all its clients with
-    /// it.
+    /// any synchronous function that locks the state. Otherwise the worker thread could block, which would stall all
+    /// its clients.
     pub async fn wait_apply_idle(&self) {
         let state = &self.node.replica().state;
         if !state.is_readable() {
@@ -94,7 +94,7 @@ impl Member {
         )
     }
 
-    /// The position of the key that was created at `create_revision` in the queue `queue`.
+    /// Returns the position in `queue` of the key that was created at `create_revision`.
     pub fn queue_position(
         &self,
         queue: KeyRange<'_>,

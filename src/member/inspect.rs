@@ -85,8 +85,8 @@ impl Member {
         }
         let mut found = search.found;
         for lease in &mut found.leases {
-            // Prefer the leader's lease table, because only that table includes renewals that were not replicated. Such
-            // renewals add at most a second.
+            // Prefer the leader's lease table, because only that table includes renewals that were not replicated.
+            // Without the table, the remaining time is too low by at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }
@@ -156,7 +156,7 @@ fn shortened(name: &[u8]) -> Vec<u8> {
 }
 
 /// The name of the lock or election that `key` belongs to. As in etcd's `concurrency` package, the key consists of the
-/// name, a slash, and the id of its lease in hexadecimal. `end` is the slash with the id.
+/// name, a slash, and the id of its lease in hexadecimal. `end` is the expected suffix: the slash and the id.
 fn lock_name<'k>(key: &'k [u8], end: &str) -> Option<&'k [u8]> {
     key.strip_suffix(end.as_bytes()).filter(|name| !name.is_empty())
 }

@@ -45,7 +45,7 @@ impl Member {
         lease_ids: &[i64],
     ) -> (Vec<KeepAlive>, Option<Error>) {
         let refused = if self.is_auth_enabled() {
-            // Boxed, so that calls without authentication do not pay for its size.
+            // Box this future, so that it does not enlarge the future of calls without authentication.
             Box::pin(self.first_refused_lease(client, lease_ids)).await
         } else {
             None

@@ -80,7 +80,8 @@ impl Member {
 
     /// Revokes `token` on this member. Other members still accept the token until it expires.
     pub async fn log_out(&self, client: &Client, token: &[u8]) {
-        // Record only valid tokens as revoked. Otherwise invalid tokens could evict valid ones from the list.
+        // Record only valid tokens as revoked. Otherwise a flood of invalid tokens could push revoked tokens out of the
+        // list.
         if let Ok(Caller::User { .. }) = self.caller(client, Some(token), None).await {
             self.authenticator.logouts.add(token.strip_prefix(b"Bearer ").unwrap_or(token));
         }
@@ -163,7 +164,8 @@ impl Member {
 
     /// Checks a password.
     ///
-    /// An empty password is always rejected, even though release 0.2.0 and etcd store its hash for some users.
+    /// An empty password is always rejected, even for users for whom release 0.2.0 or etcd has stored the hash of an
+    /// empty password.
     async fn check_password(
         &self,
         client: &Client,
@@ -221,8 +223,8 @@ impl Member {
             // Hashing is expensive, so check the permission first.
             self.permits(client, Access::Root)?;
             *hash = match (std::mem::take(password), std::mem::take(hash)) {
-                // Store a random hash that matches no password. If the hash were empty, release 0.2.0 would use it to
-                // sign tokens.
+                // For a user without a password, store a random hash that matches no password. An empty hash would be
+                // unsafe, because release 0.2.0 would use it as the key that signs tokens.
                 (password, hash) if password.is_empty() && hash.is_empty() => unusable_hash(),
                 // As in etcd, a request may contain a hash instead of a password.
                 (password, hash) if password.is_empty() => hash,

@@ -25,15 +25,16 @@ impl Member {
         self.node.peers().removed_members().wait_removed().await;
     }
 
-    /// Detects that this member has lost its data and formed a new cluster by mistake. The sign is a request from
-    /// another member that knows this member from the old cluster. Returns the id of that other member. If its first
-    /// request arrives after `NEW_CLUSTER_WATCH_TIME`, the other member is considered outdated instead.
+    /// Detects that this member has lost its data and formed a new cluster by mistake. The sign is a request from a
+    /// peer that knows this member from the old cluster. Returns the id of that peer. If the peer's first request
+    /// arrives after `NEW_CLUSTER_WATCH_TIME`, it is the peer that is considered outdated, not this member.
     ///
     /// The mistake is possible because the flags of a cluster's first member may list no other members. If that member
     /// starts without its data, it contacts no other member. It then leads a new cluster under the old ids, while the
     /// original cluster keeps running.
     ///
-    /// The log is marked as stale, so that a supervisor that restarts the member does not bring the new cluster back.
+    /// This member's log is marked as stale, so that the new cluster does not come back if a supervisor restarts the
+    /// member.
     pub async fn wait_lost_cluster(&self) -> u64 {
         let log = &self.node.replica().log;
         let foreign_member = self.node.peers().version().foreign_member();
@@ -77,7 +78,7 @@ impl Member {
             let left = deadline.saturating_duration_since(clock::now());
             let is_early =
                 clock::now().saturating_duration_since(begun) < 2 * self.options.election_timeout;
-            // As in etcd, a member that cannot reach a majority fails such changes immediately.
+            // As in etcd, if this member cannot reach a majority, a change that needs the quorum check fails at once.
             if !is_early
                 && !may_have_succeeded
                 && self.node.leader().is_none()
@@ -118,7 +119,7 @@ impl Member {
     }
 }
 
-/// Which request made a change that was refused because it had already taken effect.
+/// For a change that was refused because it had already taken effect: which request made that change.
 #[derive(Debug, PartialEq, Eq)]
 enum ChangeOrigin {
     /// An earlier attempt of the same request, which may have added a member.

@@ -142,14 +142,15 @@ use redis::LocalRedisState;
 use wall_clock::WallClock;
 use zookeeper::LocalZooKeeperState;
 
-/// The grace period after an expensive entry, in which the entries queued behind it can still report their outcomes.
+/// The grace period after an expensive entry. During this period, writes that may be in the log do not time out, so
+/// that the entries behind the expensive one can still deliver their outcomes.
 const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which a stopping member checks whether its writes have outcomes.
 const STOP_POLL: Duration = Duration::from_millis(2);
 
-/// How long a starting member waits to see its name and URLs applied before it publishes them again. The wait doubles
-/// with each attempt, up to the request timeout.
+/// A starting member publishes its name and URLs through the log. If that entry is not applied within this time, the
+/// member publishes them again. The wait doubles with each attempt, up to the request timeout.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
 
 /// Options of a member. Most are etcd's flags.
@@ -175,7 +176,7 @@ pub struct MemberOptions {
     pub lease_ttl_seconds_min: i64,
     /// `--quota-backend-bytes`: writes are refused above this size; 0 means no limit.
     pub quota_bytes: i64,
-    /// The memory that the process may use; `None` if writes are not limited by it.
+    /// The memory that the process may use; `None` if writes are never refused for lack of memory.
     pub process_bytes_max: Option<u64>,
     /// `--quorate-dynamodb-memory-bytes`: above this size of the tables, requests that add data are refused.
     pub dynamodb_bytes_max: u64,

@@ -25,7 +25,7 @@ pub(super) struct ClockUpdates {
 }
 
 impl ClockUpdates {
-    /// Whether the proposal's groups are unchanged.
+    /// Whether no clock update was added to the proposal.
     pub(super) fn is_empty(&self) -> bool {
         self.redis.is_none() && self.zookeeper.is_none()
     }
@@ -44,7 +44,8 @@ impl ModelClocks {
     /// Asks the other members for their time of day if `proposal` needs it. Returns whether it had to wait for
     /// responses.
     pub(super) async fn prepare(&self, node: &Node, proposal: &mut Proposal) -> bool {
-        // The time of day is only unknown here if this member became the leader right after it started.
+        // The members have normally agreed on the time of day by now, unless this member became the leader right after
+        // it started.
         let term = || node.leadership().term;
         let lacks_time =
             !node.replica().time_of_day.is_agreed() && self.asked_term.load(Relaxed) != term();

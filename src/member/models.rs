@@ -12,7 +12,7 @@ pub(super) fn request_bytes_max(api: Api, etcd_bytes_max: usize) -> usize {
     match api {
         Api::Etcd => etcd_bytes_max,
         Api::Redis => limits::REDIS_REQUEST_BYTES_MAX,
-        // The front end limits each request in the command.
+        // One command can hold several requests. The front end limits the size of each request.
         Api::ZooKeeper => limits::REQUEST_BYTES_MAX,
         Api::DynamoDb => limits::DYNAMODB_REQUEST_BYTES_MAX,
     }

@@ -5,8 +5,9 @@
 //! [`Batching`] decides when to write.
 //!
 //! Every member applies every entry, and so computes every outcome. The member whose clients are waiting recognises its
-//! group by origin, epoch and sequence number, and sends the outcomes to its worker threads. So clients of a follower
-//! get their results from the follower's own state.
+//! group by three fields: the origin (its member id), the epoch (a random number chosen at each start) and a sequence
+//! number. It then sends the outcomes to its worker threads. So clients of a follower get their results from the
+//! follower's own state.
 //!
 //! | file | contents |
 //! |---|---|
@@ -58,8 +59,8 @@ use share::Share;
 /// The interval at which a write attempt checks whether an expensive entry is holding it up.
 const BUSY_POLL: Duration = Duration::from_millis(25);
 
-/// Write attempts up to this size do not count as in flight while they wait for an expensive entry. If they did,
-/// further writes would stay in the queue and then end up behind the next expensive entry.
+/// Write attempts up to this size do not count as in flight while they wait for an expensive entry. If they counted,
+/// they would hold back further writes in the queue, and those writes would end up behind the next expensive entry.
 const SMALL_ATTEMPT_BYTES: usize = 64 * 1024;
 
 /// Queues writes, and returns their outcomes to the waiting requests.
@@ -99,7 +100,7 @@ pub(crate) struct TimedOut {
 
 /// The contents of one log entry, and the requests that wait for it.
 struct Attempt {
-    /// This member's own group, if any, is the first.
+    /// The groups of the entry. This member's own group, if any, comes first.
     proposal: Proposal,
     bytes: usize,
     /// The sequence number of this member's group.
@@ -207,8 +208,8 @@ impl Proposer {
     ) -> oneshot::Receiver<Result<(), WriteError>> {
         let (done, receiver) = oneshot::channel();
         let bytes = group.encoded_len();
-        // The first command determines the share of the group. From release 0.4.0 on, a follower never mixes shares in
-        // a group of expensive commands.
+        // The group's share (one API, user and kind of command) is that of its first command. From release 0.4.0 on, a
+        // follower never mixes shares in a group of expensive commands.
         let share = group.commands.first().map(|first| Share::of(first, first.encoded_len()));
         let forwarded = ForwardedGroup { group, term, bytes, done };
         if let Some(share) = share.filter(|share| share.is_separate()) {

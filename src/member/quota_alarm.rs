@@ -112,8 +112,8 @@ impl Member {
     }
 }
 
-/// The delay until the next quota check if `left` bytes remain. Short enough that clients writing at disk speed do not
-/// overshoot the quota by much.
+/// The delay until the next quota check, given that `left` bytes of the quota remain. The delay is so short that
+/// clients cannot overshoot the quota by much, even if they write at disk speed.
 fn quota_check_interval(left: u64, is_growing: bool) -> Duration {
     let shortest = if is_growing { QUOTA_POLL / 50 } else { QUOTA_POLL / 5 };
     Duration::from_micros(left / DISK_BYTES_PER_MICROSECOND).clamp(shortest, QUOTA_POLL)

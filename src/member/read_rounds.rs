@@ -34,7 +34,7 @@ const READ_ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 /// Reads that wait for the next round.
 pub(crate) struct ReadRounds {
     workers: Vec<Arc<Worker>>,
-    /// By worker thread.
+    /// The waiting reads, indexed by worker thread.
     waiting: Vec<Mutex<Vec<ReadSender>>>,
     /// Requests of other members, which only need the index.
     peers: Mutex<Vec<oneshot::Sender<u64>>>,

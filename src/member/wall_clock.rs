@@ -1,5 +1,5 @@
-//! The time of day on which the majority of the members' wall clocks agree. With this time, a single wrong clock cannot
-//! expire data or give a revision the wrong date.
+//! The time of day on which the majority of the members' wall clocks agree. Using the majority's time keeps a single
+//! wrong clock from expiring data or giving a revision the wrong date.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};

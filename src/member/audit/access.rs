@@ -133,7 +133,8 @@ impl Note {
 
     fn access_key(operation: &str, message: &'static str, id: &str, user: &str) -> Note {
         let mut fields = Fields::default();
-        // Log the id only if it belongs to a user's key, because an operator may have passed the secret by mistake.
+        // Log the id only if it is the id of an existing key. Otherwise it might be a secret that an operator has
+        // passed by mistake.
         if !user.is_empty() {
             fields.text("user-name", user).text("access-key-id", id);
         }
@@ -162,8 +163,8 @@ impl Member {
             match &result {
                 Ok(reply) if is_addition => _ = record.details.id("added-peer-id", reply.added),
                 Ok(_) => {}
-                // For a membership change, unlike for a command, this error leaves the outcome unknown: an earlier
-                // attempt may have reached a leader.
+                // For an ordinary command, this error means failure. For a membership change, the outcome is unknown,
+                // because an earlier attempt may have reached a leader.
                 Err(error @ Error::TimeoutNoLeader) => {
                     record.outcome = Outcome::Unknown(error.to_string());
                 }

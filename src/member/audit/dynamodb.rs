@@ -77,7 +77,7 @@ struct TransactionWrite {
 }
 
 impl Member {
-    /// Whether there is an audit log. Only then does [`Member::audited_dynamodb`] need the source of a request.
+    /// Whether there is an audit log. Without one, [`Member::audited_dynamodb`] does not need its `source` argument.
     pub fn has_audit_log(&self) -> bool {
         self.options.audit_log.is_some()
     }

@@ -104,7 +104,7 @@ fn is_at(file: &File, path: &Path) -> bool {
 /// Opens the file for appending. A newly created file is not readable by other users. If a crash has left an incomplete
 /// last line, appends a newline to it.
 fn open(path: &Path) -> io::Result<File> {
-    // Do not block until a pipe has a reader: a missing reader is a failure that operators should see.
+    // Open without blocking, so that a pipe without a reader causes an error that operators can see.
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let mut file =
         OpenOptions::new().create(true).append(true).mode(0o600).custom_flags(flags).open(path)?;

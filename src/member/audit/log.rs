@@ -37,7 +37,7 @@ pub struct AuditLogError {
 
 /// The audit log of a member.
 pub struct AuditLog {
-    /// The fields that follow the event in every line.
+    /// The fields that identify this member. In every line, they follow the name of the event.
     origin: Fields,
     queue: Mutex<Queue>,
     queued: Condvar,

@@ -1,8 +1,8 @@
-//! Records who changed what. Changes to access rights and to the membership go to the member's log, and all writes go
-//! to the audit log.
+//! Records who changed what. Changes to access rights and to the membership go to the member's log output. All writes
+//! go to the audit log, which is a separate file.
 //!
 //! A write is recorded by the member that received it, because only that member knows the client's address. The worker
-//! thread records the write when it returns the outcome, so neither `apply` nor a replay of the log is involved. A
+//! thread records the write when it returns the outcome, so neither `apply` nor a replay of the Raft log is involved. A
 //! separate task waits for the outcome, so that the write is recorded even if the client disconnects first.
 //!
 //! | file | contents |

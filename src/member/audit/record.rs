@@ -40,7 +40,8 @@ pub(super) struct Record {
     pub(super) outcome: Outcome,
 }
 
-/// The record for a DynamoDB command. It is attached to the client, because only the state can decode the command.
+/// The record for a DynamoDB command. It is built from the request and attached to the client. It cannot be built from
+/// the command later, because only the state can decode the command.
 pub(in crate::member) struct Note {
     record: Record,
     is_used: AtomicBool,
@@ -113,7 +114,7 @@ impl Record {
         }
     }
 
-    /// Logs the outcome of a change of access.
+    /// Logs the outcome of a change to access rights.
     pub(super) fn log_outcome(&self, author: &Author) {
         let Some(message) = self.message else { return };
         let fields = self.log_fields(author);
@@ -138,7 +139,7 @@ impl Record {
         fields
     }
 
-    /// The fields of its line in the audit log.
+    /// The fields of this record's line in the audit log.
     pub(super) fn audit_fields(&self, author: &Author) -> Fields {
         let mut fields = Fields::default();
         fields.text("api", self.api.name());

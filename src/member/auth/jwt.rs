@@ -129,7 +129,8 @@ impl Jwt {
             return None;
         }
         let name = claims.get("username")?.as_str()?.into();
-        // Any JSON number is accepted, as in Go. No user has revision 0.
+        // As in Go, accept any JSON number as the revision. Revision 0 is refused below, because no user exists at that
+        // revision.
         let revision = claims.get("revision")?.as_f64()? as u64;
         let credential = Credential::Revision(revision);
         (revision > 0).then_some(Caller::User { name, credential })
@@ -349,7 +350,7 @@ mod tests {
         format!("-----BEGIN EC PRIVATE KEY-----\n{text}\n-----END EC PRIVATE KEY-----\n").into()
     }
 
-    /// etcd expects SEC 1, which `openssl ecparam -genkey -noout` writes.
+    /// etcd expects keys in the SEC 1 format, which `openssl ecparam -genkey -noout` writes.
     #[test]
     fn elliptic_keys_may_lack_the_public_key() {
         let curves = [

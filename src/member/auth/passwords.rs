@@ -62,7 +62,7 @@ pub(crate) struct Passwords {
 #[derive(Debug)]
 struct Jobs {
     hashes: mpsc::Sender<HashJob>,
-    /// One message for each password in [`CheckQueue`].
+    /// Carries one message for each password in [`CheckQueue`], to wake the thread.
     checks: mpsc::Sender<()>,
 }
 
@@ -257,7 +257,7 @@ fn run_check(state: &Mutex<CheckState>, cost: u32) {
     let (digest, password, hash) = {
         let CheckState { pending, queue, .. } = &mut *state.lock();
         let Some(digest) = queue.pop() else { return };
-        // Skip a check that has already run in the turn of another address.
+        // Skip a check that has already run because it was also queued for another address.
         let Some(check) = pending.get(&digest) else { return };
         // Skip a check whose clients have all given up. Running it would only delay their next attempts.
         if check.answers.iter().all(oneshot::Sender::is_closed) {

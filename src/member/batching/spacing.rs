@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 /// The target interval between the starts of two entries.
 pub(super) const INTERVAL: Duration = Duration::from_millis(6);
 
-/// Up to this many concurrent commands count as few clients: a full interval would gather too few commands to justify
-/// the delay.
+/// A load of up to this many concurrent commands counts as "few clients". At such a load, a full interval would gather
+/// too few commands to justify the delay.
 const FEW_CLIENTS: usize = 8;
 const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
 
@@ -29,7 +29,8 @@ const WINDOW_ENTRIES: u32 = 32;
 /// Spacing is switched off after at most this many consecutive holds that gather only one command.
 const CREDIT_MAX: u32 = 4;
 
-/// After spacing is switched off, it stays off for 2, 4, … up to this many entries, even if commands are concurrent.
+/// The maximum backoff. After spacing is switched off, it stays off for 2, 4, 8, … entries, even if commands are
+/// concurrent.
 const BACKOFF_MAX: u32 = 64;
 
 /// Decides whether, and for how long, commands are held for the next entry.
@@ -88,7 +89,7 @@ impl Spacing {
         self.peaks[1] = self.peaks[1].max(concurrent);
     }
 
-    /// Holds commands for the next entry. The interval ends at `until`.
+    /// Starts a hold: commands are kept for the next entry until `until` at the latest.
     pub(super) fn hold(&mut self, until: Instant) {
         let delay_max =
             if self.clients() <= FEW_CLIENTS { FEW_CLIENTS_DELAY_MAX } else { INTERVAL };

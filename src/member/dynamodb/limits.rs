@@ -7,12 +7,13 @@ use super::super::Member;
 use super::DynamoDbError;
 use crate::level::V0_4;
 
-/// Streams are never trimmed below this size for lack of disk space, because that would free almost nothing.
+/// A lack of disk space never lowers the limit for streams below this size, because trimming further would free almost
+/// nothing.
 const STREAM_BYTES_KEPT: u64 = 4 << 20;
 
-/// Computes the size limit for streams, given their current size and the disk's `free_bytes`. The limit is the size at
-/// which the streams would take as much space as remains free. That leaves room for the log, for merging the streams'
-/// files, and for the other APIs.
+/// Computes the size limit for streams, given their current size and the disk's `free_bytes`. The streams may grow
+/// until they are as large as the remaining free space. That leaves room for the log, for merging the streams' files,
+/// and for the other APIs.
 fn stream_bytes_for_disk(stream_bytes: u64, free_bytes: u64) -> u64 {
     stream_bytes.midpoint(free_bytes).max(STREAM_BYTES_KEPT)
 }

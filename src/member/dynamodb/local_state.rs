@@ -8,7 +8,7 @@ use quorate_dynamodb::Totals;
 /// The DynamoDB state that is local to this member. Unlike the tables, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalDynamoDbState {
-    /// Statistics as of the last check.
+    /// Statistics as of the last periodic maintenance check.
     pub(super) totals: Mutex<Totals>,
     /// The size limit for streams as of the last check; `None` until the limit is first needed.
     pub(super) stream_bytes_max: Mutex<Option<u64>>,

@@ -119,7 +119,7 @@ impl Member {
         let select = |state: &Store| read.select(state.dynamodb());
         let mut page = self.read_tables(client, accesses, read.is_consistent(), select).await?;
         loop {
-            // Twice the size: the copies of the items, and their JSON.
+            // Reserve twice the size, because the items are first copied and then encoded as JSON.
             if !memory.try_reserve(2 * page.work().min(ITEM_BYTES_MAX)) {
                 drop(page);
                 memory.wait_for_retry().await.map_err(Error::from)?;
@@ -195,8 +195,8 @@ impl Member {
         }
     }
 
-    /// Executes a command. No log entry is needed if the command will be refused (such as an attempt to take a lock
-    /// that is held) or was already executed.
+    /// Executes a command. Writes no log entry if the state shows that the command was already executed, or that it
+    /// would be refused (like an attempt to take a lock that is already held).
     async fn execute_once(
         &self,
         call: &WriteCall<'_>,

@@ -1,7 +1,7 @@
 //! Maintenance on the leader: removes expired items, and continues work that is too large for one log entry.
 //!
-//! Streams are the exception: any member, not just the leader, trims them when they exceed that member's own limit. Its
-//! disk may be the only one that is short of space.
+//! Streams are the exception: any member, not just the leader, trims them when they exceed that member's own limit. The
+//! reason is that a follower's disk may be the only one that is short of space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,7 +11,7 @@ use quorate_dynamodb::{Command, Tables, Totals};
 use super::super::{Client, Member};
 use crate::tasks;
 
-/// The number of checks between two comparisons of the leader's clock with the other members' clocks. This amounts to
+/// The leader compares its clock with the other members' clocks once per this many maintenance checks, which is every
 /// ten seconds. Clocks are only compared while some item has a time to live.
 const CHECKS_PER_POLL: u32 = 40;
 

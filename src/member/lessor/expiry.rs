@@ -93,8 +93,8 @@ impl Lessor {
     }
 }
 
-/// Leases whose expiry time is at or before this cutoff have expired. Renewal times are rounded down to milliseconds,
-/// so a lease that expires in the current millisecond may still be valid for part of it.
+/// Leases whose expiry time is at or before this cutoff have expired. The cutoff excludes the current millisecond.
+/// Renewal times are rounded down, so a lease that expires in this millisecond may still be valid for part of it.
 fn expiry_cutoff_ms(node: &Node) -> u64 {
     node.clock_ms().saturating_sub(1)
 }

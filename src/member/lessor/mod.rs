@@ -76,7 +76,7 @@ const SORTED_PER_LOCK: usize = 1000;
 /// The TTL reported to other members for a lease that may be about to be removed. Those members retry.
 const TTL_EXPIRING: i64 = -1;
 
-/// The epoch in the lessor's groups. No proposer uses this epoch, so proposers ignore the outcomes of these groups.
+/// The epoch that marks the lessor's groups of commands. No proposer uses it, so proposers ignore their outcomes.
 const EPOCH: u64 = 0;
 
 /// An accepted keep-alive.
@@ -140,7 +140,7 @@ struct Deferred {
     retry_at: Option<Instant>,
 }
 
-/// The last applied entry of renewals that this member wrote.
+/// The last renewal entry that this member has written and applied.
 #[derive(Default)]
 struct LastRenewal {
     sequence: u64,
@@ -243,7 +243,7 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let waited = inner.waiting.len();
         let now_ms = node.clock_ms();
-        // `now_ms` must be read first: if the clock is then set back, this check finds the clock unconfirmed.
+        // Check after reading `now_ms`: if the clock was set back before that read, it shows as unconfirmed here.
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
@@ -331,7 +331,7 @@ impl Lessor {
         if table.grant(lease) {
             self.expiry_changed.notify_one();
         }
-        // Extend the lease. An expensive entry may have delayed the grant, and the client could not renew earlier.
+        // Extend the lease: an expensive entry may have delayed the grant, and the client could not renew meanwhile.
         let now_ms = self.node.get().and_then(Weak::upgrade).map_or(0, |node| node.clock_ms());
         table.extend(lease.id, now_ms.saturating_sub(table::SLACK_MS));
     }
@@ -535,7 +535,7 @@ impl Lessor {
         written.unwrap_or(Err(WriteError::Unknown))
     }
 
-    /// Answers a batch. Keep-alives without a result are queued again, and those of expiring leases are deferred.
+    /// Answers a batch. Keep-alives without a result are queued again. Keep-alives of expiring leases are deferred.
     fn complete_batch(&self, batch: Vec<QueuedKeepAlive>, renewed: Option<Vec<(i64, i64)>>) {
         let mut answers = KeepAliveResults::new(self.workers.len());
         let mut again = Vec::new();

@@ -5,9 +5,9 @@
 //!
 //! - The renewal is **committed**. Every later leader will apply it, and the commit proves that this member was still
 //!   the leader. So the keep-alives are answered from the lease table, unless an earlier entry may remove the lease.
-//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, it responds with the
-//!   time that the lease would have left after a crash. The cluster clock is paused meanwhile, so the lease does not
-//!   expire.
+//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, the response does
+//!   not contain the full TTL, only the time that the lease would have left after a crash. The cluster clock is paused
+//!   meanwhile, so the lease does not expire.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

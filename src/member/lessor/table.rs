@@ -16,10 +16,10 @@ pub(super) const SLACK_MS: u64 = LEASE_SLACK.as_millis() as u64;
 #[derive(Debug, Default)]
 pub(super) struct LeaseTable {
     leases: HashMap<i64, Lease>,
-    /// When to check each lease for expiry. Renewals do not update this set, so a renewed lease may get one early
-    /// check.
+    /// When to check each lease for expiry. Renewals do not update this set, so a renewed lease may be checked once
+    /// before it is due.
     checks: BTreeSet<(u64, i64)>,
-    /// How many times an expiry time was set. Each lease stores the value at that moment in `order`.
+    /// Incremented whenever an expiry time is set. The lease then stores the current count in its field `order`.
     expiries_set: u64,
 }
 
@@ -132,8 +132,8 @@ impl LeaseTable {
         KeepAliveOutcome::Renewed(lease.ttl_seconds)
     }
 
-    /// Extends a lease to `from_ms` plus its TTL. This needs no log entry, because no client receives an
-    /// acknowledgement.
+    /// Extends a lease to `from_ms` plus its TTL. This needs no log entry, because the extension is not promised to any
+    /// client.
     pub(super) fn extend(&mut self, id: i64, from_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             let ttl_ms = lease.ttl_seconds.unsigned_abs().saturating_mul(1000);

@@ -10,13 +10,12 @@ use crate::limits;
 use crate::pb::quorate::command::{Command, Group};
 use crate::raft::{Store, WriteError};
 
-/// The maximum difference between the deadlines of the commands in a group. It is limited because all commands of a
-/// group time out together, at the latest deadline. Deadlines usually differ by milliseconds, but after a leader change
-/// they can differ by up to the request timeout.
+/// The maximum difference between the deadlines of the commands in a group. The limit is needed because all commands of
+/// a group time out together, at the latest of their deadlines. Deadlines usually differ by milliseconds, but after a
+/// leader change they can differ by up to the request timeout.
 const GROUP_DEADLINES_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of ordinary commands in a group while the state is busy, when their apply time cannot be
-/// estimated.
+/// While the state is busy, apply times cannot be estimated. A group is then limited to this many ordinary commands.
 const UNESTIMATED_COMMANDS_MAX: usize = 64;
 
 /// A command of this member's clients.
@@ -83,7 +82,8 @@ impl EntryBuilder {
             self.groups.push(next.group);
             self.forwarded.push(next.done);
         }
-        // Otherwise drop the group: the follower has given up, and the writes must not take effect later.
+        // If neither branch applies, the follower has given up. Drop the group, so that its writes cannot take effect
+        // later.
     }
 
     /// Removes and returns the commands that exceed the budget of a group. The first command always stays. Without

@@ -12,8 +12,8 @@ use crate::limits;
 use crate::pb::quorate::command::Command;
 use crate::state::requests_in;
 
-/// Even when the queue is full, each share (one API, user and kind of command) may have this many commands queued, so
-/// that no client can lock out other clients.
+/// Even when the queue is full, each share (one API, user and kind of command) may still queue up to this many
+/// commands, so that no client can lock out other clients.
 const RESERVED_COMMANDS: usize = 256;
 
 /// The maximum size of a command that may use the `RESERVED_COMMANDS` allowance.

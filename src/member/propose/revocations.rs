@@ -1,7 +1,7 @@
 //! The leases whose revocation this leader has appended to the log, but not applied yet.
 //!
-//! A follower that applies entries faster may already have acknowledged such a revocation to a client. So the lessor
-//! does not answer keep-alives for these leases until the leader has applied the revocation too.
+//! A follower that applies entries faster than the leader may already have told a client that such a lease is revoked.
+//! So the lessor does not answer keep-alives for these leases until the leader has applied the revocation too.
 
 use std::collections::HashMap;
 

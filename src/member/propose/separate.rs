@@ -1,4 +1,5 @@
-//! The queue for renewals and expensive commands, which are never put into the same entry as ordinary commands.
+//! The queue for expensive commands and for renewals of leases and sessions. Neither kind is ever put into the same
+//! entry as ordinary commands.
 //!
 //! The leader has one expensive entry in flight at a time. Ordinary entries overtake queued expensive commands, so an
 //! ordinary write waits for at most one expensive entry. As long as expensive entries apply quickly, all queued
@@ -13,17 +14,17 @@ use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::share::{Lane, Share};
 use super::turns::Turns;
 
-/// An entry counts as slow if it takes this long to apply. This is less than the time budget of an entry, so an entry
-/// that ran out of budget and had to defer some of its scripts always counts as slow.
+/// An entry counts as slow if it takes this long to apply. The threshold is below the time budget of an entry. So an
+/// entry always counts as slow if it ran out of budget and had to defer some of its scripts.
 const SLOW: Duration = Duration::from_millis(10);
 
-/// The maximum pause between expensive entries, and also the apply time that triggers a pause. After an entry that took
-/// at least this long, the next expensive entry is delayed by a quarter of that entry's apply time, up to this maximum.
-/// The pause lets requests that were waiting for the state reach the log.
+/// If an entry takes at least `PAUSE_MAX` to apply, a pause precedes the next expensive entry. The pause lets requests
+/// that were waiting for the state reach the log. It lasts a quarter of the measured apply time, but normally at most
+/// `PAUSE_MAX`; longer delays are handled by `Rest`.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The maximum duration of a [`Rest`]. It is below the request timeout, so that a command does not time out only because
-/// its share rests.
+/// The maximum duration of a [`Rest`]. It is below the request timeout, so that a rest period alone cannot make a
+/// command time out.
 const REST_MAX: Duration = Duration::from_secs(4);
 
 /// The maximum number of groups of expensive commands that a follower has in flight.
@@ -35,10 +36,12 @@ pub(super) enum Waiting {
     Forwarded(ForwardedGroup),
 }
 
-/// A period in which the shares of a long entry get no turn. It lasts a quarter of the entry's apply time.
+/// A rest period, which follows an entry that took more than four times `PAUSE_MAX` to apply. The shares that had
+/// commands in that entry get no turn during this period. It lasts a quarter of the entry's apply time.
 ///
-/// Followers may finish the entry later than the leader, and their clients' writes need the state before they can be
-/// proposed. Without the rest, the next long entry would be in the log before those writes.
+/// A follower may still be applying the entry when the leader has finished. Until the follower is done, it cannot read
+/// the state, which it must do to propose its clients' writes. Without the rest period, the next such entry would get
+/// into the log before those writes.
 struct Rest {
     shares: Vec<Share>,
     until: Instant,
@@ -173,9 +176,9 @@ impl SeparateQueue {
         }
     }
 
-    /// Takes either the first forwarded group of `share` or the local commands queued before that group, never both.
-    /// Local commands precede forwarded groups within an entry. If the two were mixed, the local commands could use up
-    /// the entry's budget every time.
+    /// Adds to `entry` either the first forwarded group of `share` or the local commands that were queued before that
+    /// group, never both. Within an entry, local commands are applied before forwarded groups. If an entry had both,
+    /// the local commands could use up its time budget every time, and starve the group.
     fn fill_with_share(&mut self, entry: &mut EntryBuilder, share: Share) {
         let is_local =
             |queue: &Self| matches!(queue.expensive.front_of(share), Some(Waiting::Local(_)));
@@ -221,7 +224,7 @@ impl SeparateQueue {
         }
         let quarter = (self.longest_apply / 4).min(REST_MAX);
         if quarter <= PAUSE_MAX || self.started_during_rest {
-            // Pause all shares. Otherwise, two shares with long entries could alternate without a gap.
+            // Pause all shares. Otherwise, two shares with very slow entries could alternate without a gap.
             self.paused_until = Some(now + quarter);
         } else {
             self.paused_until = Some(now + PAUSE_MAX);

@@ -12,8 +12,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::command::{Command, RedisCommands};
 use crate::state::Api;
 
-/// Commands above this size are expensive, because replicating them delays the entries behind them. etcd's default
-/// request size limit is below this size.
+/// Commands above this size are expensive, because replicating them delays the entries behind them. With the default
+/// request size limit, no etcd request is this large.
 const EXPENSIVE_BYTES: usize = 2 * 1024 * 1024;
 
 /// Larger ZooKeeper commands are expensive, because they can have thousands of operations.
@@ -77,7 +77,7 @@ fn hash(bytes: &[u8]) -> u32 {
     if bytes.is_empty() { 0 } else { crc32c::crc32c(bytes) }
 }
 
-/// The lane of a command and, if it is expensive, a name for what it does.
+/// Returns the lane of a command. For an expensive command, also returns a name that identifies its kind.
 fn lane_of(command: &Body) -> (Lane, &[u8]) {
     match command {
         Body::Zookeeper(encoded) if quorate_zookeeper::Command::is_renewal(encoded) => {

@@ -77,8 +77,8 @@ impl Proposer {
         }
         let mut timestamp_ms = node.wait_timestamp_ms(attempt.deadline).await;
         if timestamp_ms.is_some() && !node.has_leader() {
-            // Refuse the write here: openraft would refuse it too, but a timeout before its response would leave the
-            // outcome unknown.
+            // Refuse the write here. openraft would refuse it too, but if the request timed out before openraft
+            // responded, the outcome would be unknown.
             return Err(WriteError::NotAppended);
         }
         if timestamp_ms.is_some() && self.clocks.prepare(node, &mut attempt.proposal).await {
@@ -130,8 +130,8 @@ impl Proposer {
         }
     }
 
-    /// Whether our group `sequence` may be written again. Returns false if its requests have timed out, because their
-    /// clients may have received an error that guarantees that the write is in no log.
+    /// Whether our group `sequence` may be written again. Returns false if its requests have timed out. Their clients
+    /// may already have been told that the write is in no log, so it must not be written afterwards.
     fn may_retry(&self, sequence: u64) -> bool {
         let mut pending = self.pending.lock();
         let Some(group) = pending.get_mut(&sequence) else { return false };

@@ -5,7 +5,7 @@
 //!   leader's machine was suspended. The keys' clock ignores wall-clock adjustments, so an adjustment cannot make a
 //!   lock expire early or late.
 //! - `EXAT`, `TIME` and stream ids need the *time of day*. This is the time that the majority of the members' wall
-//!   clocks show, including corrections.
+//!   clocks show. Unlike the keys' clock, it follows wall-clock adjustments.
 //!
 //! A leader sets both clocks along with the first commands of its term. If it set them later, short-lived keys created
 //! by those commands would expire too early. Below feature level 2 there is only one clock, which each new leader
@@ -23,7 +23,7 @@ use crate::raft::Node;
 
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 100;
-/// The number of checks between two polls of the other members' clocks by the leader. This amounts to a few seconds.
+/// The leader polls the other members' clocks once per this many periodic checks, which is every few seconds.
 const CHECKS_PER_POLL: u32 = 20;
 
 /// The leader's view of the keys' clocks.

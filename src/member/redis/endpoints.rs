@@ -83,8 +83,8 @@ impl Member {
             let found = member.redis_endpoint_of(leader, is_secure).await;
             let (new, old) = {
                 let mut known = member.redis.master.lock();
-                // The leader may have changed during the request. A late response must not replace the newer master, or
-                // the next switch would not be announced.
+                // Discard the response if the leader has changed during the request. Otherwise it could overwrite the
+                // newer master, and the next change of master would not be announced.
                 if known.leader != leader {
                     return;
                 }

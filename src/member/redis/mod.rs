@@ -178,9 +178,9 @@ impl Member {
         }
     }
 
-    /// Whether the replicated state contains the time of day. The first Redis command in the log sets it, to the time
-    /// that the majority of wall clocks shows. Before that, the state only has the cluster's clock, which started from
-    /// the wall clock of a single leader.
+    /// Whether the replicated state contains the time of day. The first Redis command in the log sets it to the time
+    /// that the majority of wall clocks shows. Until then, the state only has the cluster clock, whose starting point
+    /// came from the wall clock of a single leader.
     fn has_redis_time(&self, state: &Store) -> bool {
         let level = self.node.peers().version().cluster_version().level;
         level < V0_3 || state.uses_model(ModelKind::Redis)
@@ -193,7 +193,7 @@ impl Member {
             self.wall_clock.majority_unix_ms(&self.node).await;
             self.wait_apply_idle().await;
         }
-        // The microseconds of the wall clock make it unlikely that two members return the same time.
+        // Add the microseconds of the local wall clock, so that two members are unlikely to return the same time.
         let now_us = self.redis_now_ms() * 1000 + crate::clock::unix_us() % 1000;
         let unique_us = |last_us| quorate_redis::unique_time_us(now_us, last_us);
         let last_us =

@@ -20,7 +20,8 @@ use crate::raft::Store;
 const PART_MICROS: u64 = 10_000;
 /// The assumed duration of a script. Typical job-queue scripts take less, and the run time of each script is limited.
 const SCRIPT_MICROS: u64 = 100;
-/// If other clients use up the budget of this many entries in a row, a command fails without having been executed.
+/// A command is deferred if other clients have used up the time budget of its entry. If that happens this many times in
+/// a row, the command fails without having been executed.
 const ATTEMPTS_MAX: usize = 100;
 
 /// The result of a part of a pipeline.
@@ -123,8 +124,8 @@ impl Member {
 }
 
 /// Splits deferred commands into parts that double in length. The first part has `executed` commands, the number that
-/// the last entry managed to execute. If all commands are slow, each command is proposed O(log n) times. If the
-/// remaining commands are fast, they need only O(log n) entries.
+/// the last entry managed to execute. Doubling bounds the cost in both extremes. If all commands are slow, each command
+/// is proposed O(log n) times. If the remaining commands are fast, they need only O(log n) entries.
 fn growing_parts<T>(commands: Vec<T>, executed: usize) -> Vec<Vec<T>> {
     let mut commands = commands.into_iter();
     let mut parts = Vec::new();

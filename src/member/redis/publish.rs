@@ -1,9 +1,9 @@
 //! Publishes messages on all members.
 //!
-//! In Redis, a subscriber that is still connected has missed no message, and caches rely on that. So each member
-//! remembers which other members have not confirmed a message. It reports the loss to those members with each further
-//! message, and also several times per second, until they acknowledge the report. A member that receives such a report
-//! disconnects its subscribers.
+//! In Redis, a subscriber that is still connected has missed no message, and caches rely on that. To give the same
+//! guarantee, each member remembers which other members have not confirmed one of its messages. It reports the loss to
+//! those members until they acknowledge the report. The report is attached to each further message, and is also sent on
+//! its own several times per second. A member that receives such a report disconnects its subscribers.
 
 use std::sync::Arc;
 

@@ -69,7 +69,7 @@ struct Inner {
     waiting: BTreeMap<(usize, Data, Option<Data>), VecDeque<SubscriberHandle>>,
     /// The number of different keys in `waiting`.
     awaited_keys: usize,
-    /// The blocked connections by their tickets.
+    /// The blocked connections, keyed by ticket (the sequence number of their wait).
     blocked: BTreeMap<u64, SubscriberHandle>,
 }
 
@@ -300,7 +300,7 @@ impl PubSub {
         self.blocked.load(Relaxed)
     }
 
-    /// Delivers the notices of an applied entry.
+    /// Delivers the notices (pub/sub messages and wake-ups) that an applied entry has produced.
     pub fn deliver(&self, notices: Vec<Notice>) {
         // The last key for which all blocked connections have been woken.
         let mut woken_key = None;
@@ -506,7 +506,8 @@ mod tests {
         assert_eq!(all.each_mut().map(Subscriber::try_next), [None, None, None]);
     }
 
-    /// Regression: a client that pushed an element and immediately popped it stole it from a client blocked on the key.
+    /// Regression: a client that pushed an element and immediately popped it got the element, although another client
+    /// was already blocked on the key.
     #[tokio::test(start_paused = true)]
     async fn woken_connection_has_priority() {
         let pubsub = PubSub::default();

@@ -28,7 +28,8 @@ struct Attempt {
     replies: Vec<Reply>,
     /// Key-miss notifications for the keys that were not found.
     misses: Vec<Notice>,
-    /// Whether the attempt found a key that has expired by this member's clock, but not yet in the log.
+    /// Whether the attempt found a key that has expired according to this member's clock, but not yet according to the
+    /// log.
     is_late: bool,
 }
 
@@ -97,7 +98,7 @@ impl Member {
                 Some(attempt) => attempt,
                 None => {
                     let are_uses = (0..commands.len()).map(&touches_keys).collect();
-                    // Boxed, because it is rare.
+                    // Box this rarely used future, so that it does not enlarge the future of every call.
                     Box::pin(self.execute_long_reads(client, commands, are_uses, is_repeated))
                         .await?
                 }

@@ -18,8 +18,8 @@ impl Member {
         }
         let state = &self.node.replica().state;
         let bytes = state.summarize(|summary| summary.redis.bytes, |state| state.redis_bytes().0);
-        // If there is no room, set the limit to 0 instead of the current size. Otherwise the limit would creep up with
-        // each command.
+        // If there is no room, set the limit to 0 instead of the current size. A limit that is taken from the current
+        // size would creep up with each command.
         let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
         redis.keys_bytes_max = Some(bytes_max);
         true

@@ -62,7 +62,7 @@ pub enum Message {
     KeyReady,
     /// Like `KeyReady`, but all other connections that are blocked on the key were woken too.
     KeyReadyForAll,
-    /// Messages were lost. [`Subscriber::is_slow`] now tells the connection to close.
+    /// Messages were lost. From here on, [`Subscriber::is_slow`] returns true, which makes the connection close.
     Lost,
 }
 

@@ -109,8 +109,8 @@ impl KeyUsage {
         }
     }
 
-    /// Selects the least used of `candidates` until their total size reaches `bytes`. At most the fraction
-    /// `1 / policy.samples` of the candidates is selected.
+    /// Selects the least used of `candidates` until their total size reaches `bytes`. Selects at most one in
+    /// `policy.samples` of the candidates.
     pub(crate) fn least_used(
         &self,
         policy: Policy,

@@ -20,11 +20,12 @@ use tokio::sync::Notify;
 
 use super::event_queue::{ConnectionStatus, EventQueue};
 
-/// The maximum number of notices queued for a busy thread. On overflow they are all dropped, and the watches are
-/// compared with the tree instead.
+/// The maximum number of notices queued for a busy thread. On overflow, all queued notices are dropped. The thread then
+/// finds the changes by comparing its watches with the tree.
 const NOTICES_MAX: usize = 100_000;
 
-/// When the watches of a closed connection are removed, the task yields to other clients after this many paths.
+/// The task that removes the watches of a closed connection yields to other clients each time it has removed this many
+/// paths.
 const PATHS_REMOVED_AT_ONCE: usize = 1000;
 
 const MOVED: ConnectionStatus =

@@ -16,7 +16,7 @@ const RENEWALS_MAX: usize = 10_000;
 /// The ZooKeeper state that is local to this member. Unlike the tree, it is not replicated.
 #[derive(Default)]
 pub(crate) struct LocalZooKeeperState {
-    /// By worker thread.
+    /// The connections, indexed by worker thread.
     pub(super) workers: Vec<Connections>,
     pub(super) admissions: Admissions,
     /// Sessions to renew, ordered by due time.
@@ -42,7 +42,7 @@ impl LocalZooKeeperState {
         self.workers.iter().for_each(|connections| connections.offer(notices));
     }
 
-    /// Called after a snapshot has replaced the tree: the changes in between are unknown.
+    /// Tells the worker threads that they have missed changes, because a snapshot has replaced the tree.
     pub(crate) fn reset(&self) {
         self.workers.iter().for_each(Connections::reset);
     }

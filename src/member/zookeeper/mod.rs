@@ -64,14 +64,15 @@ impl Member {
         }
     }
 
-    /// The quota that commands carry, for [`Rules::bytes_max`](quorate_zookeeper::Rules::bytes_max); `None` below
+    /// The quota to include in commands as [`Rules::bytes_max`](quorate_zookeeper::Rules::bytes_max); `None` below
     /// feature level 3.
     pub fn zookeeper_bytes_max(&self) -> Option<u64> {
         let level = self.node.peers().version().cluster_version().level;
         (level >= V0_4).then_some(self.options.zookeeper.bytes_max)
     }
 
-    /// Checks the quota for a command that does not carry the limit, because `apply` cannot check such a command.
+    /// Checks the quota before a command is proposed. This is needed only if the command does not carry the quota,
+    /// because `apply` then cannot check it.
     fn check_zookeeper_quota(&self, command: &Command<'_>) -> Result<(), Error> {
         let Command::Write { caller, writes } = command else { return Ok(()) };
         if caller.rules.bytes_max.is_none()

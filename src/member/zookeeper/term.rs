@@ -23,10 +23,10 @@ const EPOCH: u64 = 0;
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 250;
 
-/// Whether this member, as the leader, has begun ZooKeeper's term.
+/// Tracks whether this member, as the leader, has written `StartTerm`.
 #[derive(Debug, Default)]
 pub(crate) struct ZooKeeperTerm {
-    /// The Raft term in which this member has begun ZooKeeper's term.
+    /// The Raft term in which this member has written `StartTerm`; 0 if it has to be written again.
     begun_in: AtomicU64,
     /// Counts checks that found the leader without a majority.
     outages: AtomicU64,
@@ -47,7 +47,8 @@ fn is_for_zookeeper(group: &Group) -> bool {
 }
 
 impl ZooKeeperTerm {
-    /// Called when the leader has lost its majority. The next command begins a new term.
+    /// Called when the leader has lost its majority. The next ZooKeeper command is then preceded by another
+    /// `StartTerm`.
     pub(crate) fn majority_lost(&self) {
         self.outages.fetch_add(1, Relaxed);
         self.begun_in.store(0, Relaxed);
@@ -83,7 +84,8 @@ impl ZooKeeperTerm {
 
     /// Removes the added command from `proposal` after an attempt to write it, and records whether it was applied.
     ///
-    /// If the majority was lost meanwhile, the command's time predates the outage, so the term must begin again.
+    /// If the majority was lost meanwhile, the command carries a time from before the outage. In that case it is not
+    /// recorded, so that `StartTerm` is written again.
     pub(crate) fn finish(&self, start: &TermStart, is_written: bool, proposal: &mut Proposal) {
         proposal.groups.remove(0);
         if is_written && self.outages.load(Relaxed) == start.outages {

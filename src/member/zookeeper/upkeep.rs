@@ -1,9 +1,9 @@
 //! Maintenance of sessions and nodes. Every member reports which of its sessions are active. The leader expires
 //! inactive sessions, and deletes containers and TTL nodes that are no longer used.
 //!
-//! Each request renews its session through the log, but a session is renewed at most once per sixth of its timeout. A
-//! request that arrives in between is covered by the next renewal, which is proposed after the request has arrived. So
-//! a session never expires before its timeout has passed since the last request. It may expire up to a sixth of the
+//! Requests renew their session through the log, but at most once per sixth of the session's timeout. A request that
+//! arrives between two renewals is covered by the later one, which is proposed after the request has arrived. So a
+//! session never expires before its timeout has passed since the last request. It may expire up to a sixth of the
 //! timeout later.
 
 use std::sync::Arc;
@@ -115,7 +115,7 @@ impl Member {
         tasks::spawn("zookeeper-ends", async move {
             join_all(sessions.iter().map(|id| member.end_zookeeper_session(&client, *id))).await;
             let delete = |path| member.zookeeper_write(&client, &Command::DeleteIdle { path });
-            // Anything that fails is still due, so a later check retries it.
+            // Ignore errors: a node that could not be deleted is still due, so a later check retries it.
             drop(join_all(nodes.iter().map(|path| delete(path))).await);
             member.zookeeper.is_ending.store(false, Relaxed);
         });
