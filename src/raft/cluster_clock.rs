@@ -13,19 +13,20 @@
 //! plus the time since it applied that entry.
 //!
 //! The copies differ: the earlier a member applied the last timestamp, the further ahead its copy is. So when a leader
-//! is newly elected, another member's copy may be ahead of the leader's. If that member became the next leader, it
-//! could break the current leader's promises, for example that a lease is still alive.
+//! is newly elected, another member's copy may be ahead of the leader's. If that member became the next leader, the
+//! clock would jump forward. That could break a promise that the current leader has made to a client, for example that
+//! a lease is still alive.
 //!
-//! Promises are safe once the leader has applied an entry with its own timestamp. The clock is then called *confirmed*
-//! ([`ClusterClock::is_confirmed`]). Every later leader applies that entry too, and no sooner than this leader did, so
-//! no later leader's clock can be ahead.
+//! A leader can safely make such promises once it has applied an entry with its own timestamp. Its clock is then called
+//! *confirmed* ([`ClusterClock::is_confirmed`]). Every later leader applies that entry too, and no sooner than this
+//! leader did, so no later leader's clock can be ahead.
 //!
 //! **Invariants:**
 //! - A leader creates no timestamps until it has applied an entry of its own term, and with it all earlier entries.
 //!   Otherwise an old entry would set the leader's clock back, and the leader's own timestamps would then set it
 //!   forward again.
-//! - A leader's own entries never set its clock back. They are applied shortly after their timestamp was taken, so the
-//!   clock would otherwise lose that delay with each entry.
+//! - A leader's own entries never set its clock back. An entry is applied shortly after its timestamp was taken. If the
+//!   clock were reset to that timestamp, it would lose a little time with each entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -126,7 +127,8 @@ impl ClusterClock {
     /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id && self.own_term.load(Ordering::Acquire) != at.term {
-            // Forget the last suspension: all timestamps of this term are newer, even if the clock was set back.
+            // Forget the last suspension. All timestamps of this term were taken after it, even if their values are
+            // lower because the clock was set back.
             self.suspension.lock().clock_ms = 0;
             self.own_term.store(at.term, Ordering::Release);
         }
@@ -218,7 +220,8 @@ impl ClusterClock {
             *self.confirmed_at.lock() = Some(now);
         }
         let mut reading = self.reading.lock();
-        // The clock starts with the first timestamp. Entries of earlier releases may have none.
+        // Ignore a `state_ms` of 0: entries of earlier releases may have no timestamp, and only a timestamp starts the
+        // clock.
         let is_ahead = reading.is_some_and(|reading| is_own && reading.read(now) >= state_ms);
         if !is_ahead && state_ms > 0 {
             *reading = Some(Reading::new(state_ms, now));

@@ -1,6 +1,7 @@
 //! Defers responses that the receiver is not waiting for, so that they can share a packet with later responses.
 //!
-//! At moderate load, most of the cost of a message between members is its system calls and waking its receiver.
+//! This pays off because, at moderate load, most of the cost of a message between members lies in its system calls and
+//! in waking its receiver.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -40,7 +41,7 @@ struct Deferring<S: Stream, F> {
 }
 
 impl<S: Stream, F: FnMut(&S::Item) -> bool> Deferring<S, F> {
-    /// Collects the responses that are sent together. Collects nothing at the end of the stream.
+    /// Collects the responses that are sent together. If the stream has ended, collects nothing.
     async fn gather(&mut self) {
         let mut next = self.responses.next().await;
         let deadline = Instant::from(clock::now() + DELAY_MAX);

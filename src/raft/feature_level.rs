@@ -1,8 +1,8 @@
 //! Raises the cluster's feature level once every member supports the next level; see [`crate::level`].
 //!
-//! Members report the levels that they support with every call and in the response to each append stream. So the check
-//! is based on the releases that are running now. If a member is rolled back to an older release just before the entry
-//! that raises the level is written, that member stops when it reaches the entry.
+//! Members report the levels that they support with every call and in the response to each append stream. So the leader
+//! decides based on the releases that are running now. A member may still be rolled back to an older release just
+//! before the leader writes the entry that raises the level. That member stops when it reaches the entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,8 +68,8 @@ impl Node {
         self.replica().state.read_async().await.downgrade_target().is_some()
     }
 
-    /// Whether nothing has been written yet, in which case there is no need to allow a rollback to an older release.
-    /// This includes a cluster of release 0.1.0 that never had a key.
+    /// Whether nothing has been written yet. A cluster of release 0.1.0 that never had a key also counts as new. A new
+    /// cluster need not allow a rollback to an older release.
     async fn is_new_cluster(&self) -> bool {
         let state = self.replica().state.read_async().await;
         state.cluster_version().level == Level(0) && state.revision() == 1
@@ -149,7 +149,7 @@ impl Node {
         // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group { origin: self.member_id(), commands: vec![command], ..Group::default() };
         let proposal = Proposal { time_unix_ms, groups: vec![group], time_of_day_ms: 0 };
-        // Encode for at least level 1, so that the first release fails to decode the entry and stops.
+        // Encode for at least level 1, so that release 0.1.0 fails to decode the entry and stops.
         let needed = self.level().max(level::V0_2);
         let Some(leader) = self.leader_term() else { return };
         let written = self.write_at(needed, leader, &proposal);

@@ -26,8 +26,8 @@ const ELECTION_TIMEOUTS_MAX: u32 = 3;
 /// The lower bound of the timeout for applying a committed entry. A short election timeout does not make disks faster.
 const APPLY_DELAY_MIN: Duration = Duration::from_secs(3);
 
-/// The extra time by which expensive entries may delay a committed entry. For comparison, deleting five million keys
-/// takes a third of this time.
+/// The extra time by which expensive entries may delay a committed entry before the member counts as stalled. For
+/// comparison, deleting five million keys takes a third of this time.
 const EXPENSIVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum time for which a member still counts as busy after expensive entries; see [`Backlog::aftermath`].
@@ -191,7 +191,7 @@ impl Node {
                 transfer_at = now + timeout;
                 self.hand_over("the disk does not write the log").await;
             } else if is_stalled && now >= transfer_at {
-                // Repeat this transfer less often, because the successor may be just as slow.
+                // Wait longer before repeating this kind of transfer, because the successor may be just as slow.
                 transfer_at = now + delay_max;
                 self.hand_over("committed entries are not applied").await;
             }
@@ -231,8 +231,8 @@ impl Node {
         self.peers().metrics().heartbeat_failures.fetch_add(1, Relaxed);
         let Some(target) = self.best_successor() else { return };
         tracing::warn!(to = format!("{target:x}"), "{reason}; transferring leadership");
-        // Do not wait for the transfer: until the disk works again, this member cannot save another leader's vote. An
-        // error means that openraft has stopped.
+        // Do not wait for the transfer to complete. This member cannot save its vote for the new leader until the disk
+        // works again. An error means that openraft has stopped.
         self.raft().trigger().transfer_leader(target).await.ok();
     }
 }

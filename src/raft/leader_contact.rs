@@ -1,8 +1,9 @@
-//! Tracks whether this member has a live leader. For the leader itself, this means contact with a majority.
+//! Tracks whether this member has a live leader. A member that is the leader itself counts as having one while it is in
+//! contact with a majority.
 //!
-//! openraft keeps reporting the last leader after it has fallen silent, and a leader that lost its majority keeps
-//! reporting itself. In these cases etcd reports no leader, and clients with the `require-leader` option depend on
-//! that.
+//! openraft keeps reporting the last leader after that leader has fallen silent. Likewise, a leader that has lost its
+//! majority keeps reporting itself. In both cases etcd reports no leader, and clients with the `require-leader` option
+//! depend on that behaviour.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use crate::clock;
 use crate::tasks::watch;
 
-/// When the leader was last heard from, and whether there is one.
+/// When a leader was last heard from, and whether this member currently has a leader.
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
     last_request: Mutex<Instant>,
@@ -26,7 +27,7 @@ impl LeaderContact {
         }
     }
 
-    /// A leader has sent a request.
+    /// Records that a leader has sent a request.
     pub(crate) fn record(&self) {
         *self.last_request.lock() = clock::now();
     }

@@ -41,7 +41,7 @@ pub(super) struct LogCache {
     bytes_max: usize,
     /// The last log id of each leader in the retained log.
     leaders: VecDeque<LogId>,
-    /// The memberships in the retained log, and the last one before it.
+    /// The memberships in the retained log, plus the last membership from before the retained log.
     memberships: Vec<StoredMembership>,
 }
 
@@ -169,8 +169,8 @@ impl LogCache {
 
     /// Whether `member` is the sole voter, according to the last committed membership and all later ones.
     ///
-    /// After a crash, the log may not know yet that its last entries are committed. The first membership always counts
-    /// as committed, because a sole voter needs no other member to commit it.
+    /// After a crash, the log may not know yet that its last entries are committed. If no membership is known to be
+    /// committed, the first membership counts as committed, because a sole voter needs no other member to commit it.
     pub(super) fn is_sole_voter(&self, member: u64) -> bool {
         let committed = self.committed.map_or(0, |committed| committed.index);
         let is_committed = |stored: &StoredMembership| index_of(stored) <= committed;

@@ -2,13 +2,13 @@
 //!
 //! The receiver of a snapshot continues with the entries that follow the snapshot. If the transfer takes so long that
 //! these entries are purged, the member needs another snapshot, and may never catch up while writes continue. So the
-//! entries are pinned during the transfer, and afterwards for as long as the member keeps gaining on the leader. etcd
-//! instead waits a fixed 30 seconds, whether or not that is enough.
+//! entries are pinned during the transfer, and afterwards for as long as the member's lag keeps shrinking. etcd instead
+//! keeps the entries for a fixed 30 seconds, whether or not that is enough.
 //!
 //! **Invariant:** an unreachable member does not pin the log for long. The pin starts when the receiver accepts the
-//! first frame, and ends when the call fails or the member stops gaining on the leader. So a dead member never fills
-//! the leader's disk. A slow member cannot fill it either, because [`LogPins::release_all`] removes all pins when the
-//! log gets too long.
+//! first frame, and ends when the call fails or the member's lag stops shrinking. So a dead member never fills the
+//! leader's disk. A slow member cannot fill it either, because [`LogPins::release_all`] removes all pins when the log
+//! gets too long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,8 +101,8 @@ impl LogPins {
         !receivers.is_empty()
     }
 
-    /// Prepares the transfer of a snapshot that ends at entry `end`. It pins the log from [`SnapshotTransfer::begin`]
-    /// on.
+    /// Prepares the transfer of a snapshot that ends at entry `end`. The log is not pinned until
+    /// [`SnapshotTransfer::begin`] is called.
     pub(crate) fn transfer(self: &Arc<Self>, member: u64, end: u64) -> Arc<SnapshotTransfer> {
         let pins = Arc::clone(self);
         let canceled = Arc::default();

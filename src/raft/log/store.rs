@@ -136,8 +136,8 @@ impl LogStore {
         self.inner.cache.lock().vote
     }
 
-    /// Whether this member has voted, or has entries from a leader. Both are checked because a disk may have been
-    /// copied when only one of them had been written.
+    /// Whether this member has voted, or has entries from a leader. Both are checked, because a copy of a disk may
+    /// contain the vote without the entries, or the entries without the vote.
     pub(crate) fn has_seen_term(&self) -> bool {
         let cache = self.inner.cache.lock();
         let voted = cache.vote.map_or(0, |vote| vote.leader_id.term);
@@ -172,7 +172,7 @@ impl LogStore {
     /// Durably marks this log as older than the cluster's; see `peers/stale_disk.rs`.
     pub(crate) async fn mark_stale(&self) -> io::Result<()> {
         let vote = self.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        // Add two terms, because openraft may be saving a vote for the next term right now.
+        // Use the term after next, because openraft may be saving a vote for the next term right now.
         self.raise_min_log_id(marker(vote.leader_id.term + 2)).await
     }
 
@@ -514,9 +514,9 @@ impl LogStore {
     }
 }
 
-/// A special minimum log id that acts as a flag instead of naming an entry. A marker with a later term than the log's
-/// flags the log as stale: the log never reaches the marker, so this member does not campaign. A marker with term 0
-/// means that the cluster was forced to continue with this log alone. Every log reaches that marker.
+/// A special minimum log id that acts as a flag instead of naming an entry. If its term is later than the log's, it
+/// marks the log as stale: the log never reaches this minimum, so the member does not campaign. If its term is 0, it
+/// means that the cluster was forced to continue with this log alone. Every log reaches a minimum with term 0.
 fn marker(term: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 0 }, 0)
 }
@@ -585,7 +585,7 @@ fn decode(index: u64, bytes: Bytes) -> Result<Entry, WalError> {
     Ok(entry)
 }
 
-/// Length-delimited, because a default message would otherwise encode to zero bytes.
+/// Encodes a vote with a length prefix. Without the prefix, a default message would encode to zero bytes.
 fn encode_vote(vote: &Vote, min_log_id: Option<LogId>, had_force_flag: bool) -> Bytes {
     let pb::Vote { term, candidate, committed } = codec::vote_to_pb(vote);
     let min_log_id = min_log_id.as_ref().map(codec::log_id_to_pb);

@@ -21,7 +21,7 @@ pub(crate) fn differences(
     let is_in = |membership: &StoredMembership, id| membership.get_node(&id).is_some();
     let old_voters: BTreeSet<u64> = before.voter_ids().collect();
     if old_voters.is_empty() {
-        // The first members form the cluster together.
+        // Report nothing for the first membership: its members form the cluster together, and none of them is added.
         return Vec::new();
     }
     let mut differences = Vec::new();

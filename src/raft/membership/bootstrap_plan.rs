@@ -89,8 +89,8 @@ impl BootstrapStatus {
     }
 
     /// Publishes the decision to start with `base`, or without data, to other members. Does nothing and returns false
-    /// if a member that is not in `callers` has sent a request meanwhile. That member received a response without the
-    /// decision.
+    /// if a member that is not in `callers` has sent a request meanwhile, because that member has received a response
+    /// without the decision.
     pub(in crate::raft) fn decide(
         &self,
         base: Option<BaseSnapshot>,

@@ -204,8 +204,8 @@ impl MembershipView {
         }
         let added = new_id(peer_urls);
         let peer_urls = peer_urls.clone();
-        // A pending voter can be removed at once. The new member then replaces the member that the pending voter was
-        // meant to replace.
+        // If the member to replace is itself a pending voter, it can be removed at once. The new member then replaces
+        // the member that the pending voter was meant to replace.
         let pending = self.nodes.get(replaces).filter(|_| !self.voters.contains(replaces));
         let node = MemberNode {
             name: String::new(),
@@ -247,7 +247,8 @@ impl MembershipView {
             .filter(|(id, node)| node.votes_when_ready && !self.voters.contains(id));
         waiting.find_map(|(id, node)| {
             let replaced = Some(node.replaces).filter(|old| self.nodes.contains_key(old));
-            // Remove a sole voter only after the promotion, because it has no other voter to hand over to.
+            // If the replaced member is the sole voter, remove it only after the promotion. Until then, there is no
+            // other voter to which it can transfer its leadership.
             let replaced = replaced.filter(|old| !self.voters.iter().eq([old]));
             let mut voters = self.voters.clone();
             voters.insert(*id);
@@ -398,7 +399,7 @@ impl Node {
         let new_id = |urls: &[String]| self.new_id(urls, &view);
         let plan = view.plan(change, self.options.learners_max, new_id);
         let Plan { step, added } = plan.map_err(|refusal| match refusal {
-            // Report a refusal that older releases know, because they would mistake an unknown refusal for success.
+            // Substitute a refusal that older releases know, because they would mistake an unknown refusal for success.
             ChangeRefusal::BeingReplaced if level < V0_3 => ChangeRefusal::UrlInUse,
             refusal => refusal,
         })?;

@@ -420,7 +420,7 @@ async fn purge_index_keeps_entries_and_bytes() {
     assert_eq!(store.purge_index_keeping(0, u64::MAX), Some(999));
     let before = store.retained_bytes();
     let index = store.purge_index_keeping(1000, 500_000).unwrap();
-    // Record headers count as well. They are a quarter of these small segments.
+    // Record headers count as well. They take up a quarter of these small segments.
     assert!((600..700).contains(&index), "{index}");
     store.purge(log_id(1, index)).await.unwrap();
     store.flush().await.unwrap();
