@@ -103,8 +103,9 @@ impl DataDir {
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let member = data_dir.join("member");
         create_private(data_dir)?;
-        // An etcd directory with a database would have been imported (see `bootstrap/import`), so `snap` means that
-        // etcd's database is missing. If IDENTITY exists, ignore `snap`: an etcd was started here by mistake.
+        // If etcd's directory `snap` exists here, etcd's database must be missing: otherwise the data would have been
+        // imported (see `bootstrap/import`). But if IDENTITY exists, ignore `snap`, which then only shows that an etcd
+        // was started here by mistake.
         if member.join("snap").exists() && !member.join(IDENTITY).exists() {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
@@ -149,7 +150,8 @@ impl DataDir {
         if let Some(found) = self.identity {
             return check_owner(&self.member.join(IDENTITY), found, expected);
         }
-        // Claim the log's directory first. After a crash between the two claims, only the same member can finish them.
+        // Claim the log's directory first. If a crash happens before the data directory is claimed too, only the same
+        // member can complete the claim.
         if let Some(home) = &self.wal_home {
             match read_identity_file(&home.join(IDENTITY))? {
                 Some(stored) => {
@@ -246,7 +248,7 @@ impl DataDir {
         staging.is_adopted = true;
         sync_dir(&staging.path)?;
         sync_dir(&self.state_dir())?;
-        // After a crash up to here, CURRENT does not name the directory, and the next start removes it.
+        // If a crash happens before CURRENT is replaced below, the next start removes the directory.
         let name = state_name(staging.generation);
         fail::fail_point!("flip_before_pointer");
         replace_file(&self.state_dir(), CURRENT, &format!("{name}\n"))?;
@@ -271,7 +273,7 @@ impl DataDir {
         self.member.join("state")
     }
 
-    /// A log without an identity, or an identity without a log, means that files were lost.
+    /// Fails if there is a log without an identity, or an identity without a log. Either means that files were lost.
     fn check_log(&self) -> Result<(), DataDirError> {
         let path = self.wal_dir();
         match (self.identity.is_some(), path.exists()) {
@@ -294,7 +296,7 @@ pub(crate) fn save_discovered(data_dir: &Path, cluster: &str) -> Result<(), Data
     replace_file(&member, DISCOVERED, cluster)
 }
 
-/// What [`save_discovered`] saved, if anything.
+/// The cluster that [`save_discovered`] has saved, if any.
 pub(crate) fn discovered(data_dir: &Path) -> Option<String> {
     fs::read_to_string(data_dir.join("member").join(DISCOVERED)).ok()
 }
@@ -419,7 +421,7 @@ fn read_identity_file(path: &Path) -> Result<Option<StoredIdentity>, DataDirErro
     }
     check_level(path, &text)?;
     let stored = StoredIdentity::decode(&text).ok_or_else(|| damaged("it does not parse"))?;
-    // Verify the checksum by encoding again: the encoded text ends with it.
+    // Verify the checksum by encoding the identity again and comparing the texts, which both end with a checksum.
     if stored.encode() != text {
         return Err(damaged("its checksum is wrong"));
     }

@@ -194,7 +194,7 @@ impl Demo {
         }
         let [client, _, redis] = self.members[0].ports;
         let program = quoratectl();
-        // Include the ports in the commands if they are not the defaults, which another process may have taken.
+        // If another process has taken the default ports, the suggested commands must name the actual ports.
         let ctl = match client {
             2379 => program,
             _ => format!("{program} --endpoints=127.0.0.1:{client}"),
@@ -288,7 +288,7 @@ fn ports() -> io::Result<Vec<[u16; 3]>> {
     Ok(ports.chunks_exact(3).map(|ports| [ports[0], ports[1], ports[2]]).collect())
 }
 
-/// The command with which the user can start quoratectl: its name if that is enough, otherwise its path.
+/// The command with which the user can start quoratectl: just its name if that finds the program, otherwise its path.
 fn quoratectl() -> String {
     let name = "quoratectl";
     let folders = env::var_os("PATH").unwrap_or_default();

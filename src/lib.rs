@@ -56,7 +56,7 @@
 //! | What orders writes? | the log, which [`Member::propose`] writes to |
 //! | What expires a lease? | `Lessor::expire_leases` proposes it, `WriteTxn::expire_lease` applies it |
 //! | What expires a ZooKeeper session? | `member/zookeeper/upkeep.rs`, and `tree/apply.rs` in `crates/zookeeper/src/` |
-//! | How does a DynamoDB condition reach the log? | parsed: see the header comment of `crates/dynamodb/src/lib.rs` |
+//! | How does a DynamoDB condition reach the log? | in parsed form; see the header comment of `crates/dynamodb/src/lib.rs` |
 //! | How do I add an RPC or a Redis command? | see `CONTRIBUTING.md` |
 //!
 //! # Invariants
@@ -66,8 +66,8 @@
 //! 2. **A member applies only entries that its own disk has**, so its state is never ahead of its log ([`raft`]).
 //! 3. **The same log results in the same state and the same responses on every member**, errors included. Timestamps
 //!    are part of the entries ([`state`]).
-//! 4. **An entry's position is committed in one batch with its changes.** After a crash the storage is an exact prefix
-//!    of the commits, and the log continues from there ([`storage`]).
+//! 4. **An entry's position is committed in one batch with its changes.** After a crash, the storage holds all batches
+//!    up to some point and none after it, and the member replays the log from that point ([`storage`]).
 //! 5. **No write is applied twice**: it is proposed again only if the earlier attempt can no longer take effect
 //!    ([`member`]).
 //! 6. **A linearizable read sees every write that was acknowledged before it started**, on every member ([`member`],

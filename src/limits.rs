@@ -31,15 +31,15 @@ pub const TXN_OPS_MAX_DEFAULT: usize = 128;
 pub const TXN_DEPTH_MAX: usize = 40;
 
 /// A keep-alive is answered from memory if the latest replicated renewal of its lease is not older than this. A new
-/// leader does not know about such keep-alives, so it extends all leases by this time.
+/// leader does not know about keep-alives that were answered that way, so it extends all leases by this time.
 pub const LEASE_SLACK: Duration = Duration::from_secs(1);
 
 /// While there are leases, the leader checks at this interval whether it has recently written an entry with a
-/// timestamp, and writes such an entry if not. The next leader's clock starts at the last timestamp, so this interval
+/// timestamp. If it has not, it writes one. The next leader's clock starts at the last timestamp, so this interval
 /// bounds how far that clock can lag.
 pub const LEASE_STAMP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay before keep-alives of leases that are about to expire are checked again.
+/// If a keep-alive cannot be answered because its lease is about to expire, it is checked again after this delay.
 pub const LEASE_ENDING_POLL: Duration = Duration::from_millis(50);
 
 /// The size that a log entry adds to a command. As in etcd, it counts towards `--max-request-bytes`.
@@ -61,13 +61,13 @@ pub const TIMEOUT_POLL: Duration = Duration::from_millis(250);
 /// How long a write that has not reached any log waits for a new leader before it is proposed again.
 pub const PROPOSE_RETRY: Duration = Duration::from_millis(100);
 
-/// The maximum size of a message between members: a full entry with the largest request.
+/// The maximum size of a message between members. It has room for a full entry with the largest request.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 /// The interval at which the leader checks membership changes in progress.
 pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 
-/// The timeout for requests of a joining member to its peers, such as the one that asks whether it has run before.
+/// The timeout for the requests that a joining member sends to its peers, for example to ask whether it has run before.
 pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a new member waits until the host names in its peer URLs can be resolved, as in etcd.
@@ -110,7 +110,7 @@ pub const SNAPSHOT_CATCHUP_TIME: Duration = Duration::from_secs(30);
 /// there is enough disk space. A receiver that falls further behind needs another snapshot.
 pub const LOG_PINNED_TIMES_MAX: u64 = 16;
 
-/// The interval at which the need for a checkpoint is checked.
+/// The interval at which a member checks whether it needs a checkpoint.
 pub const CHECKPOINT_POLL: Duration = Duration::from_millis(500);
 
 /// The maximum size of the log that is kept for slow followers. A follower that falls further behind gets a snapshot.
@@ -151,7 +151,7 @@ pub const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
 /// The minimum of `--watch-progress-notify-interval`. As in etcd, lower values are raised with a warning.
 pub const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 
-/// The size of the storage's cache. Recent values are cached by the state.
+/// The size of the storage's cache. The state has a separate cache for recent values.
 pub const STORAGE_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
 /// How long an HTTP connection may wait for its first request and, with HTTP/1, for each further request. It exceeds

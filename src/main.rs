@@ -120,8 +120,8 @@ fn arm_failpoints() {}
 /// A search path without any program.
 const NO_PROGRAMS: &str = "/nonexistent";
 
-/// Re-executes the process with a `PATH` that contains no programs, unless that is already the case. The process id
-/// stays the same.
+/// Re-executes the process with a `PATH` that contains no programs, unless it already runs with that `PATH`. The
+/// process id stays the same.
 ///
 /// This keeps sled from running the program `sync`, which it does whenever it opens a database, even while the server
 /// is under load. `sync` flushes all file systems of the machine and can take many seconds. The change is safe, because
@@ -146,8 +146,8 @@ fn hide_sync_program() {
     drop(command.exec());
 }
 
-/// Names the main thread after `argv[0]`, because `exec` has named it after the executable. If Quorate was started
-/// through a link named `etcd`, scripts written for etcd can then find the process by that name.
+/// Names the main thread after `argv[0]`, because `exec` has named it after the executable. This matters if Quorate was
+/// started through a link named `etcd`: scripts written for etcd look for the process by that name.
 fn set_thread_name() {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
     let name = name.as_deref().and_then(Path::file_name);

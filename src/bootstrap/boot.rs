@@ -25,13 +25,13 @@ use crate::raft::{
 };
 use crate::tasks;
 
-/// How long, in election timeouts, a restarted member waits for the other members to report which entries it must have
-/// before it may vote. See `raft/recovery/rejoin.rs`.
+/// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
+/// may not vote without those entries; see `raft/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
-/// How long, in election timeouts, a member that was stopped during its first start waits for requests from other
-/// members before it forms a cluster alone. A member without a leader sends a request at least every 1.2 election
-/// timeouts.
+/// A member that was stopped during its first start waits this many election timeouts for requests from other members
+/// before it forms a cluster alone. The wait is long enough because a member without a leader sends a request at least
+/// every 1.2 election timeouts.
 const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The timeout for [`find_replacement`] is the election timeout divided by this number. That search detects whether a
@@ -89,7 +89,7 @@ pub trait MemberFiles: Send {
 pub struct OpenedFiles {
     /// The log.
     pub log: LogStore,
-    /// The state. There is no gap between it and the log.
+    /// The state. No entries are missing between the state and the log.
     pub state: Store,
     /// The directory of states, for snapshots.
     pub state_dir: Arc<dyn StateDir>,
@@ -138,9 +138,9 @@ impl InitialMembership {
         });
     }
 
-    /// Starts to check each peer that sends a request against the membership in `log`, in order to detect a disk that
-    /// was restored from an old copy. A copy from before the first vote contains no membership yet. In that case, a
-    /// single-member cluster takes the membership from the flags.
+    /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request
+    /// is checked against the membership in `log`. A copy from before the first vote contains no membership yet. In
+    /// that case, a single-member cluster takes the membership from the flags.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
@@ -264,7 +264,7 @@ impl<P: MemberFiles> Boot<P> {
         let election_timeout = self.options.election_timeout;
         let owner = self.files.owner();
         let FoundCluster { identity, members } = match owner {
-            // Leave the members empty: they are read from the files.
+            // Leave the list of members empty, because it is read from the files later.
             Some(identity) => FoundCluster { identity, members: BTreeMap::new() },
             None => self.find_own_cluster().await?,
         };

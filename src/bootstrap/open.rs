@@ -33,8 +33,8 @@ pub(crate) struct DiskFiles<'c> {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Warns if every user of the machine can replace files in the data directory. Other users cannot read the files in any
-/// case.
+/// Warns if every user of the machine can replace files in the data directory. Read access needs no warning, because
+/// other users can never read the files.
 pub(crate) fn check_permissions(data_dir: &Path) {
     let Ok(mode) = data_dir.metadata().map(|it| it.permissions().mode() & 0o7777) else { return };
     let others_write = 0o002;
@@ -191,7 +191,8 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         // when the directory was created.
         data_dir.record_version(state.cluster_version())?;
         check_no_gap(&data_dir, &log, state.applied().unwrap_or_default())?;
-        // Imported data has its own list of members. A member without the data receives it from the leader later.
+        // Skip the check for imported data, which has its own list of members. The same goes for a member that has yet
+        // to receive the imported data from the leader.
         let is_imported =
             state.is_imported() || (log.is_fresh() && data_dir.cluster_version().incarnation != 0);
         if !is_imported {
@@ -254,7 +255,7 @@ fn check_same_member(
 /// that has lost its log has also lost its vote and the entries that it acknowledged.
 fn check_no_gap(data_dir: &DataDir, log: &LogStore, at: Position) -> Result<(), OpenError> {
     let applied = at.index;
-    // Term 0: the state comes from a backup, and the log is expected to be empty.
+    // A state with term 0 is exempt: it comes from a backup, so the log is expected to be empty.
     if log.is_fresh() && at.term > 0 {
         return Err(OpenError::LogLost { path: data_dir.wal_dir(), applied });
     }

@@ -37,7 +37,7 @@ pub enum AuthToken {
         /// `ttl`.
         ttl: Duration,
     },
-    /// An empty flag: clients cannot log in with a password.
+    /// The flag's value is empty, so clients cannot log in with a password.
     Disabled,
 }
 

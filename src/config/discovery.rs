@@ -68,8 +68,8 @@ impl DiscoveryCluster {
     ) -> Result<DiscoveryCluster, ConfigError> {
         let insecure_skip_verify = values.bool("discovery-insecure-skip-tls-verify");
         let [certificate, key] = ["discovery-cert", "discovery-key"].map(|name| values.text(name));
-        // A certificate without a key, or a key without a certificate, is refused later, by `registry::join`. As in
-        // etcd, a member with data needs neither file.
+        // Do not check yet that the certificate and the key are both set; `registry::join` does that. As in etcd, a
+        // member with data skips discovery and needs neither file.
         let client_certificate = (!certificate.is_empty() || !key.is_empty())
             .then(|| KeyPair { certificate: certificate.into(), key: key.into() });
         let trusted_ca = Some(values.text("discovery-cacert")).filter(|path| !path.is_empty());

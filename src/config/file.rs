@@ -132,7 +132,7 @@ pub(super) fn read(text: &str) -> Result<Settings, ConfigError> {
     Ok(Settings { given: texts.collect::<Result<_, ConfigError>>()?, unknown: found.unknown })
 }
 
-/// Settings of the right type.
+/// Settings whose types have been checked.
 #[derive(Default)]
 struct TypedSettings {
     typed: Vec<(&'static Flag, TypedValue)>,
@@ -192,7 +192,7 @@ fn top_level(name: &str) -> Option<&'static Flag> {
     let flag = table::all().find(|flag| flag.name.eq_ignore_ascii_case(name))?;
     let in_section =
         SECTIONS.iter().flat_map(|section| section.settings).any(|(_, own)| *own == flag.name);
-    // A flag that is obsolete in etcd is accepted only if it still works or has a new name.
+    // A flag that is obsolete in etcd is accepted only if it still works in Quorate or has been renamed.
     let is_obsolete =
         table::is_obsolete(flag) && !matches!(flag.support, Support::RenamedTo(_) | Support::Works);
     (!in_section && !is_obsolete && !NOT_IN_FILES.contains(&flag.name)).then_some(flag)

@@ -21,8 +21,8 @@ use crate::logging::LogLevel;
 /// use the variables `ETCD_*` for its defaults, because they would conflict with the user's flags.
 pub(super) const PACKAGED_FLAGS: &str = "QUORATE_DEFAULT_FLAGS";
 
-/// Flags whose values are never shown. The cluster token is among them because it determines the cluster id, by which
-/// members recognise each other.
+/// Flags whose values are never shown. The cluster token is secret because it determines the cluster id, and members
+/// recognise each other by that id.
 const SECRET_FLAGS: [&str; 4] = [
     "discovery-password",
     "discovery-token",
@@ -43,7 +43,7 @@ impl Values {
     pub(super) fn from_args(args: impl IntoIterator<Item = OsString>) -> Result<Self, ConfigExit> {
         let mut values = Self::default();
         let mut args = args.into_iter().map(|arg| {
-            // Paths that are not UTF-8 are not supported, so that they can be strings everywhere.
+            // Refuse arguments that are not UTF-8, even paths, so that all values can be stored as strings.
             arg.into_string().map_err(|arg| ConfigExit::usage(&format!("{arg:?} is not UTF-8")))
         });
         while let Some(arg) = args.next() {
@@ -145,7 +145,7 @@ impl Values {
         }
         for (key, value) in env {
             match flags.get(&key) {
-                // As in etcd, the version can only be printed with the flag.
+                // As in etcd, only the flag `--version` prints the version; the environment variable does not.
                 Some(flag) if flag.name == "version" => {
                     self.warnings.push(format!("cannot set special environment variable {key}"));
                 }

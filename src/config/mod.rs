@@ -124,8 +124,8 @@ pub struct Config {
     pub initial_advertise_peer_urls: Vec<Url>,
     /// `--initial-cluster`, by default this member alone.
     pub initial_cluster: InitialCluster,
-    /// Whether `--initial-cluster` was given, in which case the flags identify this member. The advertised URLs alone
-    /// do not identify it, because the member's id also depends on the cluster's token.
+    /// Whether `--initial-cluster` was given. Only then do the flags identify this member. The advertised URLs are not
+    /// enough, because the member's id also depends on the cluster's token.
     pub has_explicit_identity: bool,
     /// How a member without data finds the initial cluster, if not by `--initial-cluster`.
     pub discovery: Option<Discovery>,
@@ -135,7 +135,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// `--heartbeat-interval`: at least 1 ms.
     pub heartbeat_interval: Duration,
-    /// `--election-timeout`: 5 heartbeat intervals to 50 s.
+    /// `--election-timeout`: at least 5 heartbeat intervals, and at most 50 s.
     pub election_timeout: Duration,
     /// `--pre-vote`.
     pub pre_vote: bool,
@@ -220,7 +220,7 @@ pub struct Parsed {
     pub config: Config,
     /// Warnings to log once logging has started.
     pub warnings: Vec<String>,
-    /// The configuration file, if there is one. All other settings were ignored.
+    /// The configuration file, if one was given. In that case, all other flags and environment variables were ignored.
     pub file: Option<PathBuf>,
 }
 
@@ -395,8 +395,8 @@ fn initial_cluster(
         let listed = values.text("initial-cluster");
         return InitialCluster::parse(&listed).map_err(ConfigError::InitialCluster);
     }
-    // Always derive the cluster from the name and the advertised URLs. etcd does so only if the name is not `default`.
-    // For that name it uses `default=http://localhost:2380`, and then fails if the member advertises other URLs.
+    // Always derive the cluster from the name and the advertised URLs. etcd makes an exception for the name `default`:
+    // it uses `default=http://localhost:2380`, and then fails if the member advertises other URLs.
     let name = if name.is_empty() { "default" } else { name };
     Ok(InitialCluster::single_member(name, advertised))
 }

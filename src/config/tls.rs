@@ -32,7 +32,8 @@ pub struct TlsInfo {
     pub client_certificate: Option<KeyPair>,
     /// `trusted-ca-file`: the CAs that verify the certificates of peers. Defaults to the system's CAs.
     pub trusted_ca: Option<PathBuf>,
-    /// `client-cert-auth`: whether clients must have a certificate. Setting `trusted_ca` also requires one.
+    /// `client-cert-auth`: whether clients must have a certificate. They also need a certificate if `trusted_ca` is
+    /// set.
     pub client_cert_auth: bool,
     /// `crl-file`: the revoked certificates.
     pub crl: Option<PathBuf>,
@@ -253,7 +254,7 @@ const TLS13_SUITES: [&str; 3] =
     ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"];
 /// The secure suites of TLS 1.2, without the prefixes `TLS_ECDHE_RSA_WITH_` and `TLS_ECDHE_ECDSA_WITH_`.
 const TLS12_CIPHERS: [&str; 3] = TLS13_SUITES;
-/// Insecure suites with the same prefixes.
+/// The insecure suites of TLS 1.2, without the same two prefixes.
 const INSECURE_TLS12: [&str; 4] =
     ["AES_128_CBC_SHA", "AES_256_CBC_SHA", "AES_128_CBC_SHA256", "RC4_128_SHA"];
 /// The full names of other insecure suites.

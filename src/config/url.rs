@@ -98,8 +98,8 @@ impl Url {
         if !path.is_empty() {
             return Err(UrlError::Path(text.to_owned()));
         }
-        // Convert the scheme to lower case, but not the host. Member ids are hashes of this text, so it must match
-        // Go's.
+        // Convert the scheme to lower case, but not the host. Member ids are hashes of this text, so it must be exactly
+        // the text that Go produces.
         let prefix = if scheme == Scheme::Http { "http" } else { "https" };
         Ok(Self { text: format!("{prefix}://{authority}"), scheme, host, port })
     }

@@ -28,7 +28,7 @@ pub(super) enum Kind {
     Urls,
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// Like `OneOf`, but with an error text that repeats the invalid value. etcd has both texts.
+    /// Like `OneOf`, but the error text quotes the invalid value. etcd uses both forms of the error.
     OneOfRepeated(&'static [&'static str]),
     /// A log level.
     Level,
@@ -39,7 +39,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Whether the flag can be used without a value, and never takes the next argument as one.
+    /// Whether the flag can be used without a value. Such a flag never takes the next argument as its value.
     pub(super) fn has_optional_value(self) -> bool {
         matches!(self, Self::Bool | Self::Valueless)
     }

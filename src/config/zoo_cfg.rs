@@ -1,8 +1,8 @@
 //! `--quorate-zookeeper-config`: reads the `zoo.cfg` of a ZooKeeper server, so that a member can replace that server.
 //!
 //! The file is converted to values for `--quorate-zookeeper-urls` and `--quorate-zookeeper-settings`. A setting without
-//! effect causes a warning. A setting that would be unsafe to ignore causes an error, unless a flag has the same
-//! effect.
+//! effect causes a warning. A setting that would be unsafe to ignore causes an error, unless the member's flags already
+//! provide the same protection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -124,7 +124,7 @@ impl Settings {
         self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// A port; as in ZooKeeper, 0 means none.
+    /// The port in the setting `name`. As in ZooKeeper, 0 means that there is no port.
     fn port(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|port| port.parse::<u16>() != Ok(0))
     }
@@ -314,7 +314,7 @@ fn property(line: &str) -> Option<(String, String)> {
     (!name.is_empty()).then_some((name, value))
 }
 
-/// The character for an escape sequence after its backslash.
+/// Decodes an escape sequence whose backslash has already been consumed.
 fn escaped(characters: &mut Chars<'_>) -> Option<char> {
     Some(match characters.next()? {
         'f' => '\x0c',
@@ -372,7 +372,7 @@ mod tests {
         // Regression: the address was ignored, so the port was open to other machines.
         assert_eq!(urls("server.1=a:1:2;[::1]:7\nserver.2=b:1:2;[::1]:7"), "zookeeper://[::1]:7");
         assert_eq!(urls("server.1=a:1:2;10.0.0.1:7\nserver.2=b:1:2;10.0.0.2:7"), "");
-        // Regression: a port without TLS was open, with a random number.
+        // Regression: `clientPort=0` opened a plaintext port with a random number.
         assert_eq!(urls("clientPort=0\nsecureClientPort=2"), "zookeepers://0.0.0.0:2");
         assert_eq!(urls("zookeeper.clientPort=1"), "zookeeper://0.0.0.0:1");
     }

@@ -109,8 +109,8 @@ impl ZooKeeperFlags {
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
         let is_protected = values.bool("quorate-zookeeper-protected-mode");
-        // Default to `--quota-backend-bytes`. That flag limited znodes before release 0.4.0, so an existing tree still
-        // fits after an upgrade.
+        // Default to `--quota-backend-bytes`. That flag limited the size of the tree before release 0.4.0, so with this
+        // default an existing tree still fits after an upgrade.
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = super::quota_bytes(super::nonzero(quota, values.int("quota-backend-bytes")));
         let bytes_max = quota.unwrap_or(u64::MAX);
@@ -182,7 +182,8 @@ impl ZooKeeperSettings {
                 (Some((name, value)), _) => {
                     pairs.push((name.strip_prefix("zookeeper.").unwrap_or(name), value.to_owned()));
                 }
-                // Append a part without `=` to `enforce.auth.schemes`, whose value is itself a comma-separated list.
+                // A part without `=` continues the value of `enforce.auth.schemes`, which is itself a comma-separated
+                // list.
                 (None, Some(("enforce.auth.schemes", schemes))) => schemes.extend([",", part]),
                 (None, _) => return Err(part.to_owned()),
             }

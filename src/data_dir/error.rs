@@ -27,7 +27,7 @@ pub enum DataDirError {
         /// The content of the lock file.
         pid: String,
     },
-    /// The directory belongs to an etcd, but lacks its database, which would have been imported.
+    /// The directory has etcd's files, but cannot be imported because etcd's database is missing.
     #[error(
         "{0} has files of an etcd, but not its database (member/snap/db); choose another --data-dir, or restore a \
          snapshot with `quoratectl snapshot restore`"

@@ -213,7 +213,7 @@ fn crash_before_the_switch_keeps_the_old_state() {
     let data = claimed(&dir);
     fs::write(data.current_state_dir().join("f"), b"old").unwrap();
     let state = dir.path().join("data/member/state");
-    // As after a crash in `switch_to`, before the new CURRENT is renamed.
+    // Create the files that `switch_to` leaves if it crashes before it renames the new CURRENT.
     let staged = ["state-2", "state-3"].map(|name| state.join(name));
     staged.iter().for_each(|path| fs::create_dir(path).unwrap());
     fs::write(state.join("CURRENT.tmp"), "stat").unwrap();

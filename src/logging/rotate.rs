@@ -73,7 +73,7 @@ impl RotatingFile {
                 let old_files = Arc::clone(&self.old_files);
                 drop(tasks::spawn_thread("log-files", move || old_files.clean_up()));
             }
-            // Reset even if the rotation failed, so that the next attempt follows only after another `bytes_max` bytes.
+            // Reset the size even if the rotation failed, so that it is retried only after another `bytes_max` bytes.
             current.bytes = 0;
         }
         current.file.write_all(line)?;

@@ -23,7 +23,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Creates an account of `limit` bytes. The default is a third of the memory that the process may use.
+    /// Creates an account of `limit` bytes. If `limit` is `None`, it is a third of the memory that the process may use.
     /// `descriptors` is the number of file descriptors available to the connections of all APIs.
     pub fn new(limit: Option<usize>, descriptors: u64, metrics: Arc<ClientMemory>) -> Arc<Account> {
         let process_bytes_max = machine::memory_bytes();

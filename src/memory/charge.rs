@@ -61,8 +61,8 @@ impl Charge {
         self.consumer.change_held(std::mem::replace(&mut self.held, bytes), bytes);
     }
 
-    /// Holds `bytes` more for a request that can be refused. If memory is short, returns false rather than having this
-    /// consumer evicted.
+    /// Adds `bytes` to the held memory, for a request that can be refused. If memory is short, returns false, whereas
+    /// `hold` might evict this consumer.
     #[must_use]
     pub fn try_hold_more(&mut self, bytes: usize) -> bool {
         let ledger = &self.consumer.account().ledger;
@@ -163,7 +163,7 @@ impl Charge {
         self.fill(bytes);
     }
 
-    /// Attaches this charge to `response`, so that it is released when the last part has been sent.
+    /// Attaches this charge to `response`, so that the charge is released once the whole response has been sent.
     pub fn attach(mut self, response: Bytes) -> Bytes {
         self.fill(response.len());
         self.attach_shared(response)

@@ -22,8 +22,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// While responses wait for memory, a consumer is evicted once it has been slow for this many checks in a row.
 const SLOW_CHECKS_MAX: u32 = 2;
 
-/// A consumer is slow if, between two checks, it reads less than this and also less than a sixteenth of its unread
-/// responses.
+/// A consumer is slow if, between two checks, it reads fewer than this many bytes and also less than a sixteenth of its
+/// unread responses.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
 /// A consumer with more than [`READ_BYTES_MIN`] of unread responses is evicted once it has read nothing for this many
@@ -73,7 +73,7 @@ struct Entry {
     kind: ClientKind,
     from: SocketAddr,
     signals: Arc<Signals>,
-    /// Held memory, excluding that of the idle connection.
+    /// Held memory, excluding the fixed amount that the connection takes even when idle.
     held: usize,
     /// Reserved memory, including reservations that are not granted yet.
     reserved: usize,
@@ -222,9 +222,9 @@ impl Ledger {
         self.settle();
     }
 
-    /// Whether a consumer may hold `more` bytes for a request that can be refused. If that would exceed the limit, it
-    /// is only allowed if a larger consumer can be evicted instead, and if all previously evicted consumers have freed
-    /// their memory.
+    /// Whether a consumer may hold `more` additional bytes for a request that can be refused. Exceeding the limit is
+    /// allowed only if two conditions hold: a larger consumer can be evicted to make room, and all previously evicted
+    /// consumers have freed their memory.
     pub(super) fn may_hold(&mut self, id: u64, more: usize) -> bool {
         if self.used() + more <= self.limit {
             return true;
@@ -287,7 +287,8 @@ impl Ledger {
     }
 
     /// Whether `more` bytes can be added to a reservation of `own` bytes. If there is no other reservation, the bytes
-    /// are always granted. Otherwise the response could wait forever, because held memory may never be freed.
+    /// are always granted. Without that exception the response could wait forever, because held memory may never be
+    /// freed.
     fn fits(&self, own: usize, more: usize, stage: Stage) -> bool {
         let share = match stage {
             Stage::Building => self.limit / 2,
@@ -343,7 +344,8 @@ impl Ledger {
             && let Some((_, waiter)) = self.waiters.pop_first()
         {
             self.reserved += waiter.bytes;
-            // If the waiter is being dropped, `dequeue` tells it to release the reservation.
+            // This fails if the waiter is being dropped. The waiter then learns from `dequeue` that it must release the
+            // reservation.
             waiter.granted.send(()).ok();
         }
         self.metrics.bytes.store(self.used(), Relaxed);

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::param::page_size;
 
-/// The maximum size of the *reserve*. The reserve is an eighth of the memory limit, which writes must leave free for
-/// scripts, deletions and compactions.
+/// The maximum size of the *reserve*: the memory that writes must leave free for scripts, deletions and compactions. Up
+/// to this maximum, the reserve is an eighth of the memory limit.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 /// Writes that need no more than this may use three quarters of the reserve, so that clients can still acquire locks.

@@ -17,7 +17,7 @@ pub struct PeerMetrics {
     pub sent_failures: IntCounter,
     /// `etcd_network_peer_received_failures_total`: failed incoming streams.
     pub received_failures: IntCounter,
-    /// `etcd_network_peer_round_trip_time_seconds`: measured with heartbeats, so only by a leader.
+    /// `etcd_network_peer_round_trip_time_seconds`. Only a leader reports it, because it is measured with heartbeats.
     pub round_trips: Histogram,
     active: IntGauge,
     disconnected: IntCounter,

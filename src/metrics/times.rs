@@ -37,7 +37,8 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// Measures every call if `is_extensive`, otherwise only what etcd measures.
+    /// Creates histograms for the durations of `method` that etcd measures. With `is_extensive`, adds a histogram that
+    /// measures every call.
     pub(super) fn new(method: &MethodName, is_extensive: bool) -> Times {
         let both =
             |bounds: &'static [u64]| [AtomicHistogram::new(bounds), AtomicHistogram::new(bounds)];

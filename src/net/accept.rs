@@ -23,12 +23,12 @@ use crate::tls::DetachedSocket;
 /// reserved.
 const DESCRIPTORS_RESERVED: u64 = 256;
 
-/// The number of file descriptors that peer connections must leave free. It is lower than for clients, so that clients
-/// cannot use up the descriptors that peers need.
+/// The number of file descriptors that peer connections must leave free. It is lower than the number for clients, so
+/// that peers can still connect when clients have used up their descriptors.
 const DESCRIPTORS_RESERVED_FROM_PEERS: u64 = DESCRIPTORS_RESERVED / 2;
 
-/// `TCP_NOTSENT_LOWAT`: the most that the kernel buffers for a client that does not read. The default is up to 4 MiB,
-/// which counts towards the memory limit of a container.
+/// `TCP_NOTSENT_LOWAT`: the maximum number of unsent bytes that the kernel buffers for a client that does not read. By
+/// default the kernel buffers up to 4 MiB, and that memory counts towards the limit of a container.
 const UNSENT_BYTES_MAX: u32 = 256 * 1024;
 
 /// An accepted client connection on its way to a worker thread.

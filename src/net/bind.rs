@@ -19,8 +19,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Length of the accept queue, capped by `net.core.somaxconn`. The standard library's length of 128 is too short if
-/// many clients connect at once, for example after a restart. Some connections then appear established only to the
-/// client, and time out after a minute.
+/// many clients connect at once, for example after a restart. If the queue overflows, some clients consider their
+/// connection established although the server does not, and time out after a minute.
 const BACKLOG: i32 = 4096;
 
 /// The delay after a failed accept.
@@ -70,8 +70,8 @@ impl Bound {
     }
 
     /// Refuses connections until [`Bound::listen`] is called, but keeps the port. SO_REUSEADDR is turned off, so that
-    /// no other process can bind the port. Unix sockets keep listening, because otherwise another process would replace
-    /// their file.
+    /// no other process can bind the port. Unix sockets keep listening. If they refused connections, another process
+    /// would take them for abandoned and replace their file.
     pub(crate) fn pause(&self) -> io::Result<()> {
         if let Bound::Tcp(listener) = self {
             sockopt::set_socket_reuseaddr(listener, false)?;

@@ -95,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CorkedStream<S> {
     ) -> Poll<F::Output> {
         let polled = connection.poll(context);
         let mut inner = self.0.lock();
-        // The connection gets only the first error.
+        // After a failed write, do not send again until the connection has received that error.
         if inner.error.is_none()
             && let Poll::Ready(Err(error)) = inner.poll_send(context)
         {

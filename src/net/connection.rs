@@ -49,7 +49,8 @@ const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// The maximum number of calls per connection that the client has reset before they were processed. If there are more,
 /// the connection is closed. A lower limit would disconnect clients whose calls all time out at once because a member
-/// hangs. A higher limit would take too much memory, because each call may hold headers of [`HEADER_LIST_BYTES_MAX`].
+/// hangs. A higher limit would take too much memory, because each call may hold up to [`HEADER_LIST_BYTES_MAX`] of
+/// headers.
 const CLIENT_RESETS_MAX: usize = 1024;
 
 /// The maximum size of request headers.
@@ -261,8 +262,8 @@ pub(crate) async fn serve_all(
             None => {}
         }
     }
-    // Closes the connections that are still queued. Once all connections have dropped `stopped`, the server knows that
-    // they have ended.
+    // Close the connections that are still queued, and drop this task's copy of `stopped`. Once the running connections
+    // have dropped their copies too, the server knows that they have ended.
     drop((connections, stop, stopped));
     // Never return, so that responses in progress are sent until the server drops the runtime.
     std::future::pending().await
@@ -301,8 +302,8 @@ async fn sends_protocol(stream: &TcpStream) -> bool {
     }
 }
 
-/// Whether the client sends its first bytes in time. Otherwise, a connection without any request would occupy a file
-/// descriptor forever.
+/// Waits for the client's first bytes, and returns whether they arrived in time. Without a time limit, a connection
+/// that never sends a request would occupy a file descriptor forever.
 pub(crate) async fn sends_in_time(socket: &mut Socket) -> bool {
     // A TLS connection only gets here after its first bytes have arrived, so there is nothing to wait for.
     let Socket::Plain(stream) = socket else { return true };
@@ -359,7 +360,7 @@ async fn serve(
     stream.report_to(memory.clone());
     let io = TokioIo::new(stream.clone());
     let ended = match port {
-        // A WebSocket starts as an HTTP/1 request. hyper supports upgrades only if both versions are enabled.
+        // WebSockets need upgrades from HTTP/1, which hyper supports only if both HTTP/1 and HTTP/2 are enabled.
         Port::Clients | Port::Http | Port::DynamoDb => {
             let connection = builder.serve_connection_with_upgrades(io, service);
             serve_until_stopped(&stream, Box::pin(connection), stopped).await

@@ -185,8 +185,8 @@ impl Listeners {
         };
         let Listeners { redis, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
         for listener in [redis, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten() {
-            // Do not pause a port that the OS has assigned. Pausing would release the port, and is not needed because
-            // no client knows the port yet.
+            // Do not pause a port whose number the OS has chosen. Pausing would release such a port, and is not needed
+            // because no client knows its number yet.
             if listener.url.port() != 0 {
                 // If this fails, clients can connect early and have to wait.
                 drop(listener.bound.pause());

@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 /// The maximum number of silent connections, which take a few kilobytes each.
 const SILENT_MAX: u64 = 10_000;
 
-/// The silent connections of the whole process, because the file descriptor limit is per process. This includes peer
-/// connections, but peers send immediately, so their connections are hardly ever the oldest.
+/// The silent connections of the whole process. They are tracked together because the file descriptor limit is per
+/// process. Peer connections are included, but are hardly ever the oldest, because peers send immediately.
 static SILENT: LazyLock<SilentConnections> = LazyLock::new(|| {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     SilentConnections::new((descriptors / 4).clamp(1, SILENT_MAX) as usize)

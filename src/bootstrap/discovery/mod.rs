@@ -20,7 +20,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
         // As in etcd, a member with data skips discovery. Its identity comes from the data, because the flags may have
         // been removed or changed.
         return match saved_cluster(config) {
-            // Use the saved cluster: the member may have been stopped before its cluster started.
+            // Use the cluster that was discovered earlier. The member still needs it if it was stopped before that
+            // cluster had started.
             Some((token, cluster)) => {
                 config.initial_cluster_token = token;
                 adopt(config, cluster)

@@ -1,4 +1,5 @@
-//! `--discovery-endpoints`: the initial members of a cluster register in another cluster.
+//! `--discovery-endpoints`: the initial members of a new cluster find each other by registering in another, running
+//! cluster.
 //!
 //! ```text
 //! /_etcd/registry/TOKEN/_config/size        number of members; written by the operator

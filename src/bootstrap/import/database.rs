@@ -173,8 +173,8 @@ impl Backup {
     /// The alarms that were active before the entries in `tail`.
     fn alarms_before(&self, tail: &LogTail) -> Vec<AlarmMember> {
         match self.applied {
-            // A missing term identifies etcd 3.4, which stores alarm changes without updating the applied index. Its
-            // database may therefore already lack an alarm that `tail` deactivates, so add such alarms back.
+            // A database without a term comes from etcd 3.4, which stores alarm changes without updating the applied
+            // index. Such a database may already reflect a deactivation in `tail`, so add those alarms back.
             (0, 1..) => tail.alarms_before(&self.alarms),
             // Later releases update the applied index together with the alarms, so the stored alarms are correct. They
             // are also correct if nothing was applied yet, because `tail` is then the whole log.
@@ -219,7 +219,7 @@ impl Backup {
 /// Applies `commands` and discards their results, because no client is waiting for them.
 fn replay<B: Backend>(state: &mut State<B>, commands: &[Command]) -> Result<(), StorageError> {
     let time_unix_ms = state.time_unix_ms();
-    // In small batches, because the changes of a batch are held in memory.
+    // Apply the commands in small batches, because the changes of a batch are held in memory.
     for commands in commands.chunks(COMMAND_BATCH) {
         let mut at = state.applied().unwrap_or_default();
         at.index += 1;

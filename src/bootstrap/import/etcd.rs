@@ -114,8 +114,8 @@ impl EtcdFiles {
                 return Err(format!("{} lacks entries of its log", file.display()).into());
             }
         }
-        // Refuse a log that ends before the database's last applied entry, as etcd does. A crash can cause this,
-        // because a leader may apply committed entries while it is still writing them to its own log.
+        // Like etcd, refuse a log that ends before the last entry that was applied to the database. A crash can leave
+        // such a log, because a leader may apply committed entries while it is still writing them to its own log.
         if log.last.1 < backup.applied().1 {
             return Err(format!(
                 "the log in {} ends at entry {}, but {} includes entry {}: after damage or a crash, writes \
@@ -128,7 +128,8 @@ impl EtcdFiles {
             .into());
         }
         let (term, index) = log.last.max(backup.applied());
-        // The random id breaks ties between members whose last entry is the same. Their data is equivalent.
+        // The random id breaks ties between members whose last entry is the same. It does not matter which member wins,
+        // because their data is equivalent.
         let initial_data = BaseSnapshot { term, index, id: fastrand::u64(1..) };
         Ok(EtcdFiles { file, backup, log, initial_data })
     }

@@ -45,7 +45,7 @@ const MEMBER_CHANGE: u64 = 1;
 /// Methods of API v2.
 const V2_METHODS: [&str; 6] = ["GET", "QGET", "PUT", "POST", "DELETE", "SYNC"];
 
-/// The methods among them that only read. etcd logs a read if it has to be linearizable.
+/// The methods of API v2 that only read. etcd logs a read if it has to be linearizable.
 const V2_READS: [&str; 2] = ["GET", "QGET"];
 
 /// Prefix of the keys of clients in API v2. Other keys are used by etcd itself.
@@ -107,7 +107,7 @@ enum Operation {
     RoleRevokePermission(AuthRoleRevokePermissionRequest),
 }
 
-/// `etcdserverpb.Request`, which etcd 3.4 logs without the envelope of [`Request`].
+/// `etcdserverpb.Request`, which etcd 3.4 logs directly, without wrapping it in a [`Request`].
 #[derive(Clone, PartialEq, Message)]
 struct RequestV2 {
     #[prost(string, tag = "2")]

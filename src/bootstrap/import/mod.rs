@@ -1,9 +1,8 @@
-//! Data with which a new cluster starts: a restored backup ([`restore`]), or the data directory of an etcd ([`etcd`])
-//! whose place the member takes ([`takeover`]).
+//! Imports the data with which a new cluster starts. The source is either a restored backup ([`restore`]) or the data
+//! directory of an etcd ([`etcd`]). In the second case, the member takes that etcd's place ([`takeover`]).
 //!
-//! Both kinds of data are looked for in the data directory of a member that has no data of its own yet. The members of
-//! the new cluster compare what they have found, and the newest data becomes the cluster's state; see
-//! `bootstrap/boot.rs`.
+//! A member that has no data of its own yet looks for both kinds of data in its data directory. The members of the new
+//! cluster compare what they have found, and the newest data becomes the cluster's state; see `bootstrap/boot.rs`.
 //!
 //! - `data`: data that is about to be imported. `database`: reads etcd's database files and snapshots.
 //! - `etcd_log`: entries of an etcd's log that its database lacks.

@@ -1,4 +1,5 @@
-//! Replaces an etcd's files with those of the member that takes its place, in one atomic step.
+//! Replaces an etcd's files with the files of the member that takes its place. The replacement is one atomic step,
+//! called the *switch*.
 //!
 //! ```text
 //! <data-dir>/member/           etcd's files; from the switch on, this member's
@@ -151,7 +152,8 @@ impl Paths {
         if self.member.join(IDENTITY).exists() {
             let mut left = file_names(wal_dir)?;
             left.retain(|name| is_log_file(Path::new(name)));
-            // Move the oldest log file first. Without that file, etcd refuses to start instead of using a partial log.
+            // Move the oldest log file first. If the move is interrupted, etcd then refuses to start instead of using a
+            // partial log.
             left.sort();
             if !left.is_empty() {
                 fs::create_dir_all(&log_archive)?;
@@ -313,8 +315,8 @@ pub(crate) fn undo_v0_2(config: &Config) -> Result<(), DataImportError> {
     restore_log(&wal_dir).map_err(|error| DataImportError::new(&wal_dir, error))
 }
 
-/// Moves etcd's log back, newest file first, in case the move is interrupted. If older files are missing, etcd refuses
-/// to start. If newer files were missing, etcd would start and lose writes.
+/// Moves etcd's log back. The newest file is moved first, so that an interrupted move is harmless: if older files are
+/// missing, etcd refuses to start. If newer files were missing, etcd would start and lose writes.
 fn restore_log(wal_dir: &Path) -> io::Result<()> {
     let moved = wal_dir.join("etcd");
     let mut left = file_names(&moved)?;
