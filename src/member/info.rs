@@ -94,7 +94,7 @@ impl Member {
         )
     }
 
-    /// Returns the position in `queue` of the key that was created at `create_revision`.
+    /// The position of the key that was created at `create_revision` in the queue `queue`.
     pub fn queue_position(
         &self,
         queue: KeyRange<'_>,
