@@ -38,8 +38,8 @@ impl Client {
 
     /// Starts to configure a client. List every member, so that the client can fail over.
     ///
-    /// An endpoint is `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`. An item
-    /// may contain several of them, separated by commas.
+    /// An endpoint is `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`. Each item
+    /// of `endpoints` may contain several endpoints, separated by commas.
     pub fn builder(endpoints: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
         let mut names = Vec::new();
         for list in endpoints {
@@ -77,7 +77,7 @@ impl Builder {
         self
     }
 
-    /// Sends a token that was issued elsewhere, such as a JWT, instead of logging in. It is never renewed.
+    /// Sends a token that was issued elsewhere, such as a JWT, instead of logging in. The token is never renewed.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.settings.credentials = Credentials::Token(token.into());
         self
@@ -125,7 +125,7 @@ impl Builder {
         self
     }
 
-    /// Sets whether requests wait for a member that is in contact with a majority, which is the default.
+    /// Sets whether requests wait for a member that is in contact with a majority. By default, they do.
     ///
     /// Tools that inspect a broken cluster turn this off. The client then behaves like etcd's client: it uses the first
     /// member that accepts a connection, and retries after fewer kinds of errors.
@@ -134,7 +134,8 @@ impl Builder {
         self
     }
 
-    /// Calls `observer` with the failures that the client handles by itself, for logging. It must not block.
+    /// Calls `observer` with the failures that the client handles by itself, so that they can be logged. `observer`
+    /// must not block.
     pub fn observer(mut self, observer: impl Fn(&Notice<'_>) + Send + Sync + 'static) -> Self {
         self.settings.observer = Some(Arc::new(observer));
         self
@@ -147,7 +148,8 @@ impl Builder {
         Ok(client)
     }
 
-    /// Creates the client without connecting, which needs neither a cluster nor a runtime. The first request connects.
+    /// Creates the client without connecting. This method needs neither a cluster nor a runtime, because the client
+    /// connects only when it sends its first request.
     pub fn build(self) -> Result<Client, Error> {
         Connector::new(&self.endpoints, self.tls.as_ref(), self.settings).map(Client::new)
     }

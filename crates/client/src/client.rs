@@ -22,7 +22,8 @@ use crate::transport::session::{Session, require_leader};
 use crate::transport::settings::Settings;
 use crate::transport::status;
 
-/// Maximum number of attempts of one call, over all endpoints. The call then fails with the last error.
+/// Maximum number of attempts of one call, over all endpoints. After this many attempts, the call fails with the last
+/// error.
 const ATTEMPTS_MAX: usize = 100;
 
 /// Whether a request may be sent again after an attempt whose outcome is unknown.
@@ -178,8 +179,8 @@ impl Client {
         let mut attempts = 0;
         loop {
             let session = match self.current.get_checked().await {
-                // Retry. An earlier call may have started this login, in which case it timed out at that call's
-                // deadline.
+                // Retry the login. Logins are shared: if an earlier call started this one, it timed out at that call's
+                // deadline, and the current call may still have time left.
                 Err(error) if self.current.connector.is_login_temporary(&error) => continue,
                 session => session?,
             };
@@ -194,8 +195,8 @@ impl Client {
                 }
                 Some(Err(status)) => status,
                 None => {
-                    // Wait longer next time: on a slow network, a large response can delay the probe of a healthy
-                    // member.
+                    // Wait longer next time. The member may have been healthy: on a slow network, a large response can
+                    // delay the reply to the probe.
                     patience = (patience * 2).min(self.settings().timeout);
                     continue;
                 }
@@ -213,7 +214,7 @@ impl Client {
 
     fn request<Q>(&self, session: &Session, message: Q) -> Request<Q> {
         let mut request = session.request(message);
-        // This only tells the server when it may abandon the request. The client enforces the timeout itself.
+        // The timeout in the request only tells the server when it may give up. The client enforces the timeout itself.
         request.set_timeout(self.settings().timeout);
         if self.settings().waits_for_leader {
             require_leader(&mut request);

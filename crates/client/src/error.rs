@@ -35,7 +35,7 @@ pub enum Error {
         /// The oldest revision that is left.
         revision: i64,
     },
-    /// A member refused or canceled a watch, for this reason.
+    /// A member refused or canceled a watch. Contains the member's reason.
     #[error("the watch was canceled: {0}")]
     WatchCanceled(String),
     /// The lease has expired or was revoked.

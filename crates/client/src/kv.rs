@@ -40,7 +40,7 @@ pub enum Swap {
         /// The revision of the write, which is the key's new `mod_revision`.
         revision: i64,
     },
-    /// The key had changed, so nothing was written. Contains its current state.
+    /// The key had changed, so nothing was written. Contains the key's current state.
     Conflict(Option<KeyValue>),
 }
 

@@ -41,8 +41,8 @@ impl Attempts {
         Attempts { id, in_doubt: Mutex::default() }
     }
 
-    /// Makes one attempt with the id. The response is `None` if the id would not prevent a duplicate, or if the cluster
-    /// has no room to store it.
+    /// Makes one attempt with the request id. Returns `None` as the response if the id would not prevent a duplicate
+    /// write, or if the cluster has no room to store the id.
     async fn make<Q, R, F>(
         &self,
         session: Session,

@@ -20,9 +20,9 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Reads the range of `request`, which must not ask for any order but ascending keys. The request's limit is the
-    /// page size; 0 selects the default. If the request's revision is 0, all pages are read at the revision of the
-    /// first page.
+    /// Reads the range of `request`. The only sort order that the request may ask for is ascending by key. The
+    /// request's limit is the page size; 0 selects the default. If the request's revision is 0, all pages are read at
+    /// the revision of the first page.
     pub fn new(client: &Client, mut request: RangeRequest) -> Self {
         if request.limit <= 0 {
             request.limit = PAGE_KEYS;

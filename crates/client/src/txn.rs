@@ -1,4 +1,5 @@
-//! Transactions. The conditions of a transaction select one of two lists of operations, which is applied atomically.
+//! Transactions. The conditions of a transaction select one of two lists of operations. The selected list is applied
+//! atomically.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -73,7 +74,7 @@ impl Client {
 }
 
 impl Txn {
-    /// Adds a condition. The transaction succeeds if all of them hold.
+    /// Adds a condition. The transaction succeeds if all of its conditions hold.
     pub fn when(mut self, condition: Compare) -> Self {
         self.request.compare.push(condition.0);
         self
@@ -265,14 +266,14 @@ impl Op {
     }
 }
 
-/// For conditions on ranges of keys.
+/// Converts a raw condition, which can also compare a range of keys.
 impl From<etcdserverpb::Compare> for Compare {
     fn from(raw: etcdserverpb::Compare) -> Self {
         Self(raw)
     }
 }
 
-/// For further options, and for nested transactions.
+/// Converts a raw request, which can have further options or be a nested transaction.
 impl From<Request> for Op {
     fn from(raw: Request) -> Self {
         Self(raw)

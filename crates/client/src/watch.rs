@@ -27,14 +27,14 @@ pub enum Event {
     Put {
         /// Its new state.
         kv: KeyValue,
-        /// Its state before, if it existed; only with [`WatchBuilder::with_previous`].
+        /// The previous state of the key, if the key existed. Set only with [`WatchBuilder::with_previous`].
         previous: Option<KeyValue>,
     },
     /// The key was deleted, or its lease has ended.
     Delete {
         /// The key.
         key: Bytes,
-        /// Its last state; only with [`WatchBuilder::with_previous`].
+        /// The last state of the key. Set only with [`WatchBuilder::with_previous`].
         previous: Option<KeyValue>,
     },
 }
@@ -80,7 +80,8 @@ impl Client {
         WatchBuilder { client: self.clone(), request }
     }
 
-    /// Watches all keys that begin with `prefix`. To keep a copy of them, [`Client::view`] is simpler.
+    /// Watches all keys that begin with `prefix`. If you only want to keep a copy of these keys, [`Client::view`] is
+    /// simpler.
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> WatchBuilder {
         let (key, range_end) = prefix_range(prefix.as_ref());
         let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
@@ -133,8 +134,8 @@ impl IntoFuture for WatchBuilder {
 impl Watch {
     /// Waits for the next revision that changes a watched key. Cancel-safe.
     ///
-    /// An error ends the watch, and later calls return it again. After [`Error::Compacted`], read the keys again and
-    /// watch from the revision after that read.
+    /// An error ends the watch, and later calls return the same error. After [`Error::Compacted`], read the keys again
+    /// and watch from the revision after that read.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         loop {
             if let Some(changes) = self.next_received() {

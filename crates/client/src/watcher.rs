@@ -151,8 +151,8 @@ impl Watcher {
         }
     }
 
-    /// Like [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch. By then, the
-    /// cluster may have been restored from a backup. Cancel-safe.
+    /// Like [`Watcher::next`], but returns `None` when the stream breaks. The next call resumes the watch. This lets
+    /// the caller check whether the cluster was restored from a backup during the break. Cancel-safe.
     pub async fn next_or_break(&mut self) -> Result<Option<WatchResponse>, End> {
         self.start().await.map_err(End::Failed)?;
         let State::Open(open) = self.state.get_mut() else { return Err(End::Canceled) };
@@ -172,7 +172,7 @@ impl Watcher {
         Ok(None)
     }
 
-    /// Advances the start revision past a response.
+    /// Advances the start revision past `response`, so that a new stream does not repeat the response's events.
     fn take(&mut self, response: WatchResponse) -> Result<WatchResponse, End> {
         if response.canceled {
             *self.state.get_mut() = State::Canceled;
@@ -285,8 +285,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Whether to retry after a failed login. The aim is to keep trying in the same situations as a watcher that needs
-    /// no login.
+    /// Whether to retry after a failed login. A watcher that logs in should keep trying in the same situations in which
+    /// a watcher without a login would keep trying.
     fn is_login_retried(&self, error: &Error) -> bool {
         if self.client.settings().waits_for_leader && self.leader == Leader::Optional {
             return self.client.current.connector.is_login_temporary(error);

@@ -36,7 +36,8 @@ use crate::error::Error;
 use crate::transport::status;
 
 /// How much longer the term lease lives than the key's lease. When the key of a crashed holder expires, the successor
-/// therefore still finds the term lease, and can tell that the key expired and was not revoked.
+/// therefore still finds the term lease. From the time left on that lease, the successor can tell that the key expired
+/// and was not revoked.
 const TERM_MARGIN: Duration = Duration::from_secs(1);
 
 /// How often a candidate polls the term lease while waiting for it to end. Leases cannot be watched.
@@ -83,7 +84,8 @@ pub(super) struct Campaign {
     ttl: Duration,
     lease: Option<Lease>,
     predecessor: Predecessor,
-    /// Whether the candidate has ever entered the queue. If so, it retries during outages instead of failing.
+    /// Whether the candidate has ever entered the queue. Once it has, the candidate retries during outages instead of
+    /// failing.
     has_entered: bool,
 }
 
@@ -101,7 +103,7 @@ impl Campaign {
     ) -> Result<(), Error> {
         let term = self.win(&stop).await;
         if let Ok(Some(term)) = &term {
-            // Ignore a failure: if the caller has given up, `stop` has completed, too.
+            // Ignore a failure to send. It means that the caller has given up, in which case `stop` has completed, too.
             elected.send(term.clone()).ok();
             self.hold(term, stop).await;
         }
@@ -183,8 +185,8 @@ impl Campaign {
             self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
         }
         let mut watcher = self.queue.watch(revision);
-        // The notice `Ended` is deleted together with the term lease, so after that deletion the lease need not be
-        // read. This is safe: if the lease does still exist, the grant in `begin_term` fails.
+        // The notice `Ended` is attached to the term lease. So once the notice is deleted, assume that the lease is
+        // gone, and skip reading it. This is safe: if the lease does still exist, the grant in `begin_term` fails.
         let mut is_released = false;
         loop {
             let mut patience = Duration::MAX;
@@ -286,8 +288,8 @@ impl Campaign {
                 () = guard => drop(stop.await),
             }
         };
-        // If a notice was posted, the term began at a later revision than the key was created. Remove that notice. If
-        // the removal fails, the notice is deleted when its lease ends.
+        // Remove the notice `Began`, if one was posted. Posting is a write, so it makes the term's revision later than
+        // the key's create revision. If the removal fails, the notice is deleted when its lease ends.
         let tidy = async {
             if *revision != ticket.token {
                 self.queue.remove_notice(ticket).await.ok();
@@ -303,13 +305,14 @@ impl Campaign {
         let (Some(own), Some(of_term)) = try_join(renewals.0, renewals.1).await? else {
             return Ok(None);
         };
-        // Check that the key exists after the renewals, because a successor assumes that the deadline is never extended
-        // once the key is gone. The read also detects a deposed etcd leader that still confirms renewals.
+        // Read the key only after both renewals, and extend the deadline only if the key still exists. A successor
+        // assumes that the deadline is never extended once the key is gone. The read also detects a deposed etcd leader
+        // that still confirms renewals.
         let ttl = own.min(of_term.saturating_sub(TERM_MARGIN));
         Ok(self.queue.contains(&term.ticket).await?.then_some(ttl))
     }
 
-    /// Completes when the key is deleted. If the watch ends, the next renewal detects the deletion instead.
+    /// Completes when the key is deleted. If the watch ends early, a deletion is detected by the next renewal instead.
     async fn deleted(&self, ticket: &Ticket, revision: i64) {
         let is_own_deletion = |event: &Event| {
             event.r#type() == EventType::Delete && event.kv.iter().any(|kv| kv.key == ticket.key)
@@ -353,7 +356,7 @@ impl Campaign {
     }
 }
 
-/// Whether the cluster or the network is at fault, rather than the request.
+/// Whether `error` is caused by the cluster or the network, rather than by the request.
 pub(super) fn is_temporary(error: &Error) -> bool {
     // etcd reports overload and dropped proposals as `Unknown`.
     let is_temporary = |status| {

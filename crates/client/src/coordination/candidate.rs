@@ -77,8 +77,8 @@ impl<'a> Candidate<'a> {
         KeepAlive::new(self.client, self.lease, self.ttl)
     }
 
-    /// Writes the key and waits until it is the oldest in the queue. Returns the header of the response that confirms
-    /// this.
+    /// Writes the key and waits until it is the oldest in the queue. Returns the header of the response that showed the
+    /// key to be the oldest.
     pub async fn wait_for_turn(&self, value: Bytes) -> Result<ResponseHeader, Error> {
         let response = self.enter(value).await?;
         let header = response.header.unwrap_or_default();

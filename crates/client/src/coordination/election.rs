@@ -44,7 +44,7 @@ impl Election {
         Self { queue: Queue::new(client, name.as_ref()), ttl: TTL_DEFAULT }
     }
 
-    /// Sets how long a leader that has failed keeps its place. The default is 10 seconds. The TTL is rounded up to
+    /// Sets how long a failed leader keeps its place in the queue. The default is 10 seconds. The TTL is rounded up to
     /// whole seconds, and raised to the cluster's minimum, usually two seconds.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
@@ -83,7 +83,7 @@ impl Election {
         Ok(Some(Guard { queue: self.queue.clone(), term, changes, task }))
     }
 
-    /// The current leader. It may still be waiting for its predecessor's deadline.
+    /// Returns the current leader. That leader may still be waiting for its predecessor's deadline.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         Ok(self.queue.first().await?.0.map(Leader::new))
     }
@@ -110,7 +110,7 @@ impl Lock {
         Self(self.0.ttl(ttl))
     }
 
-    /// Waits for the lock; see [`Election::campaign`]. It is not reentrant.
+    /// Waits for the lock; see [`Election::campaign`]. The lock is not reentrant.
     pub async fn acquire(&self) -> Result<Guard, Error> {
         self.0.campaign("").await
     }
@@ -126,8 +126,8 @@ impl Lock {
 /// Stop the work when [`Guard::lost`] completes, and then call [`Guard::release`]. Dropping the guard releases the lock
 /// in the background, so the work must not outlive the guard.
 ///
-/// A process can be paused between checking the guard and acting on the result. If a late action would do harm, have
-/// the resource that receives it check the [fencing token](Guard::fencing_token).
+/// A process can be paused between checking the guard and acting on the result. If such a late action would do harm,
+/// send the [fencing token](Guard::fencing_token) with the action, and have the receiver check the token.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases it"]
 pub struct Guard {

@@ -1,4 +1,5 @@
-//! The holder's view of a lease: the earliest time at which it can expire, and the renewals that postpone it.
+//! The holder's view of a lease: the earliest time at which the lease can expire, and the renewals that postpone this
+//! deadline.
 //!
 //! The cluster counts the TTL from when it receives a renewal. The holder counts from when it *sent* that renewal, so
 //! the holder's deadline is never later than the cluster's, however long the request or the response was in flight.
@@ -29,7 +30,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
-    /// No renewal was confirmed in time. The lease may expire a quarter of its TTL later.
+    /// No renewal was confirmed in time. This loss is reported a quarter of the TTL before the lease can expire.
     #[error("the lease could not be renewed in time")]
     NotRenewed,
     /// Another client has revoked the lease or deleted the key.
@@ -111,7 +112,7 @@ impl Expiry {
         });
     }
 
-    /// Renews the lease with `renew` until it is lost.
+    /// Keeps renewing the lease with `renew` until the lease is lost.
     pub(super) async fn maintain<F>(&self, client: &Client, renew: impl Fn() -> F)
     where
         F: Future<Output = Result<Option<Duration>, Error>>,

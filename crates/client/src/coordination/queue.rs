@@ -1,5 +1,5 @@
 //! The keys and leases of one lock or election, and the requests that candidates send. [`campaign`](super::campaign)
-//! explains their purpose.
+//! explains what the keys, leases and requests are for.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Queue {
         Self { client: client.clone(), term_lease: term_lease(&prefix), prefix, notice_key }
     }
 
-    /// Writes the key of `lease` unless it exists.
+    /// Joins the queue: writes the candidate's key, which is attached to `lease`, unless that key already exists.
     pub(super) async fn enter(&self, lease: i64, value: Bytes) -> Result<Entry, Error> {
         let key = Bytes::from([&self.prefix[..], format!("{lease:x}").as_bytes()].concat());
         let keys = RangeRequest { limit: 0, keys_only: true, ..first_of(&self.prefix) };
@@ -140,7 +140,7 @@ impl Queue {
         Watcher::new(&self.client, request, Leader::Optional)
     }
 
-    /// Changes the value of the key. Returns false if it no longer exists.
+    /// Changes the value of the candidate's key. Returns false if the key no longer exists.
     pub(super) async fn proclaim(&self, ticket: &Ticket, value: Bytes) -> Result<bool, Error> {
         let request = txn(ticket.fence(), [put(&ticket.key, value, ticket.lease)], []);
         Ok(self.send(Repeat::Never, &request).await?.succeeded)
@@ -196,7 +196,8 @@ impl Queue {
     }
 }
 
-/// The ID of the term lease: the 64-bit FNV-1a hash of the prefix, made positive. All releases must agree on it.
+/// The ID of the term lease: the 64-bit FNV-1a hash of the prefix, made positive. All releases must compute the same
+/// ID.
 fn term_lease(prefix: &[u8]) -> i64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let hash = prefix.iter().fold(0xcbf2_9ce4_8422_2325, step);

@@ -54,7 +54,7 @@ impl LeaseSession {
         self.expiry.lost().await
     }
 
-    /// Revokes the lease, which deletes its keys. If this fails, the lease expires.
+    /// Revokes the lease, which deletes its keys. If the revocation fails, the lease expires after its TTL instead.
     pub async fn revoke(self) -> Result<(), Error> {
         self.task.finish().await
     }

@@ -21,10 +21,10 @@ use crate::transport::settings::{Credentials, Notice, Settings};
 use crate::transport::status;
 use crate::transport::tls::Tls;
 
-/// Pause between attempts to connect, to call or to resume a stream.
+/// Pause before a connection attempt or a call is retried, or a stream is resumed.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
-/// The pause between attempts to connect to one endpoint doubles up to this.
+/// The pause between attempts to connect to one endpoint doubles after each attempt, up to this maximum.
 const CONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Delay before connecting to an endpoint that has failed, which gives the other endpoints a head start.
@@ -109,8 +109,8 @@ impl Connector {
     /// Connects to an endpoint, and logs in. The endpoint `avoided` is used only as a fallback. Connecting has no
     /// deadline, but logging in does.
     ///
-    /// A login that times out is retried until the client's timeout. A login needs a majority, so a retry can succeed
-    /// if only this member is partitioned, or if the cluster recovers soon.
+    /// A login that times out is retried until the client's timeout. A login needs a majority. A retry can therefore
+    /// succeed if it goes to a member that is not partitioned, or if the cluster recovers soon.
     pub(crate) async fn connect_any(
         &self,
         mut avoided: Option<usize>,
@@ -192,7 +192,7 @@ impl Connector {
 
     /// Probes a new connection. A member that does not respond is reported after the probe timeout, but this function
     /// keeps waiting for it until the client's timeout. Waiting does not delay failover, because the other members are
-    /// tried concurrently. If all members are slow, reconnecting would only add to their load.
+    /// tried concurrently. Waiting is also better than reconnecting, which would only add load if all members are slow.
     async fn is_healthy(&self, session: &Session) -> bool {
         for limit in [self.settings.probe_timeout, self.settings.timeout] {
             let Err(error) = session.probe(limit).await else { return true };

@@ -16,7 +16,7 @@ use crate::transport::connector::{Choice, Connector};
 use crate::transport::session::Session;
 
 /// A member counts as idle once it has served no call for this many probe timeouts. An idle member is probed before the
-/// next call, and open watches probe it, too.
+/// next call is sent to it. If a watch is open, the member is probed as soon as it becomes idle.
 pub(crate) const IDLE_PROBE_TIMEOUTS: u32 = 3;
 
 /// Provides the current session.
@@ -30,7 +30,7 @@ struct State {
     session: Option<Session>,
     /// The ongoing attempt to connect. It is dropped when no caller waits for it any more.
     connecting: Option<WeakShared<BoxFuture<'static, Result<Session, Error>>>>,
-    /// The endpoint that failed last.
+    /// The endpoint that failed most recently.
     avoided: Option<usize>,
 }
 

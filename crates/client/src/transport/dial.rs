@@ -120,7 +120,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 impl Dialer {
-    /// Creates a dialer for `address`. It uses TLS if there are `settings`.
+    /// Creates a dialer for `address`. The dialer uses TLS if `settings` is `Some`.
     pub fn new(address: Address, settings: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let name = |address: &Address| {
             // Strip the trailing dot: names in SRV records have one, but names in certificates do not.

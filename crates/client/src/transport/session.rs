@@ -58,7 +58,7 @@ impl Session {
         Self { channel, endpoint, token, health }
     }
 
-    /// Wraps a message in a request with the metadata of every call.
+    /// Wraps a message in a request, and adds the metadata that every call carries.
     pub fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
@@ -73,7 +73,7 @@ impl Session {
         self.token.is_some()
     }
 
-    /// Whether both are clones of one session.
+    /// Whether `self` and `other` are clones of the same session.
     pub(crate) fn is(&self, other: &Session) -> bool {
         Arc::ptr_eq(&self.health, &other.health)
     }
@@ -99,7 +99,7 @@ impl Session {
             Err(error) if status::is_member_failure(&error) || status::is_learner(&error) => {
                 return Err(error);
             }
-            // etcd does not know the call, and a proxy may refuse it.
+            // Treat any other error as a lack of support: etcd does not know this call, and a proxy may refuse it.
             Err(_) => 0,
         };
         let lifetime = Duration::from_secs(seconds.into());
@@ -157,7 +157,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// Makes a member without a leader refuse the request instead of waiting for one.
+/// Marks the request so that a member without a leader refuses it instead of waiting for a leader.
 pub(crate) fn require_leader<M>(request: &mut Request<M>) {
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
 }

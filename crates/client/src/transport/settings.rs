@@ -56,7 +56,7 @@ impl Settings {
     /// Whether a new login may resolve `refusal`. Tokens expire, and any change to users or roles invalidates all
     /// tokens.
     ///
-    /// As in etcd's client, clients without credentials retry, too.
+    /// As in etcd's client, an invalid or outdated token causes a retry even if the client has no credentials.
     pub(crate) fn is_token_expired(&self, refusal: &str) -> bool {
         match (refusal, &self.credentials) {
             (_, Credentials::Token(_)) => false,

@@ -6,7 +6,8 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 const NO_ROOM_FOR_ID: &str = "too many request ids";
 
-/// Errors that are returned before a write is executed, although their status codes do not guarantee that.
+/// Errors that are always returned before a write is executed. They are recognized by their text, because their status
+/// codes alone do not show that the write had no effect.
 const EARLY_REFUSALS: [&str; 4] = [
     "etcdserver: too many requests",
     NO_ROOM_FOR_ID,
@@ -66,7 +67,7 @@ pub(crate) fn is_learner(status: &Status) -> bool {
     status.message() == "etcdserver: rpc not supported for learner"
 }
 
-/// Whether the connection failed. A timeout does not mean that the member is unreachable.
+/// Whether the connection failed. A timeout does not count, because it does not show that the member is unreachable.
 pub(crate) fn is_transport(status: &Status) -> bool {
     status.source().is_some() && !has_cause::<TimeoutExpired>(status)
 }
@@ -75,7 +76,8 @@ pub(crate) fn is_transport(status: &Status) -> bool {
 pub(crate) fn is_unavailable(status: &Status) -> bool {
     let broken = status.code() == Code::Unknown
         && status.source().is_some_and(|source| source.is::<tonic::transport::Error>());
-    // Also count a connection that was closed after the TLS handshake, which happens if the client has no certificate.
+    // Also count a connection that the server closed after the TLS handshake. Servers do that if the client has no
+    // certificate.
     let closed = status.code() == Code::Cancelled && status.source().is_some();
     status.code() == Code::Unavailable || broken || closed
 }

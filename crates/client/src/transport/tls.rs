@@ -139,7 +139,7 @@ fn refused(error: rustls::Error) -> Error {
     })
 }
 
-/// The CA certificates in `pem`; if it is `None`, those of the operating system.
+/// The CA certificates in `pem`, or the operating system's CA certificates if `pem` is `None`.
 fn authorities(pem: Option<&Pem>) -> Result<Authorities, Error> {
     let mut all = Authorities::default();
     let Some(pem) = pem else {

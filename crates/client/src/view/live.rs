@@ -22,7 +22,8 @@ use crate::watch::{Event, Watch};
 /// Pause before the prefix is read again after a failure.
 const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// A decoded copy of the keys with a prefix. A task keeps it current, until the last clone is dropped.
+/// A decoded copy of the keys with a prefix. A background task keeps the copy current until the last clone of the view
+/// is dropped.
 ///
 /// The view survives failovers and compactions. It lags slightly behind the cluster, and keeps its last snapshot while
 /// no member is available.
@@ -34,7 +35,7 @@ pub struct View<T> {
 #[derive(Debug)]
 struct State<T> {
     snapshot: Arc<Snapshot<T>>,
-    /// Why the cluster refuses to update the snapshot.
+    /// The error with which the cluster currently refuses the view's requests, if any.
     refusal: Option<Error>,
 }
 
@@ -56,7 +57,8 @@ impl Client {
         self.view_with(prefix, from_json::<T>).await
     }
 
-    /// Creates a live view of keys whose values are plain text. [`Snapshot::deserialize`] makes one struct of them.
+    /// Creates a live view of keys whose values are plain text. [`Snapshot::deserialize`] combines these values into
+    /// one struct.
     pub async fn view_text(&self, prefix: impl AsRef<[u8]>) -> Result<View<String>, Error> {
         self.view_with(prefix, |value| str::from_utf8(value).map(str::to_owned)).await
     }
@@ -185,7 +187,8 @@ impl<T> Source<T> {
         }
     }
 
-    /// Retries loading the prefix until it succeeds. If the cluster refuses, waiters are notified only the first time.
+    /// Retries loading the prefix until it succeeds. If the cluster refuses several attempts, waiters are notified only
+    /// of the first refusal.
     async fn reload(&self, state: &Sender<State<T>>) -> Watch {
         loop {
             match self.load().await {

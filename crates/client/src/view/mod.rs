@@ -1,4 +1,4 @@
-//! A decoded copy of a prefix that follows its changes.
+//! A decoded copy of the keys with a prefix, which is kept up to date as the keys change.
 //!
 //! - [`live`]: the view, and the task that updates it
 //! - [`snapshot`]: its content at one revision

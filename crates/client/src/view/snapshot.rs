@@ -87,7 +87,7 @@ impl<T> Snapshot<T> {
     }
 }
 
-/// The values are shared, so they need not implement `Clone`.
+/// Clones share the values, so `T` need not implement `Clone`.
 impl<T> Clone for Snapshot<T> {
     fn clone(&self) -> Self {
         Self {

@@ -79,7 +79,7 @@ impl<'a> Node<'a> {
         node.text = Some(text);
     }
 
-    /// Runs `read`, and adds this node's name to an error that has none yet.
+    /// Runs `read`. If it fails with an error that names no node yet, adds this node's name to the error.
     fn located<T>(self, read: impl FnOnce(Self) -> Result<T, Mismatch>) -> Result<T, Mismatch> {
         let name = self.name;
         read(self).map_err(|error| Mismatch {
