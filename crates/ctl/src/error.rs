@@ -140,7 +140,8 @@ impl Error {
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        // When the deadline passes, tonic's own timer reports `Cancelled`, while the server reports `DeadlineExceeded`.
+        // A deadline that has passed can show up as either of two codes: tonic's own timer reports `Cancelled`, while
+        // the server reports `DeadlineExceeded`.
         let ours = status.code() == Code::Cancelled && status.message() == "Timeout expired";
         if ours || status.code() == Code::DeadlineExceeded {
             return Self::Deadline;

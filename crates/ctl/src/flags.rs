@@ -394,7 +394,8 @@ pub(crate) fn usage(error: &clap::Error) -> Error {
 }
 
 /// If `error` is about an unknown subcommand of `group`, returns the error to report. This deliberately differs from
-/// etcdctl, which prints help and exits with 0, so that a script would mistake `auth enabel` for a success.
+/// etcdctl, which prints help and exits with 0. With etcdctl's behaviour, a script would mistake `auth enabel` for a
+/// success.
 pub(crate) fn unknown_subcommand(error: &clap::Error, group: &Command) -> Option<Error> {
     let ContextValue::String(name) = error.get(ContextKind::InvalidSubcommand)? else {
         return None;

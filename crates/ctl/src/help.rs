@@ -1,4 +1,5 @@
-//! `--help` prints an overview that fits on a terminal of 24 lines. `help` prints one sentence on every command.
+//! `--help` prints an overview that fits on a terminal of 24 lines. `help` lists all commands, with one sentence about
+//! each.
 
 use std::fmt::Write as _;
 

@@ -133,7 +133,8 @@ fn best(error: &clap::Error, kind: ContextKind) -> Option<String> {
     }
 }
 
-/// The command that is an anagram of `word`; clap ranks such matches too low.
+/// Finds the command that is an anagram of `word`. This is needed because clap ranks such typos too low in its
+/// suggestions.
 fn find_anagram(word: &str) -> Option<String> {
     let letters = |text: &str| {
         let mut letters: Vec<char> = text.chars().collect();

@@ -30,7 +30,7 @@ pub(crate) fn check(path: impl AsRef<OsStr>) -> Result<(), Error> {
     }
 }
 
-/// Standard output, for binary data, if `path` is `-`. Fails if it is a terminal.
+/// If `path` is `-`, returns standard output as a file for binary data. Fails if standard output is a terminal.
 pub(crate) fn standard_output(path: &Path) -> Result<Option<File>, Error> {
     if path.as_os_str() != "-" {
         return Ok(None);

@@ -223,7 +223,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Flush even after a failure, so that the output written before it is printed.
+            // Flush even if the command failed, so that the output it wrote before the failure is not lost.
             let flushed = out.flush();
             if !error.is_silent() && flushed.is_ok() {
                 let text = error.to_string();

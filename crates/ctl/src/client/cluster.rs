@@ -28,8 +28,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// A client of one cluster. It dereferences to the client of `quorate-client`. Pass the futures that the inner client
-/// returns to [`Client::explained`].
+/// A client of one cluster. It dereferences to the inner client from `quorate-client`. To get warnings for a call on
+/// the inner client, pass the call's future to [`Client::explained`].
 pub(crate) struct Client {
     library: quorate_client::Client,
     credentials: Credentials,
@@ -189,8 +189,8 @@ impl Client {
         (!full.is_empty()).then(|| full.join("\n"))
     }
 
-    /// If `error` means that the login failed for lack of a majority, reads the status of the first endpoint from
-    /// `/metrics` instead.
+    /// If `error` means that the login failed for lack of a majority, reconstructs the status of the first endpoint
+    /// from `/metrics`, which needs no login.
     pub(crate) async fn status_without_login(&self, error: &Error) -> Option<StatusResponse> {
         if !(self.has_password() && error.is_late()) {
             return None;

@@ -14,8 +14,8 @@ pub(super) enum Credentials {
     Password { user: String, password: String },
 }
 
-/// Returns `flags` with the password filled in. Prompts if it is missing, so that clients created from the result do
-/// not prompt again.
+/// Returns `flags` with the password filled in. Prompts if the password is missing, so that clients created from the
+/// result do not prompt again.
 pub(crate) fn with_password(flags: &GlobalFlags) -> Result<GlobalFlags, Error> {
     let (user, password) = match credentials(flags)? {
         Credentials::Password { user, password } => (user, password),

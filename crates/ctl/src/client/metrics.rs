@@ -57,7 +57,7 @@ impl MetricsPage {
         u64::from_str_radix(&id, 16).unwrap_or_default()
     }
 
-    /// The member's name, or its ID if it runs etcd.
+    /// The member's name. For an etcd member, returns the member's ID instead.
     pub(crate) fn name(&self) -> String {
         self.label(INFO, "name").unwrap_or_else(|| format!("{:x}", self.id()))
     }
@@ -151,8 +151,8 @@ pub(crate) async fn read_all(members: impl Iterator<Item = Dialer>) -> Vec<Metri
     join_all(members.map(read)).await.into_iter().flatten().flatten().map(MetricsPage).collect()
 }
 
-/// Whether a status was reconstructed from `/metrics`. Such a status has no term. If this returns true, calls that need
-/// a login would fail.
+/// Whether `status` was reconstructed from `/metrics`. Such a status is recognized by its missing Raft term. If this
+/// returns true, calls that need a login would fail.
 pub(crate) fn is_without_login(status: &StatusResponse) -> bool {
     status.raft_term == 0
 }

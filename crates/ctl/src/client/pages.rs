@@ -17,8 +17,8 @@ use crate::error::Error;
 /// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
 const KEYS_PER_TXN: usize = 100;
 
-/// Reads the given keys with their values and leases, both of which [`Pages::of_prefix`] omits. Missing keys are
-/// `None`.
+/// Reads the given keys, including the values and leases that [`Pages::of_prefix`] omits. Returns `None` for each key
+/// that does not exist.
 pub(crate) async fn read_keys(
     client: &Client,
     keys: &[Bytes],

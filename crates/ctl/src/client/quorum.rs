@@ -118,7 +118,7 @@ mod tests {
         )))
     }
 
-    /// Regression: full disks, and a member cut off from the others, were reported as a lost majority.
+    /// Regression: a lost majority was reported when disks were full, or when one member was cut off from the others.
     #[test]
     fn lost_disks_are_mentioned_only_without_a_majority() {
         let lost = "2 of its 3 members must run";

@@ -8,7 +8,8 @@ use quorate_client::Failure;
 
 use crate::client::tls;
 
-/// Explains a closed connection: etcd closes it without an error if the client certificate is revoked.
+/// Explains a closed connection. etcd closes the connection without an error message if the client certificate is
+/// revoked.
 const CLOSED: &str = "the server closed the connection; it may have refused the client certificate";
 
 /// Explains a closed connection if the client has no certificate. The connection may close before the client has read
@@ -27,7 +28,8 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
-    /// Inherits the setting of `parent`, and does not repeat its warnings.
+    /// Creates the warnings of a new client. It inherits `explains` from `parent`, and does not repeat the warnings
+    /// that `parent` has printed.
     pub(super) fn new(has_certificate: bool, parent: Option<&Warnings>) -> Self {
         let explains = AtomicBool::new(parent.is_none_or(Warnings::explains));
         let printed = parent.map(|parent| Arc::clone(&parent.printed)).unwrap_or_default();

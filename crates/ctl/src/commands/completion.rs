@@ -1,7 +1,8 @@
 //! `completion`: shell scripts that complete commands, flags and keys.
 //!
-//! The scripts for bash, zsh and fish call `quoratectl __complete` for each word, so they never become outdated and can
-//! complete keys, members, users and leases of the cluster. PowerShell gets a list of commands and flags from clap.
+//! The scripts for bash, zsh and fish call `quoratectl __complete` for each word. These scripts therefore never become
+//! outdated, and can complete keys, members, users and leases of the cluster. The script for PowerShell instead
+//! contains a fixed list of commands and flags, which clap generates.
 //!
 //! `__complete` prints one candidate per line, with a description after a tab. The line `:files` makes the shell
 //! complete file names.
@@ -35,7 +36,8 @@ PowerShell:    quoratectl completion powershell | Out-String | Invoke-Expression
 /// The maximum time that a user waits for a completion.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The maximum number of candidates from the cluster. Shells ask the user before they show more.
+/// The maximum number of candidates from the cluster. With more candidates, shells would ask the user for confirmation
+/// before showing them.
 const CANDIDATES_MAX: usize = 200;
 
 /// Tells the script to complete file names.
@@ -123,7 +125,7 @@ pub(crate) fn run(
         "zsh" => out.write_all(ZSH.as_bytes())?,
         "fish" => out.write_all(FISH.as_bytes())?,
         "powershell" => {
-            // `generate` panics if it cannot write, so it writes to memory.
+            // Generate the script in memory, because `generate` panics if a write fails.
             let mut script = Vec::new();
             generate(Shell::PowerShell, &mut command, "quoratectl", &mut script);
             out.write_all(&script)?;
@@ -237,7 +239,7 @@ fn parse(mut command: Command, words: &[String]) -> Line {
     Line { command, path: path.join(" "), flag, arguments, prefix, word }
 }
 
-/// The long name of the flag, if it takes a value that may be the next word.
+/// The long name of the flag `word`, if that flag takes a value that may be given as the next word.
 fn flag_with_value(command: &Command, word: &str) -> Option<String> {
     let is_named = |arg: &&Arg| match word.strip_prefix("--") {
         Some(long) => arg.get_long() == long.split('=').next(),
@@ -422,7 +424,7 @@ mod tests {
         }
     }
 
-    /// Regression: a shell hung at the invisible prompt.
+    /// Regression: completion prompted for a password, and the shell hung because the prompt was invisible.
     #[test]
     fn completion_never_prompts_for_a_password() {
         for (words, expected) in [

@@ -237,7 +237,7 @@ fn auth(fields: &mut Fields<'_>, output: &AuthOutput<'_>) -> io::Result<()> {
         AuthOutput::Role(_, response) => {
             fields.header(response.header.as_ref())?;
             response.perm.iter().try_for_each(|permission| {
-                // etcdctl prints two spaces.
+                // As in etcdctl, the `PermType` line has two spaces after its colon.
                 let kind = permission.perm_type().as_str_name();
                 fields.field("PermType", format_args!(" {kind}"))?;
                 fields.field("Key", quote(&permission.key))?;

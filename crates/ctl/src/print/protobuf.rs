@@ -23,7 +23,8 @@ pub(super) fn encode(output: &Output<'_>) -> Option<Vec<u8>> {
                     let member = Some(member.clone());
                     MemberAddResponse { header, member, members }.encode_to_vec()
                 }
-                // The responses to all other membership changes have the same encoding as this one.
+                // The responses to removing, updating and promoting a member encode identically, so one type can stand
+                // for all three.
                 None => MemberRemoveResponse { header, members }.encode_to_vec(),
             })
         }
@@ -42,7 +43,7 @@ pub(super) fn encode(output: &Output<'_>) -> Option<Vec<u8>> {
         Output::Auth(output) => Some(encode_auth(output)),
         // The response is an empty message.
         Output::MoveLeader { .. } => Some(Vec::new()),
-        // etcdctl encodes only the header of these.
+        // For the following responses, etcdctl encodes only the header.
         Output::LeaseGrant(response) => encode_header(response.header.as_ref()),
         Output::LeaseKeepAlive(response) => encode_header(response.header.as_ref()),
         Output::LeaseTimeToLive(response, _) => encode_header(response.header.as_ref()),

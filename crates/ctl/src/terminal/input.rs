@@ -40,7 +40,8 @@ pub(crate) fn ask_hidden(prompt: &str, out: &mut dyn Write) -> io::Result<String
     out.flush()?;
     let Some(line) = answer? else {
         raise(Signal::SIGINT)?;
-        // Reached only if the command handles SIGINT.
+        // This line is reached only if the command has a handler for SIGINT. Otherwise the signal has killed the
+        // process.
         return Err(interrupted());
     };
     Ok(line.trim().to_owned())
@@ -102,7 +103,7 @@ fn read_hidden(terminal: &impl AsFd, input: &mut impl BufRead) -> io::Result<Opt
     let line =
         signals.wait_for_line(terminal).and_then(|()| read_through(&[b'\n', interrupt], input));
     tcsetattr(terminal, OptionalActions::Flush, &shown)?;
-    // A signal that has arrived takes effect here.
+    // Unblock the signals. A signal that arrived during the read takes effect now.
     drop(signals);
     let line = line?;
     if line.last() == Some(&interrupt) {

@@ -57,8 +57,8 @@ pub(crate) fn readable(bytes: &[u8]) -> String {
     }
 }
 
-/// Like [`readable`], but for text that may have several lines. Line ends, tabs and all characters that are not control
-/// characters are kept.
+/// Like [`readable`], but for text that may have several lines. Line ends and tabs are kept, and so is every character
+/// that is not a control character.
 pub(crate) fn harmless(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -22,8 +22,8 @@ use crate::flags::GlobalFlags;
 /// The session timeout.
 const SESSION: Duration = Duration::from_secs(30);
 
-/// Maximum size of a frame. Large listings take many megabytes. A larger size means that the server speaks another
-/// protocol.
+/// Maximum size of a frame. It is generous because large listings take many megabytes. If a server announces an even
+/// larger frame, it speaks another protocol.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Maximum size of the reply to a four-letter word, in bytes; the rest is cut off.
@@ -224,8 +224,8 @@ async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<So
     connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))
 }
 
-/// Whether a server is a member of Quorate. Other servers close the connection when they receive a request that only
-/// Quorate supports.
+/// Whether a server is a member of Quorate. Tests this by sending a request that only Quorate supports; other servers
+/// close the connection when they receive it.
 pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &GlobalFlags) -> bool {
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }

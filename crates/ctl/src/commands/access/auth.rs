@@ -35,19 +35,19 @@ pub(crate) struct AuthArgs {
 enum AuthVerb {
     /// Enable authentication
     Enable {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },
     /// Disable authentication
     Disable {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },
     /// Show whether authentication is enabled, and the revision of users and roles
     Status {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },

@@ -40,7 +40,7 @@ existing certificates are kept. With --renew, those that are named are replaced,
   quoratectl cert init --kubernetes=default
   quoratectl cert init --client=alice --renew";
 
-/// The subject of the CA. Certificates refer to it, so it never changes.
+/// The subject of the CA. It must never change, because issued certificates name it as their issuer.
 const CA_NAME: &str = "Quorate CA";
 
 /// Validity of the CA. Certificates that it signs are valid for a year by default.
@@ -114,8 +114,8 @@ impl InitArgs {
         default.into_iter().chain(named.filter(|name| !name.is_empty()))
     }
 
-    /// Whether the command names only clients. If so, no member certificate is created for this machine, because such a
-    /// certificate would also give access to the peer port.
+    /// Whether the command names only clients. If so, no member certificate is created for this machine, because a
+    /// member certificate would give its holder access to the peer port.
     fn names_only_clients(&self) -> bool {
         let names_clients = self.client.is_some() && self.clients().next().is_some();
         names_clients && self.members.is_empty() && self.kubernetes.is_none()
@@ -125,7 +125,7 @@ impl InitArgs {
 /// One certificate to create.
 #[derive(Debug, PartialEq, Eq)]
 struct Wanted {
-    /// The directory, and usually the common name.
+    /// The name of the certificate's directory. It is usually also the certificate's common name.
     name: String,
     /// The subject alternative names; empty for a client.
     hosts: Vec<String>,
@@ -299,8 +299,9 @@ fn host(text: &str) -> Result<String, Error> {
     Ok(name.to_owned())
 }
 
-/// The names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough, because a member resolves
-/// the names in a peer's certificate and compares the results with the address of the connection.
+/// The DNS names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough, because they cannot be
+/// resolved. To verify a peer, a member resolves the names in the peer's certificate, and compares the results with the
+/// address of the connection.
 fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
     let members = (0..KUBERNETES_MEMBERS).map(|member| format!("quorate-{member}.quorate"));
     members.chain(["quorate-client".to_owned()]).flat_map(move |host| {
@@ -528,7 +529,8 @@ mod tests {
         init(dir.path(), &["m1=10.0.0.1", "--client=root", "--renew"]).unwrap();
     }
 
-    /// Regression: a member certificate for this machine was also created, and it gave access to the peer port.
+    /// Regression: a command that named only clients also created a member certificate for this machine, which gave
+    /// access to the peer port.
     #[test]
     fn clients_need_no_certificate_of_a_member() {
         let dir = tempfile::tempdir().unwrap();
@@ -541,7 +543,8 @@ mod tests {
         assert!(init(dir.path(), &[]).unwrap().contains("ETCD_PEER"));
     }
 
-    /// Regression: certificates of clients expired, because a renewal did not mention them.
+    /// Regression: client certificates expired unnoticed, because the output of a renewal did not list the certificates
+    /// that were not renewed.
     #[test]
     fn renewal_lists_the_other_certificates() {
         let dir = tempfile::tempdir().unwrap();

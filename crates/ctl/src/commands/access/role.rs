@@ -49,7 +49,7 @@ enum RoleVerb {
     },
     /// List all roles
     List {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<String>,
     },

@@ -62,7 +62,7 @@ enum UserVerb {
     },
     /// List all users
     List {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<String>,
     },

@@ -26,13 +26,13 @@ pub(crate) struct AlarmArgs {
 enum AlarmVerb {
     /// List all alarms
     List {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },
     /// Disarm all alarms
     Disarm {
-        /// Not accepted
+        /// Positional arguments, collected only so that the command can refuse them with its own message
         #[arg(hide = true)]
         arguments: Vec<OsString>,
     },

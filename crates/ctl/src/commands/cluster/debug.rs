@@ -96,7 +96,7 @@ pub(crate) async fn run(
 async fn collect(flags: &GlobalFlags) -> Result<Report, Error> {
     let cluster = Client::new(flags)?;
     cluster.set_explains(false);
-    // Request a serializable list, which needs no majority.
+    // List the members with a serializable read, which needs no majority.
     let (members, alarms) = tokio::join!(member::list(&cluster, false), alarm::list(&cluster));
     let mut clients = Vec::new();
     let mut report = Report::default();
@@ -144,7 +144,8 @@ fn directory(endpoint: &str) -> String {
     format!("member-{}", address.chars().take(CHARS_MAX).map(plain).collect::<String>())
 }
 
-/// Reads everything about one member. Its pages need no login, so they are available even without a majority.
+/// Reads everything about one member. The member's HTTP pages need no login, so they are available even without a
+/// majority.
 async fn read_member(endpoint: &str, client: &Client) -> Report {
     client.set_explains(false);
     let status = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {

@@ -205,7 +205,8 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     });
     let error = match answer.await {
         Ok(_) => String::new(),
-        // Permissions are checked during a linearizable read, so this error shows that the cluster works.
+        // Count this error as healthy. Permissions are checked during a linearizable read, so the error shows that the
+        // cluster works.
         Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => String::new(),
         Err(error) => error.to_string(),
     };

@@ -292,7 +292,7 @@ async fn replace(
     }
 }
 
-/// Reads the list of members. A linearizable list needs a leader.
+/// Reads the list of members. If `linearizable` is set, the read needs a leader.
 pub(crate) async fn list(client: &Client, linearizable: bool) -> Result<MemberListResponse, Error> {
     let request = MemberListRequest { linearizable };
     client

@@ -43,7 +43,7 @@ pub(crate) async fn move_leader(
     printer(format, flags, out).print(&Output::MoveLeader { leader, target })
 }
 
-/// Finds the leader among the endpoints; returns a client and its member ID.
+/// Finds the leader among the endpoints. Returns a client for the leader, and the leader's member ID.
 async fn find_leader(flags: &GlobalFlags) -> Result<(Client, u64), Error> {
     let all = Client::new(flags)?;
     for endpoint in &flags.endpoints {

@@ -227,7 +227,7 @@ async fn first_put(
 }
 
 fn show(printer: &mut Printer<'_>, header: ResponseHeader, kv: &KeyValue) -> Result<(), Error> {
-    // As in etcdctl, the count stays 0.
+    // As in etcdctl, the printed response has a `count` of 0, although it contains one key.
     let response =
         RangeResponse { header: Some(header), kvs: vec![kv.clone()], more: false, count: 0 };
     printer.print(&Output::Get(&response))?;

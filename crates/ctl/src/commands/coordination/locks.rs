@@ -122,7 +122,7 @@ fn has_lease_suffix(key: &[u8]) -> bool {
         && last.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The name of the queue that a key belongs to; `None` if it does not have the form of a queue's key.
+/// The name of the queue that a key belongs to; `None` if the key does not have the form of a queue's key.
 fn queue_of(key: &KeyValue) -> Option<&[u8]> {
     let suffix = format!("/{:x}", key.lease);
     (key.lease != 0).then(|| key.key.strip_suffix(suffix.as_bytes())).flatten()

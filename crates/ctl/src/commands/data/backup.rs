@@ -123,8 +123,8 @@ async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Resul
     Ok(delete_old(&args.dir, &saved, args.keep)?)
 }
 
-/// Deletes old snapshots until `keep` remain, always including `saved`. Also deletes incomplete files that killed
-/// processes left behind.
+/// Deletes old snapshots until `keep` remain. The snapshot `saved` is always kept. Also deletes incomplete files that
+/// killed processes left behind.
 fn delete_old(dir: &Path, saved: &Path, keep: usize) -> io::Result<()> {
     let mut old = snapshots(dir)?;
     // Never delete `saved`, even if it looks older than the others because the clock was set back.

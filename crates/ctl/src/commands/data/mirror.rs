@@ -1,7 +1,8 @@
 //! `make-mirror`: copies keys to another cluster, and then their changes.
 //!
 //! As in etcdctl, the command ignores leases, and does not delete keys that only the destination has. Use `migrate` if
-//! either matters. All writes are idempotent, so the command can retry after a failure of either side.
+//! you need leases to be copied or extra keys to be deleted. All writes are idempotent, so the command can retry after
+//! a failure of either side.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -154,7 +155,7 @@ struct Mirror<'a> {
     to: Client,
     /// Length of the prefix that is removed from keys.
     old_prefix_bytes: usize,
-    /// The prefix that replaces it.
+    /// The prefix that replaces the removed prefix.
     prefix: &'a [u8],
     /// Maximum number of changes per transaction.
     operations_max: usize,

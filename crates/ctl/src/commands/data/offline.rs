@@ -1,4 +1,5 @@
-//! `defrag` and `migrate` for data directories, for scripts that call etcdutl. Quorate needs neither of them.
+//! `defrag` and `migrate` for data directories. Quorate needs neither command; they exist for scripts that were written
+//! for etcdutl.
 
 use std::io::Write;
 use std::path::Path;

@@ -34,8 +34,8 @@ pub(super) fn failed(path: &Path, line: Option<usize>, reason: impl std::fmt::Di
 }
 
 /// Returns the data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files
-/// that the manifest lists are verified and returned. `ignore` is called for each other file that a user might mistake
-/// for data.
+/// that the manifest lists are verified and returned. `ignore` is called for each file that is not returned, but that a
+/// user might mistake for data.
 pub(super) fn data_files(
     paths: &[PathBuf],
     ignore: &mut dyn FnMut(&Path),
@@ -248,7 +248,8 @@ mod tests {
         assert!(find().unwrap_err().contains("several exports"));
     }
 
-    /// Regression: an old copy next to the exported files replaced their items.
+    /// Regression: an old copy of a data file, left next to the exported files, was imported too, and overwrote their
+    /// items.
     #[test]
     fn files_that_are_not_imported_are_named() {
         let directory = tempfile::tempdir().unwrap();

@@ -131,8 +131,9 @@ fn parse(line: &str) -> Result<Value, String> {
     if object.contains_key("NewImage") && object.contains_key("Keys") {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
-    // Unwrap `{"Item": …}` only if the inner values are all objects. This tells the wrapper from a bare item whose only
-    // attribute is named `Item`: that attribute must be the item's key, and the value of a key has no nested objects.
+    // Unwrap `{"Item": …}` only if the inner values are all objects. This check distinguishes the wrapper from a bare
+    // item whose only attribute is named `Item`. In such an item, the attribute must be the key, so its value looks
+    // like `{"S": "a"}` and contains no objects.
     let is_item =
         |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
     let is_alone = object.len() == 1;
@@ -227,8 +228,8 @@ async fn put_all(client: &Client, table: &str, batch: &[Sourced]) -> Result<(), 
         Err(Error::Rpc(status)) if is_refusal(status.code()) => {}
         result => return result.map(drop),
     }
-    // An item was refused, or two items have the same key. Write them one by one; for a duplicate key, the last item
-    // wins.
+    // An item was refused, or two items have the same key. Write the items of the batch one by one. For a duplicate
+    // key, the last item wins.
     for one in batch {
         let written = call(client, "BatchWriteItem", &request(std::slice::from_ref(one))).await;
         written.map_err(|error| failed(&one.file, Some(one.line), error))?;
@@ -294,7 +295,8 @@ mod tests {
         }
     }
 
-    /// Regression: the batches were written at the same time, so the first item could replace the last one.
+    /// Regression: batches were written concurrently, so an earlier item could overwrite a later item with the same
+    /// key.
     #[tokio::test]
     async fn batches_with_the_same_key_are_written_in_succession() {
         let batch = |line: usize, id: &str| {

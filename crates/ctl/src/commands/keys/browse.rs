@@ -271,7 +271,8 @@ impl Node {
         last.add(rest, level + 1);
     }
 
-    /// Writes the lines of all children. Below `depth`, only the number of keys is printed.
+    /// Writes the lines of all children, down to `depth` levels. For a directory at the last level, only the number of
+    /// its keys is printed.
     fn write(
         &self,
         indent: &str,

@@ -1,7 +1,7 @@
 //! `diff`: compares keys at two revisions.
 //!
-//! Both revisions are read in parallel, sorted by key and without values. Only values that differ are fetched, so a
-//! large store with few changes is compared fast.
+//! Both revisions are read in parallel, sorted by key and without values. Values are fetched only for keys that have
+//! changed, so a large store with few changes is compared quickly.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -55,7 +55,8 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
-    /// The difference that `event` makes. The event must include `prev_kv`, unless that is compacted.
+    /// The difference that `event` makes. The event must include `prev_kv`, unless the key's previous state was
+    /// compacted.
     pub(crate) fn of_event(event: &Event) -> Difference {
         let kv = event.kv.clone().unwrap_or_default();
         let is_put = event.r#type() == EventType::Put;
@@ -175,7 +176,7 @@ async fn next(before: &mut Side<'_>, after: &mut Side<'_>) -> Result<Option<Diff
     }
 }
 
-/// Reads the value.
+/// Fills in the value of `kv` by reading the key at `revision`.
 async fn fetch(client: &Client, kv: &mut Option<KeyValue>, revision: i64) -> Result<(), Error> {
     if let Some(kv) = kv {
         let request = RangeRequest { key: kv.key.clone(), revision, ..RangeRequest::default() };

@@ -130,8 +130,8 @@ async fn save(
     old: Option<KeyValue>,
     value: Vec<u8>,
 ) -> Result<Option<PutResponse>, Error> {
-    // The connection may have been closed during the edit. Send a read first to reconnect, because a read is retried
-    // but the write is not.
+    // The connection may have been closed during the edit. Send a read first to reconnect: a read is retried if it
+    // fails, whereas the write below is not.
     range(client, &RangeRequest { keys_only: true, ..read.clone() }, false).await?;
     let revision = old.as_ref().map_or(0, |kv| kv.mod_revision);
     let compare = Compare {

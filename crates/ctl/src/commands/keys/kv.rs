@@ -1,6 +1,7 @@
 //! `get`, `put`, `del` and `compaction`.
 //!
-//! Separate functions convert flags to requests, because the lines of `txn` take the same flags.
+//! Flags are converted to requests in separate functions, so that `txn` can reuse them: its input lines take the same
+//! flags.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -135,8 +136,8 @@ pub(crate) struct CompactionArgs {
     arguments: Vec<OsString>,
 }
 
-/// Runs `get`, at the time `at` if there is one. Returns the client and the revision that was read, from which the
-/// caller may continue.
+/// Runs `get`. If `at` is given, reads the keys as they were at that time. Returns the client and the revision that was
+/// read, so that the caller can watch for later changes.
 pub(crate) async fn get(
     args: &GetArgs,
     at: Option<Time>,
@@ -149,7 +150,7 @@ pub(crate) async fn get(
         request.revision = revision_at(&client, time).await?;
     }
     let response = range(&client, &request, args.stream).await?;
-    // As in etcdctl, these flags are checked after the request.
+    // As in etcdctl, these flags are checked only after the request has been sent.
     if args.count_only && format != Format::Fields {
         let text = "--count-only is only for `--write-out=fields`";
         return Err(Error::BadArgs(text.to_owned()));

@@ -47,7 +47,7 @@ pub(crate) struct TxnArgs {
     /// Prompt for conditions and requests
     #[arg(short = 'i', long)]
     interactive: bool,
-    /// Not accepted
+    /// Positional arguments, collected only so that `txn` can refuse them with its own message
     #[arg(hide = true)]
     arguments: Vec<OsString>,
 }

@@ -145,7 +145,7 @@ fn create_request(
         (false, true) => &from_environment[..1],
         (false, false) => &from_environment[..],
     };
-    // As in etcdctl, with three or more arguments only the first is used.
+    // As in etcdctl, if there are three or more arguments, only the first is used.
     let (key, range_end) = match words {
         [] => return Err("bad number of arguments".to_owned()),
         [_, _] if args.prefix => {
@@ -261,7 +261,7 @@ async fn interact(
                 watchers.push(async move { follow(watcher, &command, ticks, screen).await });
             }
             Entry::Progress => {
-                // Watchers from the preceding lines may not have started yet, but still receive the tick.
+                // Watchers from the preceding lines receive this progress request even if they have not started yet.
                 let _sent = progress.send(());
             }
             Entry::Invalid(text) => eprintln!("{text}"),

@@ -213,7 +213,7 @@ async fn performance(
         format!("Slowest request took too long: {slowest:.6}s"),
     )?;
     tell(
-        // NaN if nothing was written.
+        // The deviation is NaN if nothing was written.
         deviation.is_nan() || deviation <= 0.1,
         format!("PASS: Stddev is {deviation:.6}s"),
         format!("Stddev too high: {deviation:.6}s"),
@@ -268,7 +268,7 @@ fn write_errors(outcome: &Outcome, out: &mut dyn Write) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses a prefix that contains keys, because they would be deleted at the end.
+/// Refuses a prefix that already has keys, because the check deletes all keys with the prefix when it ends.
 async fn refuse_keys(client: &Client, prefix: &str, command: &str, end: &str) -> Result<(), Error> {
     let (key, range_end) = key_range(&prefix.into(), None, true, false);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
@@ -400,7 +400,8 @@ impl Writer<'_> {
         self.left.set(left);
         if let Some(rate) = self.load.rate {
             let step = Duration::from_secs(1) / rate;
-            // After a stall, catch up by at most one write per client, and skip the other missed slots.
+            // After a stall, catch up by at most one write per client. Skip the other writes that were due during the
+            // stall.
             let late = now().checked_sub(step * self.load.clients as u32).unwrap_or(self.start);
             let turn = self.turn.get().max(late);
             self.turn.set(turn + step);

@@ -1,5 +1,5 @@
-//! `zookeeper sessions` and `zookeeper watches`. They collect their data from all servers with four-letter words,
-//! ZooKeeper's admin commands.
+//! `zookeeper sessions` and `zookeeper watches`. Both commands collect their data by sending four-letter words
+//! (ZooKeeper's admin commands) to all servers.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -155,7 +155,8 @@ fn add_dump(text: &str, sessions: &mut Sessions) {
     }
 }
 
-/// Adds the connections of `cons`: ` /ADDRESS:PORT[1](queued=0,…,sid=0x1,…,to=30000,…)`.
+/// Adds the connections in a reply to `cons`. Each line of the reply looks like
+/// ` /ADDRESS:PORT[1](queued=0,…,sid=0x1,…,to=30000,…)`.
 fn add_connections(server: &str, text: &str, sessions: &mut Sessions) {
     for line in text.lines() {
         let Some((client, fields)) = line.trim().trim_start_matches('/').split_once('[') else {

@@ -94,7 +94,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Waits until the user presses q; forever without a terminal.
+/// Waits until the user presses q. Never completes if there is no terminal.
 async fn quit(keys: &mut Option<Keys>) {
     let Some(keys) = keys else { return std::future::pending().await };
     while !matches!(keys.next().await, b'q' | b'Q') {}
@@ -143,8 +143,8 @@ impl<'a> Top<'a> {
         Ok(top)
     }
 
-    /// Treats the endpoints given on the command line as the members. This is the fallback without a majority, when the
-    /// real list cannot be read because logins fail.
+    /// Treats the endpoints given on the command line as the members. This is a fallback for a cluster without a
+    /// majority, where logins fail and the real list of members therefore cannot be read.
     fn assume_members(&mut self, clients: Vec<(String, Client)>) {
         for (number, (endpoint, client)) in (0..).zip(clients) {
             let known = self.endpoints.iter().find(|(_, known)| **known == endpoint);

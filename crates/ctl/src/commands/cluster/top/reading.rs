@@ -36,7 +36,7 @@ impl Answer {
     }
 }
 
-/// Values of a metrics page, each `None` if the page lacks it.
+/// Values from a metrics page. A field is `None` if the page lacks that metric.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Metrics {
     /// Requests of etcd and Redis clients since the member started.
@@ -67,7 +67,7 @@ impl Metrics {
 }
 
 impl Reading {
-    /// The writers that were active since `last`, through any member.
+    /// The writers that were active since `last`, no matter which member they wrote through.
     pub(super) fn writers_since(&self, last: &Reading) -> Vec<Writer> {
         let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return Vec::new() };
         let seconds = self.at.duration_since(last.at).as_secs_f64();

@@ -65,7 +65,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// `newest` is the highest log index among all members.
+    /// Creates the row of one member. `newest` is the highest log index among all members.
     pub(super) fn new(
         member: &Member,
         endpoint: &str,
@@ -168,7 +168,8 @@ fn rounded(number: f64) -> f64 {
 }
 
 impl ClusterState {
-    /// Adds what a member reports about the cluster. The highest revision is the current one.
+    /// Adds what a member reports about the cluster. The highest revision that any member reports is shown as the
+    /// cluster's revision.
     pub(super) fn take(&mut self, answer: &Answer, revisions_per_second: Option<f64>) {
         if answer.revision() >= self.revision {
             self.cluster = answer.status.header.map_or(0, |header| header.cluster_id);

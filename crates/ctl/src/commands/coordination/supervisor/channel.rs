@@ -32,7 +32,7 @@ pub(super) fn uptime() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().expect("the time since boot is not negative")
 }
 
-/// When the program is stopped unless its lease is renewed, as values of [`uptime`].
+/// The times at which the program is stopped unless its lease is renewed. All times are values of [`uptime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Deadlines {
     /// When the program gets SIGTERM.
@@ -117,7 +117,8 @@ impl Channel {
         io::stdin().as_fd().try_clone_to_owned().map(Self)
     }
 
-    /// Sends a message with a copy of the descriptor `input`. Fails rather than waits if the peer does not read.
+    /// Sends a message with a copy of the descriptor `input`. If the peer is not reading and the socket is full, fails
+    /// instead of blocking.
     pub(super) fn send(&self, message: Message, input: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -148,8 +149,8 @@ impl Channel {
         let flags = flags | RecvFlags::CMSG_CLOEXEC;
         let mut receive = || retry_on_intr(|| recvmsg(&self.0, &mut buffers, &mut control, flags));
         let received = match receive() {
-            // The peer exited without reading all of its messages. The kernel reports this error once, ahead of any
-            // messages that the peer has sent, so read again.
+            // The peer exited without reading all messages that were sent to it. The kernel reports this error once,
+            // before it delivers any messages that the peer has sent. Read again to get those messages.
             Err(Errno::CONNRESET) => receive(),
             received => received,
         };

@@ -3,13 +3,13 @@
 //! ```text
 //! quoratectl          renews the lease, and sends the watchdog a new deadline each time
 //! └─ watchdog         sends SIGTERM, then SIGKILL, when the deadline nears or quoratectl has exited
-//!    ├─ program       and whatever it starts
-//!    └─ tripwire      a shell in the program's process group, which kills it if the watchdog dies
+//!    ├─ program       the user's program, and all processes that it starts
+//!    └─ tripwire      a shell in the program's process group, which kills that group if the watchdog dies
 //! ```
 //!
 //! If the watchdog is killed, the kernel also kills the program's main process. `quoratectl` then inherits the
-//! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills it just before the deadline,
-//! with the same effect. The lock is released only after all processes are gone.
+//! remaining processes and kills them. If the watchdog is suspended, a kernel timer kills the watchdog just before the
+//! deadline, and the program is then killed in the same way. The lock is released only after all processes are gone.
 //!
 //! - [`watchdog`]: the program's parent
 //! - [`launcher`]: the process that becomes the program
@@ -131,7 +131,8 @@ async fn supervise(
     signals: &Forwarded,
 ) -> io::Result<Option<Outcome>> {
     let mut children = signal(SignalKind::child())?;
-    // Note the children inherited from a shell that ran `exec quoratectl`: they are not part of the program.
+    // Remember the processes that are already descendants, because they are not part of the program. They were
+    // inherited from a shell that ran `exec quoratectl`.
     let inherited = processes::descendants(|_| true)?;
     let watchdog = Watchdog::start(job, guard)?;
     let outcome = loop {
@@ -189,9 +190,10 @@ impl Watchdog {
 }
 
 /// Computes the deadlines of the program. SIGTERM is sent when the guard counts as lost. SIGKILL is sent a tenth of the
-/// TTL before the lease can expire, which allows time for the processes to exit, and for clock drift.
+/// TTL before the lease can expire. That margin gives the processes time to exit, and allows for clock drift.
 fn deadlines(guard: &Guard) -> Deadlines {
-    // Read the clock first. If the process is paused between the two reads, the deadlines then err on the early side.
+    // Read `uptime` before `time_left`. If the process is paused between the two reads, the deadlines then err on the
+    // early side.
     let expires_at = uptime() + guard.time_left();
     let terminate_at = match guard.loss() {
         Some(_) => Duration::ZERO,
@@ -208,8 +210,8 @@ fn variables(guard: &Guard) -> Vec<(&'static str, OsString)> {
         ("ETCD_LOCK_KEY", key.clone()),
         ("ETCD_LOCK_REV", guard.revision().to_string().into()),
     ];
-    // As in etcdctl, `ETCD_*` keep the values that an outer lock has set. `QUORATE_*` always describe the innermost
-    // lock.
+    // As in etcdctl, the `ETCD_*` variables keep the values that an outer lock has set. The `QUORATE_*` variables
+    // always describe the innermost lock.
     variables.retain(|(name, _)| std::env::var_os(name).is_none());
     variables.push(("QUORATE_LOCK_KEY", key));
     variables.push(("QUORATE_FENCING_TOKEN", guard.fencing_token().to_string().into()));

@@ -1,8 +1,8 @@
 //! Finds the descendants of this process in `/proc`.
 //!
 //! A process group is not enough to find everything that a program has started: shells with job control, `timeout` and
-//! daemons all leave the group. This process therefore becomes a *subreaper*. A subreaper inherits orphans in place of
-//! init, so they remain its descendants.
+//! daemons all leave the group. This process therefore becomes a *subreaper*. Orphaned processes are reparented to the
+//! subreaper instead of to init, so they remain its descendants.
 
 use std::fs;
 use std::io;

@@ -11,8 +11,8 @@ use crate::terminal::signals::Signals;
 
 const FORWARDED: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
-/// The forwarded signals, which are blocked and read from a `signalfd`. This has two advantages over a signal handler:
-/// it reveals the sender, and signals that `nohup` has disabled stay ignored in the program.
+/// The forwarded signals, which are blocked and read from a `signalfd`. A `signalfd` has two advantages over a signal
+/// handler. It reveals the sender of each signal. Also, signals that `nohup` has disabled stay ignored in the program.
 pub(super) struct Forwarded(Readable<SignalFd>);
 
 impl Forwarded {
@@ -40,7 +40,8 @@ impl Forwarded {
         }
     }
 
-    /// Waits for a signal to forward. Skips Ctrl-C and Ctrl-\, which the terminal sends to the program itself.
+    /// Waits for a signal to forward. Skips Ctrl-C and Ctrl-\, because the terminal already sends them directly to the
+    /// program.
     pub(super) async fn next(&self) -> io::Result<Signal> {
         loop {
             let (signal, details) = self.read().await?;

@@ -1,7 +1,7 @@
 //! The watchdog: the parent process of the program. It stops the program on time, whatever happens to `quoratectl`.
 //!
-//! It uses no network and writes no output, so nothing can block it. It has a session of its own and blocks all
-//! signals, so it is not affected by what a terminal or a shell sends to the job.
+//! The watchdog uses no network and writes no output, so nothing can block it. It has a session of its own and blocks
+//! all signals, so it is not affected by the signals that a terminal or a shell sends to the job.
 
 use std::ffi::{CString, OsString};
 use std::fs::File;
@@ -62,8 +62,8 @@ impl Daemons {
 pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     SigSet::all().thread_block()?;
     nix::sys::prctl::set_name(&CString::new(NAME)?)?;
-    // If this process is suspended, `quoratectl` resumes it with SIGCONT. Have the kernel send SIGCONT if `quoratectl`
-    // dies.
+    // If this process is suspended, `quoratectl` normally resumes it with SIGCONT. A dead `quoratectl` cannot do that,
+    // so have the kernel send SIGCONT when `quoratectl` dies.
     set_parent_process_death_signal(Some(Signal::CONT))?;
     let parent = Channel::to_parent()?;
     let (Message::Run(deadlines), Some(input)) = parent.receive()? else {
@@ -80,7 +80,7 @@ pub(super) fn run(daemons: Daemons, words: &[OsString]) -> io::Result<()> {
     setsid()?;
     watchdog.fuse.set(deadlines.overdue_at)?;
     watchdog.read_messages()?;
-    // If the launcher was killed meanwhile, its exit status is the outcome.
+    // Ignore a failure to send. It means that the launcher was killed, and its exit status then becomes the outcome.
     watchdog.program.launcher.send(Message::Run(watchdog.deadlines), Some(input.as_fd())).ok();
     drop(input);
     let outcome = watchdog.watch()?;
@@ -119,7 +119,7 @@ impl Watchdog {
 
     /// Ends the remaining processes: with SIGTERM now, and with SIGKILL at the deadline. Returns when they are gone.
     fn clean_up(&mut self, outcome: Outcome) -> io::Result<()> {
-        // A request to stop may have arrived together with the exit.
+        // Read pending messages first: a request to stop may have arrived just as the program exited.
         self.read_messages()?;
         self.program.spares_daemons = self.daemons == Daemons::Spare
             && !self.program.was_asked_to_stop
@@ -204,7 +204,8 @@ impl Program {
                 .filter(|parent| parent.as_raw_pid() == own.group)
                 .and_then(|parent| start_tripwire(Some(parent))),
         };
-        // The program must not lead its group: `setsid(2)` would fail, and `setsid(1)` would fork and exit.
+        // The program must not be the leader of its process group. In a group leader, `setsid(2)` fails, and
+        // `setsid(1)` forks and exits.
         let group = tripwire.as_ref().filter(|_| !has_terminal).map(Pid::from_child);
         let (launcher, input) = Channel::pair()?;
         let main = {
@@ -306,17 +307,18 @@ impl Program {
     }
 }
 
-/// Starts the tripwire: a process that kills its own process group when the watchdog dies. It detects the death by the
-/// end of its standard input. If `quoratectl` is given, the tripwire joins that process's group; otherwise it leads a
-/// new group.
+/// Starts the tripwire: a process that kills its own process group when the watchdog dies. The tripwire detects the
+/// watchdog's death as EOF on its standard input. If `quoratectl` is given, the tripwire joins that process's group;
+/// otherwise it leads a new group.
 ///
-/// The first line of its input is the id of the main process. The tripwire also kills the group with that id, because
-/// programs such as `timeout` and `setsid` create a group of their own.
+/// The first line of the tripwire's input is the id of the program's main process. The tripwire also kills the group
+/// with that id, because programs such as `timeout` and `setsid` create a group of their own.
 ///
 /// The tripwire is a shell, so that it survives if all processes of this executable are killed. Returns `None` on a
 /// system without a shell.
 fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
-    // Give `quoratectl` a chance to clean up and report the error.
+    // If the group includes `quoratectl`, pause before killing the group, so that `quoratectl` can clean up and report
+    // the error.
     let pause = if quoratectl.is_some() { "sleep 0.1;" } else { "" };
     let script = format!(
         "trap '' HUP INT QUIT TERM TSTP USR1 USR2; read main && {{ read _; kill -s KILL -- -$main; }}; \
@@ -327,7 +329,8 @@ fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
-/// A kernel timer that kills the watchdog, even while the watchdog is suspended. Its death sets off the tripwire.
+/// A kernel timer that kills the watchdog, even while the watchdog is suspended. The watchdog's death then sets off the
+/// tripwire.
 struct Fuse(Timer);
 
 impl Fuse {

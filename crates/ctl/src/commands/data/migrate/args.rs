@@ -1,4 +1,5 @@
-//! The flags of `migrate`, and the check against a mistaken `--from`. All kinds of sources share them.
+//! The flags of `migrate`, and the check against a mistaken `--from`. The flags and the check apply to all kinds of
+//! sources.
 
 use std::fmt::Display;
 use std::path::PathBuf;

@@ -130,8 +130,8 @@ pub(super) async fn copy(
         seen += 1;
         if seen % CHANGES as u64 == 0 {
             report(seen);
-            // Flush first: leases that the source no longer has are about to be revoked, and the pending changes may
-            // need them.
+            // Flush the pending changes first, because they may use leases that the source no longer has. Those leases
+            // are about to be revoked at the target.
             changes.flush(to).await?;
             leases.renew().await?;
         }

@@ -32,9 +32,9 @@ impl<'a> Leases<'a> {
         Leases { from, to, granted: BTreeMap::new(), listed_at: now, renewed_at: now }
     }
 
-    /// Copies the lease `id` if necessary, and returns the lease to attach a copied key to. This is `id` itself, or 0
-    /// if the source no longer has the lease. In that case the source has also deleted the key, and that deletion is
-    /// copied later.
+    /// Copies the lease `id` if necessary. Returns the lease to use for the copy of a key that has the lease `id` in
+    /// the source. The result is `id` itself, or 0 if the source no longer has the lease. In the latter case, the
+    /// source has also deleted the key, and that deletion is copied later.
     pub(super) async fn of_copy(&mut self, id: i64) -> Result<i64, Error> {
         if id == 0 || self.granted.contains_key(&id) {
             return Ok(id);
@@ -48,8 +48,8 @@ impl<'a> Leases<'a> {
         }
         let is_new = self.to.grant(id, lease.granted_ttl).await?;
         let ttl = Duration::from_secs(lease.granted_ttl.unsigned_abs());
-        // If the target already has the lease, renew it immediately. It was left by an interrupted migration, and may
-        // expire soon.
+        // If the target already has the lease, renew it immediately. Such a lease was left by an interrupted migration,
+        // and may expire soon.
         let renew_at = if is_new { now() + ttl / 3 } else { now() };
         self.granted.insert(id, (ttl, renew_at));
         Ok(id)

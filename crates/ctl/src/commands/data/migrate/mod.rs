@@ -160,7 +160,7 @@ fn flags_of_source(args: &MigrateArgs, flags: &GlobalFlags) -> GlobalFlags {
     }
 }
 
-/// Maximum number of different keys that are printed.
+/// Maximum number of differing keys that are printed.
 const DIFFERENCES_SHOWN: usize = 20;
 
 /// Prints the differences, and fails if there are any.

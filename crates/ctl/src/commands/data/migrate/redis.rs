@@ -1,8 +1,8 @@
 //! `migrate --from=redis://…`: copies the keys of a Redis server to the Redis API of a cluster.
 //!
-//! Keys are read in pieces, with the commands for their type that every Redis since 6.2 has. `DUMP` and `RESTORE` are
-//! not used, because they would require both sides to have the same file format. Each step reads many keys in one round
-//! trip and writes them in another.
+//! Keys are read in pieces, using the ordinary commands for each key's type. Every Redis since 6.2 has these commands.
+//! `DUMP` and `RESTORE` are not used, because they would require both sides to have the same file format. Each step
+//! reads many keys in one round trip and writes them in another.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -26,7 +26,7 @@ const WORDS_MAX: usize = 2000;
 /// Maximum number of failed keys that are listed by name.
 const FAILURES_SHOWN: usize = 20;
 
-/// The error for a hash whose fields have a time to live. It is not copied, because those fields would become
+/// The error for a hash whose fields have a time to live. Such a hash is not copied, because those fields would become
 /// permanent.
 const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
 
@@ -132,9 +132,9 @@ async fn used_databases(server: &mut Connection) -> Result<BTreeSet<u32>, Error>
 }
 
 impl Copy {
-    /// Whether the source and the target hold the same data. Comparing addresses is not enough: a server may have
-    /// several addresses, and a cluster has several members. Instead, this writes a key to the target and checks
-    /// whether it appears in the source. Returns false if a server refuses the commands.
+    /// Whether the source and the target are the same server or cluster. Comparing addresses is not enough: a server
+    /// may have several addresses, and a cluster has several members. Instead, this writes a key to the target and
+    /// checks whether it appears in the source. Returns false if a server refuses the commands.
     async fn is_same_server(&mut self) -> Result<bool, Error> {
         let key = format!("quoratectl-{:016x}", fastrand::u64(..)).into_bytes();
         // Set a TTL, in case the connection breaks before the key is deleted.
@@ -264,8 +264,8 @@ impl Copy {
             for (key, reply) in keys.iter().zip(shard.pipeline(&exist).await?) {
                 match reply {
                     Reply::Integer(0) => missing.push(&key[..]),
-                    // Ignore MOVED: every shard is asked, but only the master of the key's hash slot replies with a
-                    // number.
+                    // Ignore MOVED, which is expected here. Every shard is asked about every key, and all shards except
+                    // the master of the key's hash slot reply with MOVED.
                     Reply::Error(text) if !text.starts_with("MOVED ") => {
                         return Err(Error::General(format!("the source refuses EXISTS: {text}")));
                     }
@@ -291,7 +291,7 @@ impl Copy {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
                 continue;
             }
-            // Count the size as 0 if it is unknown because the user may not run MEMORY.
+            // The size is unknown if the user is not allowed to run MEMORY. Count it as 0 in that case.
             let usage = usize::try_from(usage.integer()).unwrap_or(0);
             if bytes + usage > BYTES_MAX {
                 written.extend(self.copy_together(std::mem::take(&mut together)).await?);
@@ -302,7 +302,7 @@ impl Copy {
         }
         written.extend(self.copy_together(together).await?);
         for (key, reason) in self.to.finish().await? {
-            // Report only keys in `written`: the others have already failed for another reason.
+            // Report only keys that are in `written`. Any other key has already failed for a different reason.
             if written.remove(&key) {
                 self.failed.push(format!("{}: {reason}", readable(&key)));
             }
@@ -468,7 +468,7 @@ async fn scan(
     Ok((next, keys))
 }
 
-/// The cursor and the elements of a reply to `SCAN` and its relatives.
+/// The cursor and the elements of a reply to `SCAN` or a related command such as `HSCAN`.
 fn page(reply: Reply) -> (Vec<u8>, Vec<Vec<u8>>) {
     let mut parts = reply.array().into_iter();
     let cursor = parts.next().map_or_else(|| b"0".to_vec(), Reply::bytes);
@@ -482,8 +482,8 @@ fn field_names(piece: &Reply) -> Vec<Vec<u8>> {
     elements.iter().step_by(2).map(|field| field.clone().bytes()).collect()
 }
 
-/// Builds as few commands as the limits allow to add `elements` to a key. The elements come in groups of `group`, such
-/// as a field and its value, and a group is never split between commands.
+/// Builds the commands that add `elements` to a key, using as few commands as the size limits allow. The elements come
+/// in groups of `group`, such as a field and its value, and a group is never split between commands.
 fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut next = command(start);

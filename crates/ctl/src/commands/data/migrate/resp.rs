@@ -157,7 +157,8 @@ impl Connection {
             connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))?;
         let address = location.address.clone();
         let mut connection = Connection { socket, address, reply_timeout: flags.command_timeout };
-        // Check that the server responds. Accept NOAUTH and NOPERM: before the login, it may refuse even PING.
+        // Check that the server responds. Accept NOAUTH and NOPERM, because before the login the server may refuse even
+        // PING.
         if let Some(Reply::Error(text)) = connection.pipeline(&[command(&[b"PING"])]).await?.pop()
             && !["NOAUTH", "NOPERM"].iter().any(|code| text.starts_with(code))
         {

@@ -27,7 +27,7 @@ struct SlotRange {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Layout(Vec<SlotRange>);
 
-/// Connects to all servers that have keys of the source at `location`. There is at least one.
+/// Connects to all servers that have keys of the source at `location`. Returns at least one connection.
 pub(super) async fn connect(
     location: &Location,
     flags: &GlobalFlags,
@@ -54,7 +54,8 @@ pub(super) async fn connect(
     let layout = Layout::read(&mut named).await?;
     let own_id = named.call(command(&[b"CLUSTER", b"MYID"])).await?.text();
     let masters: BTreeMap<_, _> = layout.0.iter().map(|it| (&it.id, &it.address)).collect();
-    // Reuse the first connection, because the node may announce an address that is unreachable from here.
+    // Reuse the existing connection to the node that the URL names, because the address that this node announces may be
+    // unreachable from this machine.
     let mut shards = if masters.contains_key(&own_id) { vec![named] } else { Vec::new() };
     for (_, address) in masters.into_iter().filter(|(id, _)| **id != own_id) {
         let master = Connection::open(&location.with_address(address), flags).await;

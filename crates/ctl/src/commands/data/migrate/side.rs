@@ -19,7 +19,7 @@ use crate::terminal::paint::counted;
 /// ID of the lease that marks a target: "quorate!" in ASCII.
 pub(super) const MARK: i64 = 0x7175_6f72_6174_6521;
 
-/// TTL of the mark. A migration that is interrupted for longer needs `--overwrite` to continue.
+/// TTL of the lease that marks a target. A migration that is interrupted for longer needs `--overwrite` to continue.
 const MARK_TTL_SECONDS: i64 = 30 * 24 * 3600;
 
 /// The source or the target of a migration.
@@ -62,7 +62,7 @@ impl Side {
         self.client.call(Repeat::Safe, &request, call).await.map(drop)
     }
 
-    /// The IDs of all leases except the mark.
+    /// The IDs of all leases except `MARK`.
     pub(super) async fn leases(&self) -> Result<Vec<i64>, Error> {
         let limit = self.client.response_bytes_max();
         let call = |session: crate::client::Session, request| async move {

@@ -7,7 +7,7 @@ use crate::error::Error;
 /// Entries that are read at a time.
 const ENTRIES: &[u8] = b"1000";
 
-/// The consumer group with which an empty stream is created. It is destroyed immediately.
+/// The consumer group with which an empty stream is created. The group is destroyed immediately afterwards.
 const TEMPORARY_GROUP: &[u8] = b"quoratectl";
 
 /// Writes the `first` entries of a stream, and then copies the remaining entries. Entries keep their ids. Consumer
@@ -101,7 +101,7 @@ fn value(fields: &[(String, Reply)], name: &str) -> Vec<u8> {
 }
 
 /// Returns `option` followed by the value of the counter `name`. Returns nothing if the source does not report the
-/// counter, as before Redis 7.0.
+/// counter, which is the case before Redis 7.0.
 fn counter(fields: &[(String, Reply)], name: &str, option: &[u8]) -> Command {
     match fields.iter().find(|(field, _)| field == name) {
         Some((_, Reply::Integer(count))) => command(&[option, count.to_string().as_bytes()]),

@@ -119,7 +119,8 @@ async fn key_that_fails_twice_is_counted_once() {
 }
 
 /// Regression: if a key's type could not be read, the key was deleted at the target and counted as copied. If its time
-/// to live could not be read, it became permanent. A string that was deleted meanwhile became empty.
+/// to live could not be read, the key became permanent. If a string was deleted during the copy, it was copied as an
+/// empty string.
 #[tokio::test]
 async fn strings_that_cannot_be_read_change_nothing() {
     for (name, answer, is_success) in [
@@ -189,7 +190,7 @@ async fn renewals_are_repeated_until_the_command_timeout() {
     assert!(matches!(renewed, Err(Error::Deadline)), "{renewed:?}");
 }
 
-/// Regression: the source received the token for the target.
+/// Regression: the token that was meant for the target was also sent to the source.
 #[test]
 fn the_source_receives_no_credentials_of_the_target() {
     let line = [
@@ -226,8 +227,8 @@ async fn a_server_without_replies_is_not_waited_for() {
 /// replica.
 struct RedisCluster {
     nodes: [TcpListener; 3],
-    /// The last slot of master 0, as reported by the first `CLUSTER SLOTS` and by later ones. Master 1 has the slots
-    /// from 8192 on.
+    /// The last slot of master 0. The first value is reported by the first `CLUSTER SLOTS`, and the second value by all
+    /// later calls. Master 1 has the slots from 8192 on.
     last_slots: [u32; 2],
     was_asked: Cell<bool>,
 }

@@ -29,7 +29,8 @@ pub(crate) struct Status {
     hash: u32,
     /// The revision of the last change.
     pub(crate) revision: i64,
-    /// The revision of the store. It is higher if a compaction has removed the record of the last change.
+    /// The revision of the store. It is higher than `revision` if a compaction has removed the record of the last
+    /// change.
     pub(super) store_revision: i64,
     /// Number of keys.
     pub(crate) keys: usize,
@@ -344,7 +345,7 @@ mod tests {
         assert_eq!(read(&file), Ok(2));
         assert_eq!(read(&data), Ok(2), "a copy of etcd's database");
         let mut damaged = file.clone();
-        // The last byte of the last page is unused, so nothing else depends on it.
+        // The last byte of the last page is unused, so only the checksum can detect this change.
         damaged[data.len() - 1] ^= 1;
         assert!(read(&damaged).unwrap_err().contains("checksum"));
         assert!(read(&file[..file.len() - 1]).unwrap_err().contains("incomplete"));

@@ -1,7 +1,7 @@
 //! `snapshot` and `defrag`.
 //!
-//! Snapshots have etcd's file format, followed by a SHA-256, so etcd's tools read and restore them. Unlike etcdctl,
-//! `save` verifies the checksum before it renames the file.
+//! Snapshots have etcd's file format, followed by a SHA-256 checksum, so etcd's tools can read and restore them. Unlike
+//! etcdctl, `save` verifies the checksum before it gives the file its final name.
 //!
 //! - [`mod@file`]: reads and verifies snapshot files
 //! - [`restore`]: creates a data directory from a snapshot

@@ -104,8 +104,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     let created = first_missing(&data_dir).to_owned();
     create_private_dir(&part)?;
     if let Some(owner) = owner {
-        // Change the owner before copying. If this process is killed, the next attempt takes the owner from these
-        // directories.
+        // Change the owner before copying. If this process is killed, the directories remain, and the next attempt uses
+        // their owner for all new files.
         chown_recursive(&created, owner)?;
     }
     let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {

@@ -34,8 +34,8 @@ changes before the last compaction, only the last one of each key is left.
   quoratectl history /app/color
   quoratectl history /app/ --prefix --keys-only --limit=10";
 
-/// The size of all pages but the first, which uses the server's smaller default. Pages are large because each costs a
-/// scan of the range.
+/// The number of changes in each page except the first. The first page uses the server's smaller default. Pages are
+/// large because each page costs a scan of the range.
 const PAGE_CHANGES: u32 = 1000;
 
 /// Flags and arguments of `history`.

@@ -16,7 +16,8 @@ pub(crate) use self::time::Time;
 use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
 
-/// A time more than this far in the future causes a warning. It is not refused: this machine's clock may be wrong.
+/// A time more than this far in the future causes a warning. Such a time is not refused, because this machine's clock
+/// may be wrong.
 const FUTURE_MS_MAX: u64 = 10_000;
 
 /// The last revision that was written at or before `time`.

@@ -14,7 +14,7 @@ use crate::{calendar, go};
 pub(super) const EXAMPLES: &str =
     "2026-12-26T14:05:07+01:00, '2026-12-26 14:05' (UTC), 2026-12-26, 10m or '2h ago'";
 
-/// A time of day, in milliseconds of Unix time. It is displayed in RFC 3339, in UTC and with milliseconds.
+/// A wall clock time, in milliseconds of Unix time. It is displayed in RFC 3339, in UTC and with milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Time {
     pub(super) unix_ms: u64,
@@ -191,7 +191,7 @@ mod tests {
         let samples = texts.map(|text| text.as_bytes().to_vec());
         fuzz("times", "--bin quoratectl fuzz_times", &samples, |input, _| {
             let time = str::from_utf8(input).ok().and_then(|text| Time::parse_at(text, NOW));
-            // An offset can lead into the year 10000, which RFC 3339 cannot express.
+            // A zone offset can move a time into the year 10000, which RFC 3339 cannot express.
             if let Some(time) = time.filter(|time| !time.to_string().starts_with("10000")) {
                 assert_eq!(Time::parse_at(&time.to_string(), NOW), Some(time));
             }

@@ -2,8 +2,8 @@
 //! Then the symbolic link that readers use is switched to that generation.
 //!
 //! A replaced generation stays untouched for [`GRACE`], because readers may still be using it. Then it becomes a spare:
-//! it is reused for a later revision, by replacing only the files that have changed. Without a spare, a new generation
-//! has to be built, which costs a hard link for each file.
+//! it is reused for a later revision, by replacing only the files that have changed. If there is no spare, a new
+//! generation has to be built, which means creating a hard link for each file.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use super::link::Link;
 use crate::client::now;
 use crate::error::at;
 
-/// How long readers can go on using a revision after the next one has replaced it.
+/// How long readers can go on using a revision after a newer revision has replaced it.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Maximum number of spares. Further generations are deleted after their grace period.
@@ -65,8 +65,8 @@ impl Directory {
         &self.link.path
     }
 
-    /// Switches to `files`; `changed` lists the paths that differ from the last call. After an error, the directory
-    /// still has a complete revision, but `self` must not be used again.
+    /// Switches the directory to `files`. `changed` lists the paths that have changed since the last call. After an
+    /// error, the directory still has a complete revision, but `self` must not be used again.
     pub(super) fn publish(
         &mut self,
         revision: i64,
@@ -162,8 +162,8 @@ impl Directory {
     }
 }
 
-/// Updates a spare, or deletes it if the update fails. The error is ignored: if it is persistent, it occurs again when
-/// a new generation is built.
+/// Updates a spare, or deletes it if the update fails. The error is ignored, because a persistent error occurs again
+/// when a new generation is built, and is reported then.
 fn updated(
     mut spare: Generation,
     files: &Files,

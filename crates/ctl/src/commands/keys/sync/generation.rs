@@ -83,7 +83,7 @@ impl Generation {
         Ok(())
     }
 
-    /// Makes the tree equal to `files`, durably. No reader may be using it.
+    /// Makes the tree equal to `files`, durably. No reader may be using the tree.
     pub(super) fn update(&mut self, files: &Files, origin: Origin<'_>) -> io::Result<()> {
         let stale = std::mem::take(&mut self.stale);
         // Remove first, because a file may take the place of a directory, or the reverse.
@@ -121,7 +121,7 @@ impl Generation {
         Ok(())
     }
 
-    /// Removes the file at `path` if there is one, and the directories that this leaves empty.
+    /// Removes the file at `path` if there is one, and any directories that become empty as a result.
     fn remove(&mut self, path: &str) -> io::Result<()> {
         if !parents(path).all(|parent| self.has_directory(parent)) || self.has_directory(path) {
             return Ok(());

@@ -51,7 +51,8 @@ impl Link {
         let occupant = occupant(&path, &store)?;
         fs::create_dir_all(&parent).map_err(at(&parent))?;
         match fs::DirBuilder::new().mode(0o700).create(&store) {
-            // Let everyone enter: the generations inside have the modes that the user asked for.
+            // Let all users enter the hidden directory. Access is restricted by the generations inside it, which have
+            // the modes that the user asked for.
             Ok(()) => set_directory_mode(&store, 0o755)?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) if matches!(occupant, Occupant::EmptyDirectory(_)) => {
@@ -61,7 +62,8 @@ impl Link {
         }
         let lock = lock(&path, &store)?;
         if let Occupant::EmptyDirectory(directory) = occupant {
-            // Copy the directory's owner and mode, which may protect secrets. Only root can change the owner.
+            // Give the hidden directory the owner and mode of the empty directory that the link replaces. The user may
+            // have chosen them to protect secrets. Only root can change the owner.
             chown(&store, Some(directory.uid()), Some(directory.gid()))
                 .or_else(|_| chown(&store, None, Some(directory.gid())))
                 .ok();

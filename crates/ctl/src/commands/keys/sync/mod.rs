@@ -153,8 +153,8 @@ impl Syncer<'_> {
         update.await
     }
 
-    /// Switches the directory to the update's revision. Returns false without switching if the update is a reload of
-    /// all keys, as after a reconnection, that changes no file.
+    /// Switches the directory to the update's revision. Returns false without switching if the update is a full reload
+    /// that changes no file. A full reload of all keys can follow a reconnection.
     fn publish(&mut self, update: Update, is_first: bool) -> Result<bool, Error> {
         let revision = update.revision;
         let (effect, is_news) = match update.keys {

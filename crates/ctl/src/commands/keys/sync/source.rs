@@ -1,8 +1,9 @@
 //! Yields the revisions of a prefix one by one, and continues after failovers, compactions and restores.
 //!
-//! A cluster that was restored from a backup accepts a watch from any revision, although its history differs. So
-//! whenever the watch breaks, the keys at the last known revision are read again. If they are unchanged, the watch
-//! continues from that revision. Otherwise all keys are replaced with the cluster's current keys.
+//! A cluster that was restored from a backup accepts a watch from any revision, although its history differs from the
+//! history seen so far. To detect a restore, the keys at the last known revision are read again whenever the watch
+//! breaks. If they are unchanged, the watch continues from that revision. Otherwise all keys are replaced with the
+//! cluster's current keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -155,8 +156,8 @@ impl<'a> Source<'a> {
         let mut watcher = Watcher::new(self.client, request, Leader::Optional);
         let started = self.client.within_timeout(watcher.start()).await;
         if let Err(Error::General(_)) = started {
-            // The member gave its reason only as text. Send a read, which fails for the same reason but has a status
-            // code.
+            // The member gave its reason for refusing the watch only as text. Send a read, which fails for the same
+            // reason but returns a status code.
             self.read(0).await?;
         }
         started.map(|()| watcher)
@@ -180,7 +181,7 @@ fn is_revision_missing(error: &Error) -> bool {
     matches!(error, Error::Rpc(status) if status.message().contains("required revision"))
 }
 
-/// Whether the cluster refuses the client itself, as for a wrong password or a missing permission.
+/// Whether the cluster refuses the client itself, for example because of a wrong password or a missing permission.
 fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Connection(error) => is_permanent(error),

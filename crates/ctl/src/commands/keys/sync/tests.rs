@@ -106,7 +106,7 @@ fn change_touches_only_its_file_when_there_is_a_spare() {
     let mut subject = Subject::open(&path, 0o644);
     subject.write(&[("same/a", "1"), ("changed", "1")]);
     subject.directory.add_spare(&subject.files).unwrap();
-    // Compare the ctime, too, which every new hard link changes.
+    // Compare the ctime, too, because it changes whenever a hard link to the file is created.
     let status = || {
         let file = fs::metadata(path.join("same/a")).unwrap();
         (file.ino(), file.ctime(), file.ctime_nsec(), file.nlink())

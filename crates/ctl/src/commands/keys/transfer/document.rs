@@ -21,7 +21,7 @@ use crate::terminal::paint::readable;
 /// The key of the mapping that wraps a binary value.
 pub(super) const BASE64: &str = "base64";
 
-/// YAML requires a `?` before a key of more than 1024 characters. Keys above this size get one.
+/// YAML requires a `?` before a key of more than 1024 characters. Keys above this size are written with a `?`.
 const PLAIN_KEY_BYTES_MAX: usize = 1000;
 
 /// Plain words that YAML parsers read as something other than a string.
@@ -223,7 +223,7 @@ mod tests {
         for style in [Style::Yaml, Style::Json] {
             let text = written(style, &pairs);
             assert_eq!(parsed(&text), expected, "{text}");
-            // The first key determines which format is detected.
+            // Also try each text as the first key of a file, because the first key determines which format is detected.
             for key in texts
                 .into_iter()
                 .filter(|key| !key.is_empty() && printable(key.as_bytes()).is_some())

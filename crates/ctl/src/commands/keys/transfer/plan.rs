@@ -27,9 +27,9 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 /// The changes of an import.
 pub(super) struct Plan {
-    /// Keys that differ. The new side has no revision yet.
+    /// Keys that differ between the files and the store. The `new` side of each difference has no revision yet.
     changes: Vec<Difference>,
-    /// Keys that are equal.
+    /// The number of keys that are the same in the files and in the store.
     unchanged: usize,
 }
 
@@ -67,7 +67,7 @@ impl Plan {
         self.changes.is_empty()
     }
 
-    /// Writes every difference, and then how many there are.
+    /// Prints every difference, and then the number of differences.
     pub(super) fn show(&self, out: &mut dyn Write) -> Result<(), Error> {
         for difference in &self.changes {
             diff::show(difference, out)?;

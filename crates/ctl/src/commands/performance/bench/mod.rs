@@ -1,9 +1,9 @@
 //! `bench`: a closed-loop load generator for etcd and Quorate.
 //!
-//! Each of `--clients` sends a request, waits for the response, and sends the next one. All clients share `--conns`
-//! HTTP/2 connections and one thread, so the generator leaves most of the CPU to a server on the same machine. Latency
-//! is the time from sending a request to receiving its response. With `--rate`, the wait before sending is not
-//! included.
+//! Each client (see `--clients`) sends a request, waits for the response, and sends the next request. All clients share
+//! `--conns` HTTP/2 connections and one thread, so the generator leaves most of the CPU to a server on the same
+//! machine. Latency is the time from sending a request to receiving its response. With `--rate`, the wait before
+//! sending is not included.
 //!
 //! The same seed produces the same keys and values, in the same order per client.
 //!

@@ -218,7 +218,7 @@ impl Run<'_> {
                 self.received.notified().await;
             }
         };
-        // Missing events are reported as lost.
+        // Ignore a timeout. Events that have not arrived by the deadline are reported as lost.
         let _in_time = timeout(self.args.drain, all).await;
         elapsed
     }

@@ -25,7 +25,8 @@ impl Changes {
         if is_root && missing <= 0 {
             return Changes { sets_data: !has_data, sets_acl: !has_acl, ..Changes::default() };
         }
-        // Recreate the copy: the source node was deleted and created again since it was copied.
+        // A lower version in the source, or other data at the same version, means that the source node was deleted and
+        // created again since it was copied. Recreate the copy, too.
         if missing < 0 || (missing == 0 && !has_data) {
             return Changes { deletes: true, ..Changes::creation(source) };
         }
@@ -37,7 +38,7 @@ impl Changes {
         Changes { creates: true, ..Changes::setting(source.version.into()) }
     }
 
-    /// Sets the data `times` times, the last time to the final value.
+    /// The changes that set the data `times` times. Only the last of these writes sets the real data.
     fn setting(times: i64) -> Changes {
         let raises = u32::try_from(times - 1).unwrap_or(0);
         Changes { raises, sets_data: times > 0, ..Changes::default() }

@@ -1,4 +1,4 @@
-//! Compares both trees and copies the differences to the target.
+//! Compares the trees of the source and the target, and copies the differences to the target.
 //!
 //! Directories are compared in large batches. Only differences are written, so an interrupted copy continues where it
 //! stopped, and a pass without writes proves that both sides are equal.
@@ -191,7 +191,8 @@ impl Copy {
                 }
             };
             self.report.nodes += 1;
-            // If only the target has children, queue the node as a directory, so that the comparison finds them.
+            // If only the target's node has children, queue the node as a directory, so that the comparison finds these
+            // extra children.
             if target.as_ref().is_some_and(|target| target.has_children) && !source.has_children {
                 pending.push((path.clone(), 0));
             }

@@ -69,7 +69,8 @@ pub(super) async fn run(
         let before = copy.from.connection.zxid();
         let report = copy.pass().await?;
         copied += report.changed.saturating_sub(report.failed.len() as u64);
-        // Stop if nothing changed, or if a znode still fails in a later pass: it would only fail again.
+        // Stop if nothing changed. Also stop if a znode still fails after the first pass, because it would only fail
+        // again.
         if report.changed == 0 || (pass > 1 && !report.failed.is_empty()) {
             let is_quiet = copy.from.connection.zxid() == before;
             print(&report, copied, has_kinds, out)?;

@@ -36,8 +36,8 @@ impl Side {
         Ok(Side { connection, location, has_raise: false })
     }
 
-    /// Finds out whether versions and sequence numbers can be raised in one request. Quorate supports this, but may
-    /// permit it only to `super`.
+    /// Finds out whether versions and sequence numbers can be raised in one request. Quorate supports such a request,
+    /// but may permit it only to ZooKeeper's superuser, `super`.
     pub(super) async fn find_raise(&mut self, flags: &GlobalFlags) -> Result<(), Error> {
         if is_quorate(self.connection.address(), &self.location, flags).await {
             // Probe with a request that changes nothing.

@@ -190,7 +190,8 @@ async fn quorate_raises_versions_and_sequences_in_one_request() {
     assert_eq!(side::sequence(&stat("/queue")), 2_000_000_000);
 }
 
-/// Regression: the sequence was raised twice, and children were deleted twice, which failed.
+/// Regression: an emptied directory was compared twice. Its sequence number was raised twice, and the second deletion
+/// of its children failed.
 #[tokio::test]
 async fn an_emptied_directory_is_compared_once() {
     let from = Server::start(u32::MAX).await;

@@ -1,6 +1,7 @@
 //! The output of `consul kv export`: a list of `{"key": ..., "flags": ..., "value": BASE64}`.
 //!
-//! Consul's `/v1/kv/?recurse` returns the same with capitalised names and more fields.
+//! Consul's HTTP endpoint `/v1/kv/?recurse` returns the same kind of list, with capitalised field names and more
+//! fields.
 
 use bytes::Bytes;
 
@@ -8,7 +9,7 @@ use super::entries::{Entries, Problem};
 use super::tree::{Node, Value, decode_base64};
 use crate::terminal::paint::readable;
 
-/// Whether the documents are a Consul export. Fails if they are ambiguous, and could also be an ordinary list.
+/// Whether the documents are a Consul export. Fails if they could be either an export or an ordinary list.
 pub(super) fn is_export(documents: &[Node]) -> Result<bool, Problem> {
     let Some(Node { value: Value::List(items), .. }) = documents.first() else { return Ok(false) };
     let Some(first) = items.first() else { return Ok(true) };

@@ -1,7 +1,7 @@
 //! `.env` files: lines of `NAME=value`.
 //!
 //! The format has no standard. This parser follows the rules that Docker Compose and the dotenv libraries have in
-//! common. They disagree on `${NAME}`, so it is not expanded, and causes a warning.
+//! common. These tools disagree on how to expand `${NAME}`, so this parser leaves it unexpanded and adds a warning.
 
 use super::entries::{Entries, Problem};
 

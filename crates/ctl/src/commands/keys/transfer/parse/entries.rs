@@ -8,8 +8,9 @@ use bytes::Bytes;
 use crate::commands::keys::path::directory_prefix;
 use crate::terminal::paint::readable;
 
-/// The maximum number of bytes by which the keys and values may exceed the size of their file. They can be larger,
-/// because aliases repeat values and nesting repeats names. A file that exceeds the limit is refused.
+/// The maximum number of bytes by which the keys and values may exceed the size of their file. They can be larger than
+/// the file, because YAML aliases repeat values, and each nested key repeats the names of its parents. A file that
+/// exceeds the limit is refused.
 const GROWTH_BYTES_MAX: usize = 256 << 20;
 
 /// An error or a warning about a line.
@@ -35,7 +36,7 @@ impl fmt::Display for Problem {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) value: Bytes,
-    /// The line that defines it, from 1.
+    /// The number of the line that defines the key, counted from 1.
     pub(crate) line: usize,
 }
 

@@ -21,7 +21,8 @@ fn outcome_of(text: &str, path: &str, format: Option<FileFormat>, prefix: &str) 
     }
 }
 
-/// Checks the outcome of each text on standard input, with the line ends of all systems.
+/// Checks the outcome of each text when it is read from standard input. Each text is tried with every style of line
+/// ending.
 #[track_caller]
 fn check(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
