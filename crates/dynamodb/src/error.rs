@@ -130,8 +130,8 @@ pub struct Error {
     pub item: Option<Vec<u8>>,
     /// If a transaction was cancelled, one reason for each action.
     pub reasons: Vec<Reason>,
-    /// Whether the error is about an invalid number or set in the request. If such a value is in an
-    /// `ExclusiveStartKey`, AWS reports this error unchanged, without naming the parameter.
+    /// Whether the error is about an invalid number or an invalid set in the request. AWS treats these errors specially
+    /// in an `ExclusiveStartKey`: it reports them unchanged, without naming the parameter.
     pub(crate) is_invalid_value: bool,
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) {
 
 /// The number of leading bytes that need no escape in a string.
 fn plain_len(bytes: &[u8]) -> usize {
-    /// The compiler checks a block of this size with vector instructions.
+    /// The text is checked in blocks of this size, so that the compiler can use vector instructions.
     const BLOCK: usize = 32;
     let is_special = |byte: &u8| (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
     let is_plain = |block: &&[u8]| !block.iter().fold(false, |any, byte| any | is_special(byte));

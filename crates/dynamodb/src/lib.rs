@@ -8,8 +8,8 @@
 //!              ├─ Read ──▶ a barrier if is_consistent() ──▶ Read::select(&tables) ──▶ Read::body ──▶ response
 //!              ├─ Changes ─▶ ReadChanges::select(&tables) ─▶ records from the storage ─▶ ChangePage::body ─▶ response
 //!              └─ Write ─▶ Write::prepare(&tables) ─▶ command, responder
-//!                            Tables::preview ─▶ known already: a barrier, preview again, no log entry
-//!                                            └▶ not known: Command::encode ─▶ log ─▶ Tables::apply
+//!                            Tables::preview ─▶ result known: a read barrier, preview again, no log entry
+//!                                            └▶ result unknown: Command::encode ─▶ log ─▶ Tables::apply
 //!                            outcome ─▶ Responder::body ─▶ response
 //! ```
 //!

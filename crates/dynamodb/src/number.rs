@@ -90,8 +90,8 @@ impl Number {
         if high.digits == 0 || low.digits == 0 {
             return Ok(if high.digits == 0 { low } else { high });
         }
-        // `low` has no trailing zeros, so the sum needs all digits down to the last digit of `low`. If `scaled`
-        // overflows, the sum therefore has more than 38 digits.
+        // Scale `high` to the exponent of `low`. `low` has no trailing zeros, so the sum needs all digits down to the
+        // last digit of `low`. An overflow during the scaling therefore means that the sum has more than 38 digits.
         let distance = (i32::from(high.exponent) - i32::from(low.exponent)).unsigned_abs();
         let factor = 10u128.checked_pow(distance).ok_or(NumberError::Overflow)?;
         let scaled = high.digits.checked_mul(factor).ok_or(NumberError::Overflow)?;
@@ -143,7 +143,7 @@ impl Number {
         }
         let power = 10u128.checked_pow(u32::from(self.exponent.unsigned_abs()));
         let whole = if self.exponent < 0 {
-            // If the power overflows, the value is below 1 and rounds up to 1.
+            // If the power of ten overflows, the number is below 1 and rounds up to 1.
             power.map_or(1, |power| self.digits.div_ceil(power))
         } else {
             self.digits.checked_mul(power?)?
@@ -203,8 +203,8 @@ impl Number {
         let mut exponent = 2 * (number.power - number.pairs.len() as i32);
         for at in 0..number.pairs.len() {
             let digit = number.digit(at);
-            // Drop the trailing zero of the last pair. A 38-digit number can be padded with a zero on each side, and
-            // would overflow `u128` with that zero.
+            // Drop the trailing zero of the last pair. In base 100, a 38-digit number can be padded with a zero on each
+            // side. With the trailing zero, such a number could overflow `u128`.
             let has_padding = at + 1 == number.pairs.len() && digit.is_multiple_of(10);
             let (factor, digit) = if has_padding { (10, digit / 10) } else { (100, digit) };
             exponent += i32::from(has_padding);

@@ -3,8 +3,8 @@
 //! ```text
 //! request ──▶ Signature::parse ──▶ access_key() ──▶ its secret ──▶ signing_key(secret) ──▶ verify
 //! ```
-//! A signing key is valid for one day, region and service. Deriving it takes as long as the rest of the verification,
-//! so callers should cache it.
+//! A signing key is valid for one day, region and service. Deriving the key takes as long as the rest of the
+//! verification, so callers should cache the key.
 //!
 //! The signature covers the body through the body's hash. A client may send `UNSIGNED-PAYLOAD` instead of the hash, but
 //! only over TLS, because TLS already protects the body. Bodies that are signed in chunks are an S3 feature and are
@@ -118,7 +118,7 @@ impl<'a> Signature<'a> {
             }
             return Err(incomplete(format!("{missing}Authorization={header}")));
         };
-        // Split from the right, because only the id may contain slashes.
+        // Split the credential from the right, because only its first part, the access key id, may contain slashes.
         let mut pieces = credential.rsplitn(5, '/');
         let terminator = pieces.next();
         let service = pieces.next();

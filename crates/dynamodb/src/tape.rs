@@ -12,8 +12,9 @@
 //!                                           number of starts, then where each member starts, in 4 bytes, in ascending
 //!                                           order of the names
 //! ```
-//! If members of an object have the same name, the last one counts. Members are not moved to sort them, because in
-//! nested objects each level would copy all levels inside it.
+//! If members of an object have the same name, the last one counts. The members of an unsorted object stay in place,
+//! and only their start offsets are sorted. Moving the members would be slow for nested objects, because sorting each
+//! level would copy all levels inside it.
 
 use std::fmt;
 
@@ -76,8 +77,8 @@ impl Tape {
         let parsed = parser.deserialize_any(&mut writer).and_then(|()| parser.end());
         match parsed {
             Ok(()) if text.len() <= TEXT_BYTES_MAX => Ok(Tape(writer.out)),
-            // Report this as DynamoDB's nesting error. DynamoDB's depth limit is lower than the parser's, so the
-            // request exceeds both.
+            // Report the parser's recursion limit as DynamoDB's nesting error. DynamoDB's depth limit is lower than the
+            // parser's, so the request exceeds that limit, too.
             Err(error) if error.to_string().starts_with("recursion limit") => {
                 Err(Error::nested_too_deeply())
             }
@@ -376,7 +377,8 @@ mod tests {
         assert!(text(&"[".repeat(200)).unwrap_err().starts_with("Nesting Levels"));
     }
 
-    /// Regression: clients that match AWS's errors look for the bracket that closes the value.
+    /// Regression: a truncated value lost its closing bracket. Clients that match AWS's error messages look for that
+    /// bracket.
     #[test]
     fn a_shortened_value_keeps_its_end() {
         let tape = Tape::parse(br#"[{"S":"a"}]"#).unwrap();
@@ -413,7 +415,7 @@ mod tests {
         assert!(matches!(value, Json::Number("1")));
     }
 
-    /// Appends a random value, whose objects have members in any order, some of them twice.
+    /// Appends a random value. Its objects have their members in random order, and some member names occur twice.
     fn put_random(out: &mut String, random: &mut Rng, levels: usize) {
         if levels == 0 || random.u8(..4) == 0 {
             *out += ["null", "true", "-5", "1.5", r#""text""#, "{}", "[]"][random.usize(..7)];

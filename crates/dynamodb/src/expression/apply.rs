@@ -1,7 +1,7 @@
 //! Applies updates to items.
 //!
-//! Right-hand sides read the item as it was before the update. List indexes also refer to the old list, so elements are
-//! set in ascending order, and removed in descending order.
+//! Right-hand sides read the item as it was before the update. List indexes also refer to the old list. To keep the
+//! indexes valid, elements are set in ascending order, and removed in descending order.
 
 use std::borrow::Cow;
 

@@ -7,7 +7,7 @@ use crate::codec::{Reader, put_bytes, put_list, put_number};
 use crate::value::{Kind, Value, ValueRef};
 
 /// The maximum nesting depth of parentheses and functions. An expression has at most 300 operators. A level of nesting
-/// such as `a = :a AND (…)` uses two of them, so at most 150 such levels are possible.
+/// such as `a = :a AND (…)` uses two operators, so at most 150 such levels are possible.
 pub(crate) const DEPTH_MAX: usize = 150;
 /// The maximum depth of a decoded condition. Each level of a condition uses at least one of the 300 operators, so no
 /// valid condition reaches this limit.

@@ -19,8 +19,8 @@ const ONE_PASS_PATHS: usize = 8;
 
 /// The values of an item at the paths of an expression.
 ///
-/// For many paths in a large item, one pass finds all values. A separate search per path would start at the beginning
-/// of the item each time.
+/// If there are many paths and the item is large, all values are found in a single pass over the item. A separate
+/// search per path would be slower, because it would start at the beginning of the item each time.
 pub(crate) struct Values<'a> {
     item: Option<Item<'a>>,
     /// The values by path, if one pass has found them all.

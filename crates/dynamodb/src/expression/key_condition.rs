@@ -1,4 +1,4 @@
-//! The conditions of a Query on keys.
+//! Parses the key conditions of a Query, which select a partition and a range of sort keys.
 
 use super::condition;
 use super::parser::Placeholders;

@@ -136,7 +136,7 @@ impl Test<'_> {
         }
         match (operator, values.next()) {
             ("CONTAINS", _) => Condition::Contains(attribute, first),
-            // An absent attribute does not match.
+            // `NOT_CONTAINS` does not match an absent attribute, so also require the attribute to exist.
             ("NOT_CONTAINS", _) => {
                 let contains = Condition::Contains(attribute, first);
                 Condition::And(vec![Condition::Exists(path()), Condition::Not(Box::new(contains))])

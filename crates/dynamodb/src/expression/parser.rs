@@ -26,8 +26,8 @@ pub(crate) struct Placeholders<'a> {
     pub(crate) copied_bytes: usize,
 }
 
-/// The maximum size of all names and values in the expressions of a request. DynamoDB's limit is 2 MB, but DynamoDB
-/// counts a repeated name or value only once.
+/// The maximum size of all names and values in the expressions of a request. It is higher than DynamoDB's limit of 2
+/// MB, because DynamoDB counts a repeated name or value only once, whereas Quorate counts each use.
 const COPIED_BYTES_MAX: usize = 16 << 20;
 
 /// Checks the size of all names and values in the expressions of a request.
@@ -135,9 +135,9 @@ fn check_unused(parameter: &str, keys: Vec<&str>) -> Result<(), Error> {
     )))
 }
 
-/// The priority of a fault, as (class, part). The fault with the lowest class is reported. Ties are broken first by the
-/// earliest comparison or function in the condition, then by the lowest part, then by the order in which the faults
-/// were found.
+/// The priority of a fault, as a pair (class, part). The fault with the lowest class is reported. Among faults of the
+/// same class, the fault in the earliest comparison or function of the condition wins. Remaining ties are broken by the
+/// lowest part, and then by the order in which the faults were found.
 pub(crate) type Rank = (u8, u8);
 
 /// The rules, other than syntax, that differ between the kinds of expressions.

@@ -38,7 +38,7 @@ pub(crate) struct Overlap {
 }
 
 /// Finds two paths that overlap, which means that one is a prefix of the other. If no paths overlap, finds two paths
-/// that conflict.
+/// that conflict, which means that one treats a value as a list and the other treats it as a map.
 pub(crate) fn find_overlap<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Option<Overlap> {
     let mut sorted: Vec<(usize, &Path)> = paths.into_iter().enumerate().collect();
     sorted.sort_by_key(|(_, path)| *path);

@@ -364,7 +364,7 @@ fn updates() {
         ("REMOVE l[1], l[3]", "l", list(&[0, 2])),
         ("REMOVE l[0] SET l[2] = :n", "l", list(&[1, 5, 3])),
         ("REMOVE l[9], absent, m.absent", "l", list(&[0, 1, 2, 3])),
-        // Regression: the appended element was removed.
+        // Regression: REMOVE deleted the element that SET had just appended.
         ("SET l[1000] = :n REMOVE l[4]", "l", list(&[0, 1, 2, 3, 5])),
         ("SET l[1000] = :n REMOVE l[4], l[0]", "l", list(&[1, 2, 3, 5])),
         ("SET m.y = :n REMOVE m.x", "m", json!({"M": {"y": {"N": "5"}}})),

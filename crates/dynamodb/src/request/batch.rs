@@ -122,7 +122,7 @@ fn parse_write(table: &TableName, request: Json<'_>) -> Result<ItemRequest, Erro
 #[derive(Debug)]
 pub(crate) struct BatchGet {
     pub(crate) lookups: Vec<Lookup>,
-    /// The parameters of each lookup besides its keys, as JSON. `UnprocessedKeys` repeats them.
+    /// For each lookup, its parameters other than the keys, as JSON. `UnprocessedKeys` repeats these parameters.
     parameters: Vec<Vec<(String, Vec<u8>)>>,
     report: Report,
 }

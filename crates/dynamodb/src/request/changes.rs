@@ -1,4 +1,4 @@
-//! GetRecords: the changes in a stream, which are read from the storage.
+//! GetRecords, which returns the changes in a stream. The changes are read from the storage.
 
 use std::fmt;
 
@@ -23,8 +23,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// How long an iterator is valid, the same as in AWS.
 const ITERATOR_LIFETIME_MS: u64 = 15 * 60 * 1000;
 
-/// The fixed length of sequence numbers. SDKs refuse shorter numbers, and some programs compare sequence numbers as
-/// text.
+/// The fixed number of digits of a sequence number. SDKs refuse shorter numbers. The length must also be constant,
+/// because some programs compare sequence numbers as text.
 const SEQUENCE_NUMBER_LEN: usize = 21;
 
 /// The sequence number of the change in `slot`.

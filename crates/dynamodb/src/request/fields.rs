@@ -248,8 +248,8 @@ impl TableName {
     }
 }
 
-/// Returns the entry of `table` in `list`, and appends an entry if there is none. So `list` keeps the tables in the
-/// order of the request.
+/// Returns the entry of `table` in `list`. If the table has no entry yet, appends one, so that `list` keeps the tables
+/// in the order of the request.
 pub(crate) fn entry_of<'a, 'b, T>(
     list: &'b mut Vec<(&'a TableName, T)>,
     table: &'a TableName,

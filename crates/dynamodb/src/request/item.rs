@@ -25,7 +25,7 @@ pub(crate) enum Verb {
     Put,
     Update,
     Delete,
-    /// Only in transactions.
+    /// A `ConditionCheck`, which exists only in transactions.
     Check,
 }
 

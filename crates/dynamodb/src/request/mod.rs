@@ -51,8 +51,8 @@ pub struct Call<'a> {
     pub operation: &'a str,
     /// The JSON.
     pub body: &'a [u8],
-    /// The access key that signed the request, or an empty string. Tokens and invocation ids are separate for each
-    /// caller.
+    /// The access key that signed the request, or an empty string. Transaction tokens and invocation ids are scoped to
+    /// the caller.
     pub caller: &'a str,
     /// The region in the signature, or `us-east-1` if there is no signature. ARNs in the response contain this region.
     pub region: &'a str,
@@ -283,7 +283,7 @@ fn item(call: &Call<'_>, fields: Fields<'_>, verb: Verb) -> Result<Writing, Erro
     let operation = ItemOperation::parse(fields, verb)?;
     let number = call.attempt.and_then(attempt_number).filter(|_| operation.must_run_once());
     let attempt = call.invocation.zip(number).map(|(invocation, number)| {
-        // Hash the body too, because some clients use one id for several calls.
+        // Hash the body too, because some clients reuse one invocation id for several different calls.
         let call = digest(&[call.caller.as_bytes(), invocation.as_bytes(), call.body]);
         Attempt { call, number }
     });
@@ -311,7 +311,7 @@ impl Read {
         }
     }
 
-    /// Copies the items of the first step.
+    /// Runs the first step of the read, which copies the first items.
     ///
     /// # Errors
     /// When a table is unknown, or the request is not valid for the table.
@@ -378,7 +378,8 @@ impl ReadPage {
         }
     }
 
-    /// The approximate number of bytes that [`Read::body`] processes. It processes a few hundred bytes per microsecond.
+    /// The approximate number of bytes that [`Read::body`] has to process. That function processes a few hundred bytes
+    /// per microsecond.
     pub fn work(&self) -> usize {
         match &self.0 {
             Copied::Item(found) => found.work(),

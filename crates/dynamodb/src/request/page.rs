@@ -21,20 +21,20 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// The number of items that are copied in one step. Writes are blocked during a step. A step takes half a millisecond,
 /// or a full millisecond if the items are found through an index.
 const ROWS_AT_ONCE: usize = 500;
-/// A step ends early once its items reach this total size. If an index projects few attributes, most of these bytes are
-/// searched rather than copied.
+/// A step ends early once its items reach this total size. The size is that of the whole items: even if an index
+/// projects only a few attributes, the step has to search each item for them.
 const BYTES_AT_ONCE: usize = 4 << 20;
 /// The maximum number of bytes that the filter searches for a page. Each path in the filter may search a large part of
 /// an item.
 const SEARCHED_BYTES_MAX: usize = 256 << 20;
-/// The number of searched bytes that each operand of the filter is charged per item. This charge limits the work of
-/// filters on small items, too.
+/// For each item, every operand of the filter counts as this many searched bytes. This charge bounds the work of a
+/// filter even if the items are small.
 pub(super) const OPERAND_BYTES: usize = 16;
 
 /// The items collected for a page so far, not yet filtered.
 #[derive(Debug)]
 pub(crate) struct Page {
-    /// Copies of all items. If the response needs only a count, only the last item is kept.
+    /// Copies of the page's items. If the response needs only a count, only the last item is kept.
     copies: Copies,
     /// If the request reads an index: the name of the index, and whether it is local.
     index: Option<(String, bool)>,
@@ -121,8 +121,8 @@ impl Search {
         if let Some(key) = last {
             page.range.resume(key, self.is_forward);
         }
-        // Assume that more items follow. The exception is a Query that uses no index, because the end of its range is
-        // known.
+        // Assume that more items follow, unless this is a Query that uses no index. For such a Query, the end of the
+        // range is known, so check whether any of the range is left.
         let is_open = self.keys.is_none() || source.index.is_some();
         page.goes_on = is_open || !source.has_single_items() && page.range.bounds().is_some();
     }

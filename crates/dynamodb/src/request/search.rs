@@ -95,7 +95,8 @@ impl Search {
             filter.visit_paths(&mut |_| paths += 1);
             (paths, filter.operand_count())
         });
-        // Count the projected paths too: each is looked up in each item, and `AttributesToGet` can have over 100,000.
+        // Count the projected paths too: each path is looked up in each item, and `AttributesToGet` can list over
+        // 100,000 paths.
         filter_size.1 += selection.paths.len();
         Ok(Search {
             table,
@@ -193,8 +194,8 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// The items in `range`, with their positions. For a Query, `hash` is the partition key. It is used to skip index
-    /// entries that belong to another partition key with the same hash value.
+    /// The items in `range`, with their positions. For a Query, `hash` is the value of the partition key. This value is
+    /// used to skip index entries of other partitions whose keys happen to have the same hash.
     pub(super) fn rows(
         &self,
         range: &'a KeyRange,

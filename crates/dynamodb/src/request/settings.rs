@@ -34,7 +34,7 @@ pub(crate) enum Question {
         arn: String,
     },
     DescribeLimits,
-    /// Clients send further requests to the host that is returned.
+    /// Returns a host, to which clients then send their further requests.
     DescribeEndpoints {
         host: String,
     },

@@ -1,8 +1,8 @@
 //! ListStreams, DescribeStream and GetShardIterator.
 //!
 //! A stream has a single shard. The sequence number of a change is the slot of its record, that is, the record's
-//! position in the storage. Slots increase with every change. They also follow the wall clock, so a sequence number is
-//! not reused even after the cluster has lost writes.
+//! position in the storage. Slots increase with every change. Slots are also advanced to keep up with the wall clock,
+//! so a sequence number is not reused even after the cluster has lost writes.
 
 use quorate_data_model::DataModel as _;
 
@@ -182,8 +182,8 @@ fn position(
         Start::At(number) => (number, 0),
         Start::After(number) => (number, 1),
     };
-    // Also accept the sequence number of a change that the cluster has lost. All later changes still have higher
-    // numbers.
+    // Also accept the sequence number of a change that the cluster has lost, for example in a restore. That number is
+    // still a valid position, because all later changes have higher numbers.
     let slots = stream.first..used_slots_end(next_slot, unix_ms);
     let slot = slot_of(number).filter(|slot| slots.contains(slot));
     let slot = slot.ok_or_else(|| {

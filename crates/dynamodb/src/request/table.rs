@@ -365,8 +365,8 @@ fn indexes(
     }
     let counts = (locals.len(), globals.len());
     let mut indexes: Vec<SecondaryIndex> = Vec::new();
-    // Each index is compared with all earlier indexes, which takes quadratic time. So stop after the first index that
-    // exceeds the limit.
+    // Read at most one index beyond the limit, which is enough to refuse the request. Each index is compared with all
+    // earlier indexes, so an unbounded list would take quadratic time.
     let locals = locals.into_iter().take(LOCAL_INDEXES_MAX + 1).map(|it| (it, true));
     let globals = globals.into_iter().take(GLOBAL_INDEXES_MAX + 1).map(|it| (it, false));
     for (fields, is_local) in locals.chain(globals) {
@@ -475,9 +475,10 @@ struct IndexUpdate {
     create: Option<IndexFields>,
     /// The name of the index.
     delete: Option<String>,
-    /// The name and the new throughput. The throughput is absent if only parameters without an effect are given.
+    /// The name of the index to update, and its new throughput. The throughput is `None` if the request gives only
+    /// parameters that have no effect.
     update: Option<(String, Option<Throughput>)>,
-    /// The `WarmThroughput` of that update.
+    /// The `WarmThroughput` for the index in `update`.
     updated_warm: Option<Throughput>,
 }
 

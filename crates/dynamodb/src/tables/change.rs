@@ -98,8 +98,8 @@ fn check_update(table: &Table, update: &TableUpdate) -> Result<(), Error> {
     }
 }
 
-/// Checks that the table and its global indexes have a throughput after `update` if the table is provisioned, and that
-/// `update` has none for an on-demand table.
+/// Checks the throughputs in `update`. If the table is provisioned after the update, the table and each global index
+/// must have a throughput. If the table is on-demand, `update` must not specify any throughput.
 fn check_throughput(table: &Table, update: &TableUpdate) -> Result<(), Error> {
     const UNITS: &str = "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified";
     let was_on_demand = table.definition.throughput.is_none();
@@ -364,7 +364,7 @@ impl Tables {
         /// batches.
         const IDLE_MS: u64 = 60_000;
         let overdue_ms = time_ms.saturating_sub(IDLE_MS);
-        // Garbage counts as work, because each step also frees some memory of removed indexes.
+        // Removed indexes (`garbage`) count as work, because each step also frees some of their memory.
         !self.garbage.is_empty()
             || self.tables.values().any(|table| table.has_work(overdue_ms))
             || self.transactions.has_old(overdue_ms)

@@ -80,7 +80,8 @@ pub(crate) struct TableUpdate {
     pub(crate) index_throughputs: Vec<(String, Throughput)>,
     /// `Some(Some(view))` enables a stream with that view, and `Some(None)` disables the stream.
     pub(crate) stream: Option<Option<View>>,
-    /// These values are encoded in the envelope, so they are lost if the command has no envelope.
+    /// The warm throughputs. They are encoded in the command's `Envelope`, so they are lost if the command has no
+    /// envelope.
     pub(crate) warm: WarmThroughputs,
 }
 
@@ -144,7 +145,8 @@ pub(crate) enum Body {
     Expire {
         unix_seconds: u64,
     },
-    /// Does the next step of background work, which is too large for a single log entry.
+    /// Does the next step of background work. Such work is split into steps because it is too large for a single log
+    /// entry.
     Work,
     SetAccessKey {
         id: String,
@@ -158,8 +160,8 @@ pub(crate) enum Body {
 /// One attempt by a client to send a write.
 ///
 /// The attempts of a call may arrive in any order. So a write is skipped if any other attempt of the same call has been
-/// executed. If the executed attempt's number arrives again, the write is treated as a new call, because some clients
-/// use one id for all calls.
+/// executed. However, a write with the same attempt number as the executed attempt is treated as a new call. This is
+/// because some clients use the same invocation id for all of their calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) call: Digest,
@@ -365,7 +367,7 @@ impl Command {
         Command { body, envelope: None }
     }
 
-    /// The command with `envelope`, which must be `None` below feature level 3.
+    /// Attaches `envelope` to the command. `envelope` must be `None` below feature level 3.
     pub fn with_envelope(self, envelope: Option<Envelope>) -> Command {
         Command { envelope, ..self }
     }
@@ -385,8 +387,8 @@ impl Command {
         Command::new(Body::Expire { unix_seconds })
     }
 
-    /// A command that does the next step of background work, which is too large for a single log entry. See
-    /// [`super::Tables::has_work`].
+    /// A command that does the next step of background work. Such work is split into steps because it is too large for
+    /// a single log entry. See [`super::Tables::has_work`].
     pub fn work() -> Command {
         Command::new(Body::Work)
     }

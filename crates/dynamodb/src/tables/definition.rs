@@ -61,7 +61,7 @@ pub(crate) struct Definition {
     /// `STANDARD` or `STANDARD_INFREQUENT_ACCESS`, if a client has specified it.
     pub(crate) class: Option<String>,
     pub(crate) tags: BTreeMap<String, String>,
-    /// Not part of [`Definition::put`], because release 0.3.0 cannot read it.
+    /// The warm throughputs. [`Definition::put`] does not encode them, because release 0.3.0 could not read the result.
     pub(crate) warm: WarmThroughputs,
 }
 

@@ -7,7 +7,8 @@
 use super::definition::{WarmThroughputs, put_warm, read_warm};
 use crate::codec::{Reader, put_number};
 
-/// The first byte of a command with an envelope. No command has this code.
+/// The byte that marks the start of an envelope. No command uses this code, so the first byte shows whether there is an
+/// envelope.
 const ENVELOPE: u8 = 13;
 /// To derive a slot from the wall clock, the Unix time in milliseconds is shifted left by this many bits. That allows
 /// 65,536 records per millisecond.
@@ -21,8 +22,9 @@ const TIMED_SLOT_MIN: u64 = 1 << 50;
 /// The limits and the wall clock of the member that proposes a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Envelope {
-    /// The wall clock time. The next slot is advanced to match this time. That keeps streams from reusing sequence
-    /// numbers after the cluster has lost writes, for example because a backup was restored.
+    /// The wall clock time. When the command is applied, the slot for the next record is advanced to match this time.
+    /// That keeps streams from reusing sequence numbers after the cluster has lost writes, for example because a backup
+    /// was restored.
     pub unix_ms: u64,
     /// The limit for [`Totals::stream_bytes`](super::Totals::stream_bytes). Beyond it, old changes are removed.
     pub stream_bytes_max: u64,
@@ -42,8 +44,8 @@ pub(crate) fn used_slots_end(next_slot: u64, unix_ms: u64) -> u64 {
 }
 
 impl Envelope {
-    /// Appends the envelope and the `warm` throughputs of its command. The throughputs are stored here because release
-    /// 0.3.0 cannot read them either.
+    /// Appends the envelope and the `warm` throughputs of its command. The throughputs are stored in the envelope
+    /// because they, too, are unknown to release 0.3.0.
     pub(super) fn put(&self, warm: &WarmThroughputs, out: &mut Vec<u8>) {
         out.push(ENVELOPE);
         put_number(out, self.unix_ms);

@@ -31,7 +31,7 @@ pub(crate) struct Index {
     /// The attributes that can be read through the index; `None` for all.
     pub(crate) visible: Option<Vec<String>>,
     pub(crate) entries: BTreeSet<Key>,
-    /// The last item that is covered; `None` if all are.
+    /// The key of the last item that the backfill has covered; `None` once the index covers all items.
     pub(crate) cursor: Option<Key>,
     /// About how much memory the entries take.
     pub(crate) memory: usize,

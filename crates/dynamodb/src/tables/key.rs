@@ -8,8 +8,8 @@
 //! entry has no copy of the index's partition key, only its 64-bit hash. Different keys may share a hash, so a Query
 //! also compares the partition key of the item.
 //!
-//! In an index entry, the item's key follows the sort key. So that entries still sort by their sort key, a zero byte in
-//! the sort key is escaped as `00 FF`, and the sort key is terminated by `00 00`.
+//! In an index entry, the item's key follows the sort key. The appended key must not affect the order of the sort keys.
+//! So the sort key is terminated by `00 00`, and a zero byte within the sort key is escaped as `00 FF`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -200,7 +200,7 @@ fn hash_rest(hash: &[u8]) -> [u8; HASH_REST_LEN] {
 }
 
 const ESCAPED_END: [u8; 2] = [0, 0];
-/// Used in place of a sort key's terminator, this gives a bound that sorts after all entries with that sort key.
+/// Replaces the terminator of a sort key to form a bound that sorts after all entries with that sort key.
 const ESCAPED_PAST: [u8; 2] = [0, 1];
 
 fn put_escaped(out: &mut Vec<u8>, value: &[u8]) {

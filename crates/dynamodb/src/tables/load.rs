@@ -17,8 +17,8 @@ use super::stream::Change;
 use super::table::Table;
 use crate::codec::Reader;
 
-/// An upper bound of the number of records and of tables. At a million new records per second, it would take 146,000
-/// years to reach.
+/// An upper bound of the number of records and of tables. At a million new records per second, reaching this bound
+/// would take 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// Rebuilds [`Tables`].
@@ -198,8 +198,8 @@ fn set_of<T: Ord>(elements: Vec<T>, positions: &[usize]) -> BTreeSet<T> {
 /// The positions of `elements` in sorted order. The sort is stable.
 fn sorted_positions<T: AsKeyRef + Ord>(elements: &[T]) -> Vec<usize> {
     // Store a key prefix next to each position, so that most comparisons do not have to access the element. The prefix
-    // has to be long, because many index entries have the same hash and also share the 6 bytes that precede the item's
-    // key.
+    // has to be long enough to reach into the item's key. Many index entries are identical up to that point: they have
+    // the same hash, followed by the same 6 bytes.
     let prefix = |element: &T| {
         let key_ref = element.key_ref();
         let mut bytes = [0; 24];

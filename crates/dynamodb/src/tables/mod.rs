@@ -3,9 +3,10 @@
 //! - `key`: keys as bytes that sort like values. `row`: items in memory. `definition`: properties of a table.
 //! - `table`: items and indexes of a table. `index`: sorted sets that refer to items. `state`: all tables.
 //! - `command`, `outcome`: commands in the log, and their results. `write`, `change`: changes of items and of tables.
-//! - `envelope`: the limits that a command carries. `weight`, `stored_bytes`: estimates of its work and its size.
-//! - `stream`, `table_streams`: changes of items. `recent`: repeated requests. `model`: log entries. `load`, `records`:
-//!   records in the storage.
+//! - `envelope`: the limits that the proposing member attaches to a command.
+//! - `weight`, `stored_bytes`: estimates of how much work a command takes, and of how many bytes it stores.
+//! - `stream`, `table_streams`: streams of item changes. `recent`: recent requests, for detecting retries.
+//! - `model`: applies log entries. `load`, `records`: records in the storage.
 
 pub(crate) mod change;
 pub(crate) mod command;

@@ -21,7 +21,8 @@ impl Tables {
     /// # Errors
     /// When the command is refused. All members return the same error, and no table has changed.
     pub fn apply(&mut self, command: &Command) -> Result<Outcome, Error> {
-        // Without an envelope, set no byte limit: release 0.3.0 limits a step only by the number of its items.
+        // A command without an envelope must be applied as in release 0.3.0. That release limits a step of background
+        // work only by the number of items, so set no byte limit.
         let Some(envelope) = command.envelope else { return self.execute(command, usize::MAX) };
         self.writer.skip_to(first_slot_at(envelope.unix_ms));
         let before = self.stream_bytes;
@@ -116,7 +117,7 @@ impl Tables {
 }
 
 impl DataModel for Tables {
-    /// No clients wait for changes, since readers of streams poll.
+    /// The tables produce no notices, because clients poll streams instead of waiting for changes.
     type Notice = Infallible;
     type Loader = Loader;
 

@@ -13,9 +13,8 @@ use crate::digest::Digest;
 /// The maximum number of old requests that are discarded when a new one is added.
 const DISCARDED_PER_INSERT_MAX: usize = 4;
 
-/// The maximum number of requests that are evicted to make room for a new request when the limit is reached. The cap is
-/// needed because one stored response can be larger than thousands of other responses combined, and could otherwise
-/// evict them all at once.
+/// The maximum number of requests that are evicted to make room for one new request when the size limit is reached.
+/// Without this cap, adding one large response could evict thousands of small responses at once.
 const EVICTED_BESIDE: usize = 1000;
 
 /// A request that was executed.

@@ -44,7 +44,7 @@ impl Tables {
         }
         let stored =
             |it: &EncodedWrite| Some(stored_by_write(self.tables.get(&it.write.table)?, it));
-        // Add one record, which identifies the request if it is sent again.
+        // Add one record for the token or attempt by which a retry of the request is recognized.
         RECORD_BYTES + writes.iter().filter_map(stored).sum::<usize>()
     }
 
@@ -68,7 +68,7 @@ impl Tables {
             Body::SetExpiry { table, is_enabled, .. } => {
                 rewritten(table, true).filter(|_| *is_enabled)
             }
-            // Writes get here only if they are damaged.
+            // A write reaches this arm only if its encoding is damaged.
             Body::Write(..)
             | Body::Batch(_)
             | Body::Transact { .. }

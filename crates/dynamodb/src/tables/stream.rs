@@ -3,8 +3,8 @@
 //! Each change is a record in the storage. The record contains the item's old image, new image, both or neither,
 //! depending on the stream's view type. Only the location of the record is in memory. A stream that was disabled, or
 //! whose table was deleted, stays readable for a day. Old changes are removed in steps; see
-//! [`super::Tables::has_work`]. Changes are removed before the day is over if all streams together exceed their size
-//! limit, or if the stream is dropped.
+//! [`super::Tables::has_work`]. Changes that are less than a day old are removed only if all streams together exceed
+//! their size limit, or if their stream is dropped.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,7 @@ const CHANGE_OVERHEAD: u64 = 64;
 /// a higher value.
 pub(super) const DROPPED_MS: u64 = 1;
 
-/// The number of bytes that a change is charged against the size limit of streams. `len` is the length of the change's
+/// The number of bytes that a change counts towards the size limit of streams. `len` is the length of the change's
 /// record, or 0 if there is no record.
 pub(super) fn counted_bytes(len: usize) -> u64 {
     if len == 0 { 0 } else { len as u64 + CHANGE_OVERHEAD }

@@ -22,8 +22,8 @@ const STREAMS_MAX: usize = 50;
 /// 1/16 of the limit. Without a margin, each write would search for the largest stream and rewrite the record of that
 /// stream's table.
 const TRIM_MARGIN_BYTES: u64 = 256 << 10;
-/// A command trims at most this many bytes more than it has added. Trimming this much takes a few milliseconds if the
-/// changes are small.
+/// A command may trim as many bytes from streams as it has added to them, plus this many. Trimming this much takes a
+/// few milliseconds if the changes are small.
 const TRIM_STEP_BYTES: u64 = 1 << 20;
 /// The maximum number of streams that a command trims. It equals the maximum number of streams that one transaction can
 /// write to.

@@ -305,7 +305,7 @@ fn units(table: &Table, old: Option<Item<'_>>, new: Option<Item<'_>>) -> WriteUn
     }
 }
 
-/// One unit for each KB.
+/// The write capacity units that `bytes` consume: one unit for each KB.
 fn write_units(bytes: usize) -> u64 {
     bytes.div_ceil(1024).max(1) as u64
 }

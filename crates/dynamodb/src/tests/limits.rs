@@ -42,7 +42,7 @@ fn finish_work(cluster: &mut Cluster) -> usize {
     steps
 }
 
-/// Regression: short updates of one large item filled the disk.
+/// Regression: short updates of one large item filled the disk, because each update added the whole item to the stream.
 #[test]
 fn streams_beyond_their_limit_lose_the_oldest_changes_of_the_largest() {
     const LIMIT: u64 = 200_000;
@@ -55,7 +55,7 @@ fn streams_beyond_their_limit_lose_the_oldest_changes_of_the_largest() {
     let arn = arn(&mut cluster);
     let start = iterator(&mut cluster, &arn, "LATEST", &Json::Null);
     for n in 1..=100 {
-        // Removed records stay while a snapshot is read.
+        // During the last ten updates, simulate a snapshot of the follower, so that it keeps removed records.
         cluster.follower.set_read(n > 90);
         cluster.call("UpdateItem", update("a", "ADD n :v", json!(1))).unwrap();
         assert!(cluster.leader.tables.stream_bytes() <= LIMIT, "after {n} updates");
@@ -113,7 +113,7 @@ fn dropped_streams_are_gone_at_once_and_can_be_enabled_again() {
     let new = arn(&mut cluster);
     assert_ne!(new, dropped);
     assert_eq!(read_all(&mut cluster, &new).len(), 1);
-    // The table, two items and a change.
+    // Four records are left: the table, two items and a change.
     assert_eq!(cluster.leader.records.len(), 4);
     cluster.check();
     let refusal = cluster.refuse("QuorateDropStreams", json!({"TableName": "other"}));

@@ -1,9 +1,10 @@
 //! Tests that send requests to two members with the same log.
 //!
-//! - `traps`: details of DynamoDB's API that implementations often get wrong. `tables`: changes of tables, steps,
-//!   records.
+//! - `traps`: details of DynamoDB's API that implementations often get wrong.
+//! - `tables`: changes of tables, background work, and stored records.
 //! - `model`: random requests, compared with a simple model. `streams`: changes of items.
-//! - `size`: how much a request may read and return. `limits`: what commands with an envelope may store.
+//! - `size`: how much a request may read and return.
+//! - `limits`: the limits on memory and streams that the proposing member attaches to each command.
 //! - `reports`: what responses say besides items, such as consumed capacity.
 
 mod limits;
@@ -94,7 +95,7 @@ impl Member {
     }
 }
 
-/// Two members with the same log, and the front end of the first.
+/// Two members with the same log. Requests go through the front end of the first member.
 pub(crate) struct Cluster {
     pub(crate) leader: Member,
     follower: Member,
@@ -112,7 +113,7 @@ impl Cluster {
         Cluster { leader, follower, now_ms: 1_700_000_000_000, entries: 0, envelope: None }
     }
 
-    /// A cluster with a table of this key, such as `pk S, sk N`.
+    /// A cluster with one table. `key` describes the table's key, as in `pk S, sk N`.
     pub(crate) fn with_table(key: &str) -> Cluster {
         let mut cluster = Cluster::new();
         cluster.call("CreateTable", table("table", key)).unwrap();

@@ -75,7 +75,8 @@ fn a_transaction_reports_capacity_in_the_order_of_its_actions() {
     assert_eq!(response["ConsumedCapacity"], json!([units("table"), units("another")]));
 }
 
-/// Programs read the first element of `ConsumedCapacity`, even if an SDK had to repeat the request.
+/// The response to a repeated transaction must report capacity, too. Programs read the first element of
+/// `ConsumedCapacity` without knowing that their SDK had to repeat the request.
 #[test]
 fn a_repeated_transaction_reports_what_it_reads() {
     let mut cluster = cluster();

@@ -143,7 +143,7 @@ fn a_page_says_to_go_on_only_if_an_item_could_follow() {
         assert_eq!(page["Count"], limit);
         assert_eq!(!page["LastEvaluatedKey"].is_null(), goes_on, "{condition}");
     }
-    // A partition of a table without a sort key has one item.
+    // If a table has no sort key, each partition has only one item.
     let mut cluster = Cluster::with_table("pk S");
     let item = attributes(json!({"pk": "p"}));
     cluster.call("PutItem", json!({"TableName": "table", "Item": item})).unwrap();

@@ -25,7 +25,7 @@ fn read(cluster: &Cluster, operation: &str, body: &Json) -> Read {
     }
 }
 
-/// The number of steps in which the items of a read are copied. Each copies at most about 1 MB.
+/// The number of steps in which the items of a read are copied. Each step copies at most about 1 MB.
 fn count_parts(cluster: &Cluster, read: &Read) -> usize {
     let mut parts = 1;
     let mut before = 0;
@@ -96,7 +96,7 @@ fn a_transaction_reads_at_most_4_mb() {
     cluster.refuse_invalid("TransactGetItems", request(14), "exceeding the 4MB limit");
 }
 
-/// Regression: the values of each action were limited separately.
+/// Regression: the size limit for values applied to each action separately, instead of to the whole transaction.
 #[test]
 fn the_actions_of_a_transaction_share_the_limit_for_repeated_values() {
     let mut cluster = Cluster::with_table("pk S");
@@ -156,7 +156,8 @@ fn an_update_ends_once_its_result_is_too_large() {
     }
 }
 
-/// Regression: everything that a command writes was decoded just to estimate how much its conditions search.
+/// Regression: to estimate how many bytes a command's conditions search, all items that the command writes were
+/// needlessly decoded.
 #[test]
 fn estimates_ignore_what_is_written() {
     let mut cluster = Cluster::with_table("pk S");

@@ -144,7 +144,8 @@ fn iterators_begin_where_they_should() {
     let missing = iterator_request(&mut cluster, &arn, "AFTER_SEQUENCE_NUMBER", &Json::Null);
     cluster.refuse_invalid("GetShardIterator", missing, "SequenceNumber is not specified");
     cluster.refuse_invalid("GetRecords", json!({"ShardIterator": "x"}), "Invalid ShardIterator");
-    // An iterator is refused if its ARN and its id name different tables, because permissions are checked for the ARN.
+    // An iterator contains both an ARN and a table id. It is refused if they name different tables, because permissions
+    // are checked only for the ARN.
     let forged = at.as_str().unwrap().replace("table/table/", "table/other/");
     let refusal = cluster.refuse("GetRecords", json!({"ShardIterator": forged}));
     assert_eq!(refusal.0, ErrorKind::ResourceNotFound);
@@ -177,7 +178,7 @@ fn changes_are_removed_after_a_day() {
     assert_eq!(steps, 2);
     assert!(cluster.leader.tables.memory() < before);
     assert_eq!(read_all(&mut cluster, &arn).len(), 1);
-    // The table, two items and a change.
+    // Four records are left: the table, two items and a change.
     assert_eq!(cluster.leader.records.len(), 4);
     let request = iterator_request(&mut cluster, &arn, "AT_SEQUENCE_NUMBER", &number);
     assert_eq!(cluster.refuse("GetShardIterator", request).0, ErrorKind::TrimmedDataAccess);

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use super::{Cluster, attributes, random, table};
 use crate::{Command, ErrorKind, Request};
 
-/// Puts items with the numbers of `range` as `sk`, and with `sk` modulo 3 as `g`.
+/// Puts one item for each number in `range`. The item's `sk` is the number, and its `g` is the number modulo 3.
 fn fill(cluster: &mut Cluster, range: std::ops::Range<u64>) {
     for n in range {
         let item = attributes(json!({"pk": format!("p{}", n % 7), "sk": n, "g": n % 3}));
@@ -97,7 +97,7 @@ fn update_indexes(updates: &Json) -> Json {
     request
 }
 
-/// Regression: one of two deletions was silently ignored.
+/// Regression: if a request deleted two indexes, one of the deletions was silently ignored.
 #[test]
 fn one_index_is_added_or_removed_at_a_time() {
     let mut cluster = Cluster::with_table("pk S");
@@ -148,7 +148,7 @@ fn requests_that_add_data_need_memory() {
     assert!(!needs("UpdateTable", update_indexes(&delete)));
 }
 
-/// Regression: these names could be megabytes long and did not count towards any limit.
+/// Regression: the attribute names that an index projects could be megabytes long, and did not count towards any limit.
 #[test]
 fn names_that_an_index_projects_have_255_characters_at_most() {
     let mut cluster = Cluster::with_table("pk S");
@@ -198,7 +198,7 @@ fn throughput_belongs_to_provisioned_tables() {
     let warm =
         json!([{"Update": {"IndexName": "one", "WarmThroughput": {"ReadUnitsPerSecond": 12000}}}]);
     cluster.call("UpdateTable", update_indexes(&warm)).unwrap();
-    // Regression: such an update of an unknown index succeeded.
+    // Regression: setting the warm throughput of an unknown index succeeded.
     let mut unknown = warm;
     unknown[0]["Update"]["IndexName"] = json!("two");
     let error = cluster.call("UpdateTable", update_indexes(&unknown)).unwrap_err();
@@ -273,7 +273,7 @@ fn tags_are_limited_in_all_requests() {
     cluster.refuse_invalid("TagResource", tag(&tags(50..51)), "Number of Tags exceed");
 }
 
-/// Regression: global indexes kept their throughput.
+/// Regression: global indexes kept their throughput when their table was switched to on-demand.
 #[test]
 fn an_on_demand_table_has_no_throughput() {
     let mut cluster = Cluster::new();
@@ -305,7 +305,7 @@ fn a_deleted_table_goes_in_steps() {
     cluster.call("UpdateTable", protect(false)).unwrap();
     cluster.call("DeleteTable", named.clone()).unwrap();
     assert_eq!(cluster.refuse("DeleteTable", named).0, ErrorKind::ResourceNotFound);
-    // A new table gets the name while the items are still being removed.
+    // A new table takes the same name while the items of the deleted table are still being removed.
     cluster.call("CreateTable", table("table", "pk S, sk N")).unwrap();
     fill(&mut cluster, 0..3);
     cluster.check();
@@ -405,7 +405,7 @@ fn capacity_is_counted_as_aws_does() {
     };
     assert_eq!(units("UpdateItem", set("x", "x")), (1.0, None, Some(1.0)));
     assert_eq!(units("UpdateItem", set("proj", "x")), (1.0, Some(1.0), Some(1.0)));
-    // An entry that moves is removed and added.
+    // An index entry that moves costs two units: one for removing it, and one for adding it again.
     assert_eq!(units("UpdateItem", set("g", "other")), (1.0, Some(2.0), Some(1.0)));
     assert_eq!(units("UpdateItem", set("l", "other")), (1.0, None, Some(2.0)));
     assert_eq!(units("UpdateItem", set("x", &"x".repeat(2500))), (3.0, None, Some(3.0)));

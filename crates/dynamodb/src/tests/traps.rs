@@ -108,7 +108,7 @@ fn parameters_from_before_expressions_are_conditions_and_updates() {
     cluster.call("PutItem", create.clone()).unwrap();
     let (kind, _) = cluster.refuse("PutItem", create);
     assert_eq!(kind, ErrorKind::ConditionalCheckFailed);
-    // A lease of the Kinesis Client Library.
+    // Renew a lease the way the Kinesis Client Library does.
     let renew = |counter: u64| {
         let expected = json!({"n": {"Value": value(&json!(counter))}, "o": {"Exists": false}});
         let updates =
@@ -128,7 +128,7 @@ fn parameters_from_before_expressions_are_conditions_and_updates() {
         }
     });
     assert_eq!(cluster.call("Scan", scan).unwrap()["Count"], 1);
-    // Regression: an absent attribute matched.
+    // Regression: NOT_CONTAINS matched an absent attribute.
     for (name, count) in [("x", 1), ("absent", 0)] {
         let test =
             json!({"ComparisonOperator": "NOT_CONTAINS", "AttributeValueList": [{"S": "y"}]});
@@ -155,7 +155,7 @@ fn an_update_creates_an_item_unless_it_only_removes() {
     assert_eq!(cluster.item(json!({"pk": "a"})), Json::Null);
     cluster.call("UpdateItem", of_key(json!({"pk": "a"}))).unwrap();
     assert_eq!(cluster.item(json!({"pk": "a"})), json!({"pk": {"S": "a"}}));
-    // The update itself sees the key.
+    // Unlike the condition, the update expression can read the key attributes of the new item.
     cluster.call("DeleteItem", of_key(json!({"pk": "a"}))).unwrap();
     cluster.call("UpdateItem", update("SET x = pk", Json::Null)).unwrap();
     assert_eq!(cluster.item(json!({"pk": "a"}))["x"], json!({"S": "a"}));
@@ -333,7 +333,7 @@ fn a_batch_is_checked_as_a_whole_and_leaves_nothing_unprocessed() {
     assert_eq!(read, json!({"Responses": {"table": [{"pk": {"S": "a"}}]}, "UnprocessedKeys": {}}));
 }
 
-/// Regression: the other items of the batch were still written.
+/// Regression: one item of a batch was refused, but the other items were still written.
 #[test]
 fn batch_with_an_item_that_no_index_can_hold_writes_nothing() {
     let mut cluster = with_indexes();
@@ -350,7 +350,8 @@ fn batch_with_an_item_that_no_index_can_hold_writes_nothing() {
     }
 }
 
-/// Regression: an index added after the batch was checked refused one item, and the other items were still written.
+/// Regression: an index was added after a batch had been checked. The new index refused one item of the batch, but the
+/// other items were still written.
 #[test]
 fn batch_that_a_new_index_cannot_hold_writes_nothing() {
     let mut cluster = Cluster::with_table("pk S");
@@ -498,7 +499,7 @@ fn an_update_that_an_sdk_repeats_counts_once() {
     cluster.now_ms += 3 * 60 * 1000;
     cluster.log(&[Command::work()]);
     assert_eq!(count(&mut cluster, Some(("one", "attempt=2"))), "6");
-    // Assignments are idempotent, so they are not remembered.
+    // Assignments are idempotent, so no record is stored to detect their retries.
     let records = cluster.leader.records.len();
     let assign = update("SET n = :n", json!({":n": 1}));
     cluster.attempt("UpdateItem", assign, Some(("x", "attempt=1"))).unwrap();
@@ -695,6 +696,6 @@ fn a_failed_condition_returns_the_item_in_the_error() {
     let absent = with(of_key(json!({"pk": "b"})), condition("attribute_exists(pk)"));
     let error = cluster.call("DeleteItem", absent).unwrap_err();
     assert_eq!(serde_json::from_slice::<Json>(&error.body()).unwrap().get("Item"), None);
-    // Waiting for a lock costs reads, not log entries.
+    // The failed attempts to take the lock were answered by reads, and added no log entries.
     assert_eq!(cluster.entries, entries);
 }

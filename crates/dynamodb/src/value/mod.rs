@@ -1,15 +1,18 @@
 //! Attribute values, with one encoding for memory, the log and the storage.
 //!
 //! ```text
-//! value   = kind and length, payload        4 bits each; from 15 on, the length is 15, then the rest as a varint
+//! value   = kind and length, payload
 //! payload   S, B   the bytes
 //!           N      see `number`
 //!           BOOL   a byte               NULL       nothing
 //!           SS, NS, BS                  (length, member)… in ascending order
 //!           L      value…               M          (length, name, value)… in ascending order of names
 //! ```
+//! The kind and the length share one byte, with 4 bits each. For a length of 15 or more, the length field holds 15, and
+//! the length minus 15 follows as a varint.
+//!
 //! Each value has one encoding, so equal values have equal bytes. Strings, numbers and binary values also sort like
-//! their payloads. So comparisons need no decoding. The attributes of an item are the payload of an M.
+//! their payloads. So comparisons need no decoding. The attributes of an item are encoded as the payload of a map (M).
 //!
 //! - `read`, `write`: values as JSON. `nested`: lists and maps from JSON. `item`: the attributes of an item.
 

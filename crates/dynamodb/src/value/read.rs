@@ -67,7 +67,7 @@ fn read_kind(json: Json<'_>, depth: usize) -> Result<(Kind, Json<'_>), Error> {
     let object = object(json)?;
     let mut found = object.iter().filter(|(_, value)| !value.is_null());
     let (Some((name, value)), None) = (found.next(), found.next()) else {
-        // An invalid number takes priority over the error below.
+        // If the object contains an invalid number, report that number instead of the error below.
         object.get("N").map(text).transpose()?.map(number).transpose()?;
         return Err(Error::validation(if object.iter().all(|(_, value)| value.is_null()) {
             "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes"
