@@ -2,8 +2,8 @@
 //!
 //! `mlua-sys` also builds Lua, from the unpatched sources. Our library comes first on the linker's command line and is
 //! linked as a whole, so the linker takes nothing from the unpatched library. The `external` feature of `mlua-sys`
-//! would avoid the second build, but mlua then allocates memory differently. Scripts at feature level 1 would be
-//! aborted at different steps than in earlier releases.
+//! would avoid the second build, but is not used because it makes mlua allocate memory differently. With that feature,
+//! scripts at feature level 1 would be aborted at different steps than in earlier releases.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,8 +51,8 @@ fn find_sources(out_dir: &Path) -> PathBuf {
          [dependencies]\nlua-src = \"={LUA_SRC_VERSION}\"\n"
     );
     let mut errors = String::new();
-    // Try both working directories. Cargo searches for its configuration from the working directory upwards, and that
-    // configuration may name a mirror or vendored crates.
+    // Try to run cargo in `out_dir` and in this package's directory. Cargo searches for its configuration from the
+    // working directory upwards, and that configuration may name a mirror or vendored crates.
     for directory in [out_dir, Path::new(".")] {
         // Start afresh: the lock file of an earlier attempt may name crates that are gone.
         drop(fs::remove_dir_all(&package));

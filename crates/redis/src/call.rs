@@ -47,8 +47,9 @@ impl Work<'_> {
             self.space.count_command(self.number, spec, args);
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
-                // Charge for the size of the reply. The size limit on replies is not enough to bound this work, because
-                // reaching that limit stops neither a transaction nor the commands of other clients.
+                // Charge the work of building the reply to the log entry's budget. The size limit on replies does not
+                // bound this work: after one reply has reached that limit, the rest of a transaction and the commands
+                // of other clients still run.
                 if let Ok(reply) = &answer
                     && (self.space.transaction.is_some() || copies_entries(spec))
                 {

@@ -188,7 +188,7 @@ impl Shape {
         let cell = Cell::of(center, LATITUDE_MAX, steps);
         let (south_west, north_east) = cell.corners();
         let is_needed = |(east, north): (i32, i32)| {
-            // With fewer than two halvings, the neighbours wrap around the grid, so keep all of them.
+            // With fewer than two halvings, the neighbouring cells wrap around the grid, so search all neighbours.
             steps < 2
                 || !(north < 0 && south_west.latitude < low.latitude
                     || north > 0 && north_east.latitude > high.latitude

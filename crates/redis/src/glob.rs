@@ -49,8 +49,8 @@ pub(crate) fn is_simple(pattern: &[u8]) -> bool {
     pattern.len() <= NAME_BYTES && matches!(&pattern[literal_prefix(pattern).len()..], b"" | b"*")
 }
 
-/// Whether `text` matches `pattern`; `None` if matching takes more than `steps`. If `IS_EXACT` is set, the counted
-/// steps are proportional to the actual time.
+/// Whether `text` matches `pattern`; `None` if matching takes more than `steps`. If `IS_EXACT` is set, steps are
+/// counted in proportion to the time that the matching really takes.
 fn search<const IS_EXACT: bool>(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
     let mut at = 0;
     let mut read = 0;

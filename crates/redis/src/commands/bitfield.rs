@@ -179,7 +179,8 @@ fn integer_reply(number: i128) -> Reply {
 fn bitfield(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let operations = operations(&args[2..])?;
     let text = work.view().string(&args[1])?;
-    // As in Redis, the string is extended to cover all integers, including those that are not written.
+    // As in Redis, the string is extended to cover every integer that the command sets or increments, even if an
+    // overflow then prevents the write.
     let end = |operation: &Operation| match operation {
         Operation::Get(_) => 0,
         Operation::Set(field, ..) | Operation::Add(field, ..) => field.offset + field.bits as usize,

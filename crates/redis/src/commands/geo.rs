@@ -212,9 +212,9 @@ impl<'a> GeoSearchArgs<'a> {
         rest
     }
 
-    /// Whether an option is allowed at this point. `earlier` is the value already parsed for the same option or for its
-    /// mutually exclusive alternative. As in Redis, an option may be repeated, and its last value applies. At feature
-    /// level 1, repeated options are refused.
+    /// Whether an option is allowed at this point. `earlier` is the value already parsed for the same option, or for an
+    /// alternative that excludes it, such as BYBOX for BYRADIUS. As in Redis, an option may be repeated, and its last
+    /// value applies. At feature level 1, repeated options are refused.
     fn may_follow<T>(&self, earlier: Option<&T>, is_same: impl Fn(&T) -> bool) -> bool {
         earlier.is_none_or(|earlier| self.rules >= Rules::Level2 && is_same(earlier))
     }

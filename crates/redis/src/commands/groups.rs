@@ -299,7 +299,7 @@ fn xreadgroup(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         read.group.ok_or(Error::new("ERR Missing GROUP option for XREADGROUP"))?;
     let view = work.view();
     for _ in read.keys {
-        // For each stream, the group and consumer names are looked up, and the consumer name is copied.
+        // Charge for the work per stream: looking up the group and consumer names, and copying the consumer name.
         view.count_bytes(2 * (name.len() + consumer.len()))?;
     }
     let meter = view.meter.get();
@@ -423,8 +423,8 @@ fn is_whole_from(stream: &Stream, last: Id) -> bool {
 fn lag(rules: Rules, stream: &Stream, group: &Group) -> Reply {
     let left = match stream.first().map(Entry::id) {
         None => Some(0),
-        // If the group has read none of the remaining entries, its lag is their number. It does not matter how many
-        // earlier entries were trimmed.
+        // If the group has read none of the entries that are still in the stream, its lag is the number of these
+        // entries. It does not matter how many earlier entries were trimmed.
         Some(first) => (group.last.max(stream.deleted) < first).then(|| stream.count()),
     };
     if let Some(left) = left.filter(|_| rules >= Rules::Level2) {

@@ -225,7 +225,7 @@ fn move_element(
     }
     view.get::<List>(to)?;
     // Rotate a list in a single change. With a separate pop and push, a list with one element would be deleted in
-    // between and lose its expiry. That is what happens at feature level 1.
+    // between and lose its expiry. At feature level 1, the pop and the push are still separate.
     let is_rotation = from == to && work.space.rules >= Rules::Level2;
     let element = work.change(from, |list: &mut List| {
         let element = list.pop(out);
@@ -273,13 +273,13 @@ pub(super) fn affected(view: &View<'_>, args: Args<'_>) -> usize {
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (mut start, mut end) = (integer(&args[2]).ok()?, integer(&args[3]).ok()?);
     let len = view.get::<List>(&args[1]).ok().flatten()?.len();
-    // Normalize a range that is empty whatever the length of the list. A range such as 20000 to -1 does not qualify: it
-    // may be empty now, but other clients can add enough elements to change that.
+    // If the range is empty for every possible length of the list, replace it with the range 1 to 0. A range such as
+    // 20000 to -1 does not qualify: it may be empty now, but other clients can add enough elements to change that.
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }
-    // Do not split the command. `start` counts from the tail and `end` from the head, so they would move relative to
-    // each other if other clients changed the list between two parts.
+    // Do not split the command if `start` counts from the tail and `end` from the head. The two positions would move
+    // relative to each other if other clients changed the list between two of the smaller commands.
     if start < 0 && end >= 0 {
         return None;
     }
@@ -287,8 +287,8 @@ pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option
     let each = count_max as i64;
     let mut left = len as i64;
     let mut parts = Vec::new();
-    // Each part counts its indexes from the same end of the list as the original command, because other clients may add
-    // or remove elements between the parts.
+    // Each smaller command counts its indexes from the same end of the list as the original command, because other
+    // clients may add or remove elements between these commands.
     for _ in 0..(len - kept.end) / count_max {
         left -= each;
         parts.push([0, if end < 0 { -each - 1 } else { left - 1 }]);
@@ -394,7 +394,7 @@ fn lset(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let rules = work.space.rules;
     let nanos = work.change(&args[1], |list: &mut List| {
         let is_rebuilt = list.replace(place, Data::from(&args[3][..]), rules);
-        // A rebuild takes about a nanosecond per byte of memory.
+        // Estimate the time in nanoseconds. Rebuilding the list takes about a nanosecond per byte of memory.
         (if is_rebuilt { list.bytes() } else { list.search_nanos(place) }, true)
     })?;
     work.space.count_unestimated(nanos);

@@ -258,8 +258,8 @@ pub(super) fn affected(view: &View<'_>, command: &str, args: Args<'_>) -> usize 
     part.zip(sorted).map_or(0, |(part, sorted)| part.ranks(sorted, false).len())
 }
 
-/// Splits a command that removes a range into several commands, each of which removes up to `count_max` members. A part
-/// may remove more if members have equal scores. Returns `None` if the command cannot be split.
+/// Splits a command that removes a range into several commands, called parts. Each part removes up to `count_max`
+/// members, or more if members have equal scores. Returns `None` if the command cannot be split.
 pub(crate) fn removals(
     view: &View<'_>,
     command: &str,
@@ -277,8 +277,8 @@ pub(crate) fn removals(
     let count = found.len();
     let parts = (0..count).step_by(count_max);
     let ends: Vec<[Bytes; 2]> = match part.ends {
-        // Do not split the command. `start` and `end` count from opposite ends, so they would move relative to each
-        // other if other clients changed the set between two parts.
+        // Do not split the command if `start` and `end` count from opposite ends. The two positions would move relative
+        // to each other if other clients changed the set between two parts.
         Ends::Ranks(start, end) if start < 0 && end >= 0 => return None,
         Ends::Ranks(start, end) => {
             // Each part counts ranks from the same end as the original command, because other clients may add members.

@@ -136,7 +136,7 @@ fn sscan(view: &View<'_>, args: Args<'_>) -> Answer {
 fn zscan(view: &View<'_>, args: Args<'_>) -> Answer {
     let sorted = view.get::<Sorted>(&args[1])?;
     if let Some(sorted) = sorted.filter(|sorted| !sorted.is_large()) {
-        // A small sorted set is returned as a whole, and therefore in order of scores.
+        // As in Redis, a small sorted set is returned in a single page, in order of scores.
         let _ = cursor(&args[2])?;
         let options = ScanArgs::read(&args[3..], None)?;
         let mut replies = Vec::new();

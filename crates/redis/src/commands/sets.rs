@@ -100,8 +100,9 @@ fn smove(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     work.change(from, |set: &mut Set| ((), set.remove(member).is_some()))?;
     work.notify_removal(class::SET, "srem", from);
-    // Do not touch the target set if it already contains the element. At feature level 1, such a set is marked as
-    // changed but is not saved. Cluster members that restart later then differ from the members that keep running.
+    // Do not touch the target set if it already contains the element. Feature level 1 lacks this check: it marks the
+    // set as changed, but does not save it. A restart clears that mark, so cluster members that restart later differ
+    // from the cluster members that keep running.
     if is_known && work.space.rules >= Rules::Level2 {
         return Ok(true.into());
     }
@@ -185,7 +186,7 @@ enum Join {
     Diff,
 }
 
-/// Whether it is faster to look up `members` in each of the other collections than to collect all members of those
+/// Whether looking up `members` in each of the other collections is faster than collecting all members of those
 /// collections. `others` yields the size of each of those collections.
 pub(super) fn is_shorter<'m>(
     members: impl Iterator<Item = &'m Data>,

@@ -81,7 +81,7 @@ fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Dat
     if pattern == b"#" {
         return Ok(Some(Data::clone(element)));
     }
-    // The pattern is searched twice, copied and hashed.
+    // Charge for four passes over the pattern: it is searched twice, copied once and hashed once.
     view.count_bytes(4 * pattern.len())?;
     let value = value_at(view, pattern, element);
     view.count_bytes(value.as_ref().map_or(0, |value| value.len()))?;

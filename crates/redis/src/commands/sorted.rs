@@ -98,7 +98,7 @@ impl Condition {
         Ok(())
     }
 
-    /// The new score of a member whose score was `before`; `None` if it is unchanged.
+    /// The new score of a member whose score was `before`; `None` if the conditions do not allow the change.
     fn score(&self, before: Option<f64>, score: f64) -> Result<Option<f64>, Error> {
         let Some(before) = before else { return Ok((!self.if_present).then_some(score)) };
         if self.if_absent {

@@ -241,8 +241,8 @@ fn trim_at(args: Args<'_>) -> Option<usize> {
     (is(option, "MAXLEN") || is(option, "MINID")).then_some(at)
 }
 
-/// Whether XADD or XTRIM is certain to remove only a few entries. That is the case if it does not trim at all, or if it
-/// trims with `~`, which limits the number.
+/// Whether XADD or XTRIM is certain to remove only a few entries. That is the case if the command does not trim at all,
+/// or if it trims with `~`, which limits the number of removed entries.
 pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
     let is_approximate = |at: usize| {
         let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));
@@ -261,7 +261,7 @@ pub(super) fn trimmed(view: &View<'_>, args: Args<'_>) -> usize {
 /// Splits an exact XTRIM into commands that delete up to `count_max` entries each; `None` if it is not exact.
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (trim, count) = Trim::read(&args[2..], view.space.rules).ok()?;
-    // Do not split a command that will fail because of LIMIT or further arguments.
+    // Do not split an approximate XTRIM, or a command that will fail because it has LIMIT or extra arguments.
     if trim.is_approximate || trim.limit.is_some() || 2 + count != args.len() {
         return None;
     }

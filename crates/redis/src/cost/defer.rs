@@ -59,8 +59,8 @@ impl Keyspace {
             let more = view.entry_steps(spec, args);
             let is_estimated = more > 0 && Cost::fixed(args) != Some(Cost::default());
             steps = steps.saturating_add(more);
-            // The entry's budget is used up, so scripts are deferred. Short commands still run, because deferring them
-            // could make their clients wait for another long script.
+            // The entry's budget is used up, so scripts are deferred. Short commands still run: if they were deferred,
+            // their clients might have to wait for another long script in the next entry.
             spec.name == "script"
                 || spec.name.starts_with("eval")
                 || steps > ENTRY_STEPS && (is_estimated || uses_large_stream(&view, spec, args))
@@ -101,8 +101,8 @@ impl Keyspace {
         let view = self.view_at_entry(number);
         let steps = view.entry_steps(spec, args);
         if steps > 0 {
-            // Charge a transaction the likely cost, not the worst case, so that it is not refused merely because a key
-            // is large.
+            // Charge the transaction's budget with the likely cost rather than the worst case, so that the transaction
+            // is not refused merely because a key is large.
             let likely = self.transaction.as_ref().map_or(0, |_| view.cost(number, args).micros);
             self.count_steps(steps, likely.saturating_mul(1000 / STEP_NANOS));
         }

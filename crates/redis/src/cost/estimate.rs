@@ -45,8 +45,8 @@ pub(super) enum Unit {
     Page(u64),
     /// The elements that it removes and returns, according to COUNT.
     Popped(u64),
-    /// For a command that returns many distinct random elements, all elements of its key. If repeats are allowed, only
-    /// the returned elements.
+    /// All elements of the key, if the command returns many distinct random elements. If the command allows repeats,
+    /// only the returned elements count.
     Chosen(u64),
     /// The entries that it reads from streams.
     Read(u64),
@@ -278,7 +278,7 @@ impl View<'_> {
                     [one, other] => lcs::words(one, other),
                     _ => 0,
                 };
-                // Cap the estimate: LCS refuses longer strings.
+                // Cap the estimate, because LCS refuses strings that need more than `WORDS_MAX` words.
                 words.min(lcs::WORDS_MAX) as u64 * each
             }
             Unit::Payload => {

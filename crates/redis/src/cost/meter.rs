@@ -1,5 +1,5 @@
-//! Measures work that cannot be estimated before a command runs, because it depends on the data that the command finds.
-//! Such work is pattern matching and looking up long names. It is counted in steps of about two nanoseconds.
+//! Measures work that depends on the data that a command finds, and therefore cannot be estimated before the command
+//! runs. Such work is pattern matching and looking up long names. It is counted in steps of about two nanoseconds.
 
 /// The number of steps per element that the estimates of commands already include.
 const USUAL_STEPS: u64 = 40;
@@ -47,7 +47,7 @@ impl Meter {
         self.steps_left > 0
     }
 
-    /// Counts `nanos` of work without taking them from the budget.
+    /// Records `nanos` of work, to be charged later as part of `unusual_steps`. The remaining budget is not reduced.
     pub(crate) fn count_nanos(&mut self, nanos: usize) {
         self.unusual_steps += (nanos as u64 / 2).saturating_sub(USUAL_STEPS);
     }

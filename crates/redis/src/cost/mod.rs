@@ -5,9 +5,10 @@
 //! start an election.
 //!
 //! The estimates assume a slow machine. They are charged to the budgets of scripts and log entries, so they affect
-//! results. Changing an estimate therefore needs a new feature level.
+//! which commands are aborted, refused or deferred. Changing an estimate therefore needs a new feature level.
 //!
-//! - `estimate`: what the time of each command depends on. `defer`: commands in the budget of a log entry.
+//! - `estimate`: what the time of each command depends on.
+//! - `defer`: charges commands to the budget of a log entry, and defers those that exceed it.
 //! - `meter`: work that cannot be estimated.
 
 pub(crate) mod defer;
@@ -29,7 +30,7 @@ pub use meter::Meter;
 /// command from being refused merely because its key is large.
 const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 
-/// The time that a command may take for metered work, beyond its estimate.
+/// The time that a command may spend, beyond its estimate, on work that a `Meter` measures.
 const METERED_NANOS_MAX: u64 = 150_000_000;
 
 /// The estimated cost of a command.
@@ -224,7 +225,7 @@ mod tests {
         assert_eq!(cost("setbit text 7 1"), Cost::default(), "it is changed in place");
         assert!(cost("bitcount text").micros > 20_000);
         assert!(cost("evalsha 0 0").is_script);
-        // A list with a listpack that has 16 MiB after decompression.
+        // The RESTORE payload of a list. Its listpack would take 16 MiB after decompression.
         let payload = b"\x12\x01\x02\xc3\x01\x80\x01\0\0\0\0";
         let restore = [&b"restore"[..], b"k", b"0", payload].map(Bytes::from_static);
         let micros = space.view(0, 1000, 1000, 0).cost(3, &restore).micros;

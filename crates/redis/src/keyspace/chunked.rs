@@ -11,14 +11,15 @@ use super::journal::{self, Journal, put_number, take_number};
 use super::table::RecordLocation;
 use crate::reply::Data;
 
-/// The maximum length of a string. Redis allows 512 MiB, but here each member also writes the commands to its log.
+/// The maximum length of a string. It is lower than Redis's 512 MiB, because every member also has to write the command
+/// with the string to its log.
 pub(crate) const STRING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum length of a stored string. It exceeds `STRING_BYTES_MAX` because at feature level 1, scripts could write
 /// longer strings than clients could.
 const STORED_BYTES_MAX: usize = 4 * STRING_BYTES_MAX;
 /// From feature level 2 on, strings longer than this are written as chunks.
 pub(crate) const WHOLE_BYTES_MAX: usize = 16 * 1024;
-/// Together with its two reference counts, a chunk takes 4 KiB of memory.
+/// The length of a chunk. It is chosen so that a chunk and its two reference counts take exactly 4 KiB of memory.
 const CHUNK_BYTES: usize = 4096 - 16;
 
 static ZEROS: LazyLock<Data> = LazyLock::new(|| Data::from(&[0; CHUNK_BYTES][..]));

@@ -4,8 +4,8 @@
 //! large map is a [`Table`] with one record per bucket, so that the cost of a change is independent of the number of
 //! fields.
 //!
-//! A large map is never converted back to a small map. The reason is that the order of fields must be the same on all
-//! members, including a member that has loaded the map from disk.
+//! A large map is never converted back to a small map. That rule keeps the order of fields the same on all members,
+//! including a member that has loaded the map from disk.
 
 use super::frames::{Exchanged, Frames, Undoable};
 use super::journal::{self, Journal, put_bytes, take_bytes};
@@ -61,7 +61,8 @@ impl Part for f64 {
         let (bytes, rest) = from.split_first_chunk::<8>()?;
         *from = rest;
         let number = f64::from_be_bytes(*bytes);
-        // Read NaN as 0. In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance, where later releases store 0.
+        // Read NaN as 0. In release 0.2.0, GEOSEARCHSTORE could store NaN as a distance. Later releases store 0
+        // instead.
         Some(if number.is_nan() { 0.0 } else { number })
     }
 

@@ -17,7 +17,7 @@ const SHORT_RECORD_BYTES: usize = 1024;
 /// The approximate memory of a key besides its name and value.
 const KEY_BYTES: usize = 64;
 
-// A million keys take 32 MB for these structs, plus the memory that they point to.
+// At 32 bytes per struct, a million keys take 32 MB, plus the memory that the structs point to.
 const _: () = assert!(size_of::<Item<Entry>>() == 32);
 
 /// A key.

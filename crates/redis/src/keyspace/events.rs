@@ -11,7 +11,8 @@ pub enum Notice {
         database: usize,
         /// Its key.
         key: Data,
-        /// Whether to wake all waiting clients. This is the case if reading the key does not remove its elements.
+        /// Whether to wake all waiting clients. This is set if reading the key does not remove its elements, as with
+        /// streams.
         is_for_all: bool,
     },
     /// Databases were swapped or flushed. All blocked clients check their keys again.

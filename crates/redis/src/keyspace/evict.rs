@@ -3,9 +3,9 @@
 //! Usually the leader evicts keys in advance, because it knows how keys are used. It selects some [`Candidate`]s and
 //! proposes their eviction. A candidate is evicted only if it has not changed in the meantime.
 //!
-//! If writes fill the memory faster than the leader evicts, each command that needs memory evicts keys itself. It then
-//! selects the least recently written keys. Reads are ignored because all members must evict the same keys: they all
-//! know when a key was written, but not when it was read.
+//! If writes fill the memory faster than the leader evicts, each command that needs memory evicts keys itself. Such a
+//! command selects the least recently written keys, and ignores reads. The reason is that all members must evict the
+//! same keys. Every member knows when a key was written, but only the member that served a read knows about that read.
 
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ use super::work::Work;
 
 /// The maximum number of keys that one command evicts.
 const REMOVED_FOR_ROOM_MAX: usize = 10_000;
-/// The maximum number of keys to examine when looking for one with an expiry.
+/// The maximum number of keys to examine when looking for a key that has an expiry.
 const LOOKED_AT_FOR_ONE: usize = 16;
 
 /// A key that may be evicted.

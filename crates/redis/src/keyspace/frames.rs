@@ -37,13 +37,13 @@ impl<F> Frames<F> {
     }
 }
 
-/// A collection whose changes can be undone in time proportional to their size.
+/// A collection whose changes can be undone, in time proportional to the size of the changes.
 pub(crate) trait Undoable {
     /// Begins a frame. `epoch` is unique among the frames of this collection, but the epoch of an undone frame may be
     /// reused.
     fn begin_frame(&mut self, epoch: u64);
-    /// Restores the state at the beginning of the top frame, and removes the frame. The collection is also divided into
-    /// the same parts as it was then.
+    /// Restores the state at the beginning of the top frame, and removes the frame. This also restores how the
+    /// collection was divided into parts.
     fn undo_frame(&mut self);
     /// Removes all frames, and keeps the changes.
     fn drop_frames(&mut self);

@@ -20,8 +20,8 @@ const GROUP_RECORD_BYTES: usize = 64;
 /// The maximum total size of a stream's groups. Each group counts as the length of its name plus
 /// [`GROUP_RECORD_BYTES`].
 const GROUPS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// From feature level 3 on, if a stream has more groups than this, their consumers and pending entries are stored in
-/// separate records instead of the stream's record.
+/// From feature level 3 on, if a stream has more groups than this, the consumers and pending entries of its groups are
+/// stored in separate records. Otherwise they may be stored in the stream's own record.
 const FEW_GROUPS: usize = 16;
 
 /// An entry that was delivered to a consumer, but not acknowledged.
@@ -345,7 +345,8 @@ impl Group {
         let mut group = Group { owners, ..Group::new(seed, last, read) };
         let known = Dict::<ConsumerInfo>::load(seed, &mut take_bytes(from)?, &parts(owners[0]))?;
         known.iter().for_each(|(name, info)| group.add(Data::clone(name), *info));
-        // Keep the loaded map, because only it has the locations of its records.
+        // Use the loaded map instead of the map that `add` has just built. Only the loaded map knows where its records
+        // are stored.
         group.known = known;
         group.pending = Dict::load(seed, from, &parts(owners[1]))?;
         for (id, pending) in group.pending.iter() {
@@ -368,7 +369,7 @@ pub(crate) struct Groups {
     frames: Frames<Frame>,
 }
 
-/// Sums over all groups. They are cached because every change of the stream needs them.
+/// Sums over all groups. The sums are cached because every change of the stream needs them.
 #[derive(Debug, Clone, Copy, Default)]
 struct Totals {
     name_bytes: usize,

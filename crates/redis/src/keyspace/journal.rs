@@ -126,8 +126,9 @@ fn record_len(record: &[u8]) -> u32 {
     u32::try_from(record.len()).expect("values have a bound far below this")
 }
 
-/// The parts of a record that are the same on all members. The owner numbers of values are excluded, because they may
-/// differ between members if the cluster once ran release 0.2.0. See [`super::FIRST_SLOT`].
+/// Returns the bytes of a record that must be the same on all members. This excludes the owner numbers, under which
+/// values store their parts. These numbers may differ between members if the cluster once ran release 0.2.0. See
+/// [`super::FIRST_SLOT`].
 pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     let (&kind, mut rest) = record.split_first()?;
     if matches!(kind, kind::STRING | kind::NO_KEY) {
@@ -140,7 +141,8 @@ pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     }
     let head = &record[..record.len() - rest.len()];
     take_number(&mut rest)?;
-    // Leave out the rest of a stream with consumer groups, because the groups contain owner numbers, too.
+    // For a stream with consumer groups, also leave out the rest of the record, because the groups contain owner
+    // numbers, too.
     Some([head, if kind == kind::GROUPED_STREAM { &[] } else { rest }])
 }
 

@@ -18,8 +18,8 @@ use super::table::RecordLocation;
 use crate::Rules;
 use crate::reply::Data;
 
-/// From feature level 3 on, a row larger than this is split when one of its elements is replaced or an element is
-/// inserted. Otherwise each small change to the row could write gigabytes. Pushes alone never make a row this large.
+/// From feature level 3 on, a row with more bytes than this is split when one of its elements is replaced or an element
+/// is inserted. Otherwise each small change to the row could write gigabytes. Pushes alone never make a row this large.
 const SPLIT_BYTES: usize = 128 << 20;
 /// The approximate memory of an element besides its bytes.
 const ELEMENT_BYTES: usize = 32;
@@ -578,8 +578,8 @@ mod tests {
     }
 
     /// Regression: a few large elements used up the free row numbers, so that the whole list was written again. The
-    /// test uses fixed orders rather than random ones, because some orders still cause a rebuild. That happens when two
-    /// rows are split towards each other ten times.
+    /// test changes the elements in fixed orders rather than random ones, because some orders still cause a rebuild. A
+    /// rebuild happens when two neighbouring rows are split ten times into the gap between their numbers.
     #[test]
     fn rows_of_large_elements_are_split_without_a_rebuild() {
         let large = Data::from(vec![b'x'; 64 << 20]);

@@ -1,8 +1,8 @@
 //! Loads a keyspace from its records.
 //!
-//! The records arrive in the order in which they were written (slot order), so the last record for a key or part is the
-//! valid one. The loader returns the obsolete records, so that they can be removed. These are older versions, parts of
-//! deleted collections, and keys from before a flush.
+//! The records arrive in the order in which they were written (slot order). So the last record for a key, or for a part
+//! of a large value, is the valid one. The loader returns the obsolete records, so that they can be removed. Obsolete
+//! records are older versions, parts of deleted collections, and keys from before a FLUSHDB or FLUSHALL.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -37,9 +37,10 @@ struct PartRecord {
 /// Collects records, and creates a keyspace from them.
 pub struct Loader {
     space: Keyspace,
-    /// By database index and name. Plain strings are numerous, so they go straight into the keyspace instead.
+    /// The last record of each key, by database index and name. Plain strings are not collected here: they are
+    /// numerous, so they go straight into the keyspace.
     heads: BTreeMap<(u8, Box<[u8]>), Head>,
-    /// By owner and number.
+    /// The last record of each part, by owner number and part number.
     parts: HashMap<u64, BTreeMap<u64, PartRecord>>,
     stale: Vec<(Slot, u32)>,
 }

@@ -95,7 +95,7 @@ impl Keyspace {
                 Some(entry) => {
                     let version = entry.version;
                     let deadline_ms = entry.deadline_ms();
-                    // The record of a short string has already been added.
+                    // Skip short strings. Their records were added to the journal when they were written.
                     let Some(value) = entry.value_mut() else { continue };
                     let mut record = Vec::new();
                     put_record_head(&mut record, value.kind(), database_index, deadline_ms, &name);

@@ -11,7 +11,8 @@ pub(crate) const SCRIPTS: usize = DATABASES;
 /// The number of stored databases: those of clients, and [`SCRIPTS`].
 pub(crate) const STORED_DATABASES: usize = DATABASES + 1;
 
-/// The time-of-day offset is stored as a setting, because older releases preserve settings that they do not know.
+/// The name under which the time-of-day offset is stored. The offset is stored as a setting, because older releases
+/// preserve settings that they do not know.
 const DAY_OFFSET: &str = "quorate-day-offset-ms";
 /// The checksum of the written records is also stored as a setting, so that older releases preserve it.
 const SUM: &str = "quorate-sum";
@@ -36,7 +37,8 @@ pub(crate) struct Metadata {
     pub(crate) database_indexes: [u8; STORED_DATABASES],
     /// The first valid slot, by database index. Records in lower slots were deleted by FLUSHDB or FLUSHALL.
     pub(crate) floors: [u64; STORED_DATABASES],
-    /// The last time that TIME returned to a script, in microseconds. Every script gets a different time.
+    /// The most recent result of TIME in a script, in microseconds. It is stored so that every script gets a different
+    /// time.
     pub(crate) script_time_us: u64,
     /// The settings that were changed with CONFIG SET.
     pub(crate) settings: BTreeMap<String, String>,
@@ -79,8 +81,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Store this value under the empty name, which no real setting has. Release 0.2.0 cannot read a setting with an
-        // empty name. That is safe, because the value stays 0 at feature level 1 and is then not written.
+        // Store `script_time_us` under the empty name, which no real setting has. Release 0.2.0 cannot read a setting
+        // with an empty name, but never meets one: at feature level 1, the value stays 0 and is therefore not written.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);

@@ -4,8 +4,9 @@
 //! begin(time) ─▶ Work: commands change values ─▶ finish() ─▶ records to add and to remove, events
 //!                          View: commands read values
 //! ```
-//! The same calls give the same keyspace, replies and records on every member: the time and the seed for random numbers
-//! are arguments. A key is gone once the keyspace's clock has passed its expiry, even before it is removed.
+//! The same calls give the same keyspace, replies and records on every member, because the time and the seed for random
+//! numbers are passed in as arguments. Commands treat a key as missing once the keyspace's clock has passed the key's
+//! expiry, even if the key has not been removed yet.
 //!
 //! This file has the state of the [`Keyspace`]. These files contain its parts:
 //!
@@ -79,8 +80,8 @@ pub use view::View;
 pub use work::{Guard, Work, unique_time_us};
 
 /// The first slot at feature level 2. It is far above all slots that can have been used at level 1. At level 1, SMOVE
-/// could leave cluster members with different slot counters, and random choices and key versions depend on slots. So
-/// all members jump to this slot when level 2 begins, which makes them agree again.
+/// could leave cluster members with different slot counters. That matters because random choices and key versions
+/// depend on slots. So all members jump to this slot when level 2 begins, which makes their counters agree again.
 const FIRST_SLOT: u64 = 1 << 48;
 
 /// How much a log entry has changed so far.
@@ -100,8 +101,8 @@ pub(crate) struct Steps {
     commands: u64,
 }
 
-/// The state of a running transaction. A transaction begins below the memory limit, and may then exceed the limit
-/// slightly.
+/// The state of a running transaction. The memory limit is checked when the transaction begins. Its commands may then
+/// exceed the limit slightly.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     /// The result of [`Keyspace::changes`] before its first command.
@@ -305,7 +306,7 @@ impl Keyspace {
         self.metadata.next_slot
     }
 
-    /// Sets the keys' clock to `ahead_ms` ahead of the cluster's clock. It never moves back.
+    /// Sets the keys' clock to `ahead_ms` ahead of the cluster's clock. The keys' clock never moves back.
     pub fn set_ahead(&mut self, ahead_ms: u64) {
         let forward_ms = ahead_ms.saturating_sub(self.metadata.ahead_ms);
         self.now_ms += forward_ms;
@@ -366,8 +367,8 @@ impl Keyspace {
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)
     }
 
-    /// Sets the total size of keys that the cluster members have room for. The value applies until the next call. From
-    /// feature level 3 on, scripts and SORT may not make the keys grow beyond this size.
+    /// Sets how many bytes of keys the cluster members have room for. The value applies until the next call. From
+    /// feature level 3 on, scripts and SORT may not make the total size of the keys grow beyond this value.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
         self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }

@@ -1,4 +1,5 @@
-//! How a member controls the `trace` and reads it, for INFO, MONITOR and SLOWLOG.
+//! Methods that control the recording of commands (see `trace`) and return what was recorded. A member uses them for
+//! INFO, MONITOR and SLOWLOG.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,7 +16,8 @@ impl View<'_> {
         self.space.trace.stats.clone()
     }
 
-    /// Starts or stops recording all commands of scripts, which are returned in [`Reply::Traced`].
+    /// Starts or stops recording all commands that scripts call. The recorded commands are returned in
+    /// [`Reply::Traced`].
     pub fn trace_scripts(&self, is_on: bool) {
         self.space.trace.is_on.store(is_on, Relaxed);
     }

@@ -6,8 +6,8 @@ use super::metadata::Metadata;
 /// The number of buckets that names are hashed into. A collision only makes a client retry its transaction.
 const BUCKETS: usize = 1 << 14;
 
-/// The versions of removed keys. They cover only the commands that this member has executed since it loaded the keys.
-/// So they differ between members, and must not be used to apply log entries.
+/// The versions of removed keys. The table covers only the commands that this member has executed since it loaded the
+/// keys. So it differs between members, and must not be used to apply log entries.
 #[derive(Debug)]
 pub(super) struct Removals {
     /// The highest version that any missing key may have had.

@@ -28,7 +28,7 @@ impl Keyspace {
         self.steps.scripts.saturating_add(self.steps.commands)
     }
 
-    /// The part of [`Keyspace::entry_steps`] that was not used for executing scripts.
+    /// The part of [`Keyspace::entry_steps`] that was spent on work other than executing scripts.
     pub(crate) fn command_steps(&self) -> u64 {
         self.steps.commands
     }
@@ -71,7 +71,8 @@ impl Keyspace {
         self.script_steps.unwrap_or(Limits::of(self.rules).steps) + ENTRY_STEPS
     }
 
-    /// Sets the maximum number of steps of a script. For tests only: members with different limits diverge.
+    /// Sets the maximum number of steps of a script. This is for tests only, because members with different limits
+    /// would diverge.
     #[doc(hidden)]
     pub fn set_script_steps(&mut self, steps: u64) {
         self.script_steps = Some(steps);

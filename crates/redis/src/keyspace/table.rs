@@ -6,7 +6,8 @@
 //!
 //! The table is an array of buckets that grows by one bucket at a time (linear hashing), so that no insertion has to
 //! rehash all names. A bucket contains the names whose hashes start with the same bits. The bucket's number consists of
-//! these bits in reverse order, so a new bucket is filled by splitting a single existing bucket.
+//! these bits in reverse order. With this numbering, appending a bucket splits a single existing bucket, and all other
+//! buckets keep their numbers.
 
 use std::collections::BTreeMap;
 
@@ -219,8 +220,8 @@ impl<T: Named + Clone> Table<T> {
         }
         let to = self.buckets.len() - (1 << self.level());
         self.mark(to);
-        // Appending keeps the order, because all hashes in the removed bucket are higher than the hashes in bucket
-        // `to`.
+        // Append the removed bucket's items to bucket `to`. This keeps the order, because all of their hashes are
+        // higher than the hashes in bucket `to`.
         let items = &mut self.buckets[to].items;
         items.reserve_exact(last.items.len());
         items.extend(last.items);

@@ -1,5 +1,6 @@
 //! Estimates when keys were written, for OBJECT IDLETIME. Each key stores the slot (sequence number) of its last write,
-//! and slots increase with time. So it is enough to sample the current slot periodically.
+//! and slots increase with time. So periodic samples of the current slot and the time are enough to map a key's slot to
+//! a time.
 
 use std::collections::VecDeque;
 

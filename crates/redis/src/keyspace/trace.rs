@@ -29,9 +29,9 @@ pub struct ScriptCalls {
 /// Statistics of all commands that scripts have called on this member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScriptStats {
-    /// By command, with its subcommand.
+    /// The calls by command name. The name includes the subcommand, if there is one.
     pub commands: BTreeMap<&'static str, ScriptCalls>,
-    /// Errors by their first word, excluding those that became the script's reply.
+    /// The number of errors by their first word. Errors that became a script's reply are not counted.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -69,7 +69,8 @@ pub(crate) struct Trace {
     last_error: Option<Error>,
     /// Whether all commands of scripts are kept.
     pub(super) is_on: AtomicBool,
-    /// Returns the time since some fixed moment. The member provides this function; it is unset if nothing is recorded.
+    /// A function that returns the time since some fixed moment. The member provides it. The field is unset if nothing
+    /// is recorded.
     pub(super) stopwatch: OnceLock<fn() -> Duration>,
     /// A command that takes at least this many microseconds is kept.
     pub(super) slow_us: AtomicU64,

@@ -4,9 +4,9 @@
 //! the previous state of each changed part in an undo frame (see `frames`). So time and memory depend on the amount of
 //! changed data, not on the size or the number of the keys.
 //!
-//! Each savepoint begins an *epoch*. A value that was created in the current epoch is *new*. Changes to a new value and
-//! its removal are not logged, because undoing its insertion removes the value anyway. A collection gets one frame for
-//! each epoch in which it changes. A script in a transaction has a savepoint of its own.
+//! Each savepoint begins an *epoch*. A value that was created in the current epoch is *new*. Neither changes to a new
+//! value nor its removal are logged, because undoing its insertion removes the value anyway. A collection gets one
+//! frame for each epoch in which it changes. A script in a transaction has a savepoint of its own.
 //!
 //! **Invariant:** after [`Keyspace::roll_back`], all replies, events and records are as if nothing had been executed
 //! since the savepoint.
@@ -20,7 +20,8 @@ use super::undo_log::{Change, Savepoint};
 use super::value::Value;
 
 impl Keyspace {
-    /// Frees a deleted key, or keeps it until the savepoints are closed.
+    /// Frees a deleted key. If a rollback could still need the key's value, the value is instead kept until the
+    /// savepoints are closed.
     pub(super) fn dispose(&mut self, database_index: usize, entry: Entry) {
         if self.undo.protects(&entry) && entry.value().and_then(Value::owner).is_some() {
             self.undo.changes.push((database_index, Change::Dropped(entry)));
@@ -60,7 +61,8 @@ impl Keyspace {
         });
     }
 
-    /// Closes the last savepoint, and keeps the changes. An earlier savepoint can still undo them.
+    /// Closes the last savepoint, and keeps the changes. Rolling back to an earlier savepoint can still undo these
+    /// changes.
     pub(crate) fn release(&mut self) {
         self.undo.savepoints.pop().expect("a savepoint is open");
         if self.undo.is_open() {

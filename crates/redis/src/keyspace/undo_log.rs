@@ -18,7 +18,8 @@ pub(super) enum Change {
     Replaced(Entry),
     /// A collection began a frame.
     Framed { name: Box<[u8]>, version: u64, counted_bytes: usize },
-    /// A collection was detached from its key. `Inserted` or `Dropped` follows.
+    /// A collection was detached from its key. The next change in the log is `Inserted` if the collection gets a key
+    /// again, or `Dropped` if it is deleted.
     Taken { name: Box<[u8]>, version: u64, deadline_ms: u64 },
     /// The collection of the preceding `Taken` was deleted.
     Dropped(Entry),

@@ -124,8 +124,8 @@ impl Undoable for Value {
 }
 
 impl Value {
-    /// The number under which the value's parts are stored; `None` for a plain string. The number is a slot from the
-    /// time when the value was created.
+    /// The number under which the value's parts are stored; `None` for a plain string. The number is a slot that was
+    /// current when the value was created.
     pub(crate) fn owner(&self) -> Option<u64> {
         for_each_type!(self, _ => None, kept => Some(kept.owner))
     }
@@ -136,7 +136,7 @@ impl Value {
         for_each_type!(self, _ => 0, kept => kept.epoch)
     }
 
-    /// Whether freeing it takes so long that another thread does it.
+    /// Whether the value takes so long to free that it is freed on another thread.
     pub(crate) fn is_freed_later(&self) -> bool {
         self.len() > TAKEN_APART_AT_ONCE || matches!(self, Value::Chunked(_))
     }
