@@ -80,7 +80,7 @@ fn open(dir: &Path) -> SledBackend {
     SledBackend::open(dir, options).unwrap()
 }
 
-/// Writes new revisions and removes old ones, so that `live` of them remain.
+/// Writes new revisions and removes old ones, so that the number of stored revisions stays at `live`.
 fn window(dir: &Path, seconds: u64, live: u64, batch: u64) {
     let store = open(dir);
     let mut random = fastrand::Rng::with_seed(1);
@@ -242,7 +242,7 @@ fn commit(store: &SledBackend, writes: Batch) {
     store.commit(writes).unwrap();
 }
 
-/// Waits while the backlog is large.
+/// Waits while the store's backlog of writes exceeds its limit.
 fn pause(store: &SledBackend) {
     while store.backlog_bytes() > STORAGE_BACKLOG_BYTES_MAX {
         std::thread::sleep(Duration::from_micros(200));

@@ -20,8 +20,8 @@ pub use recent::{RecentRequests, RequestId};
 pub struct Slot {
     /// Increases with each change, by the same amount on every member.
     pub main: u64,
-    /// Usually 0. It is higher for tombstones, which a member writes only while it keeps outdated records for a
-    /// snapshot.
+    /// Usually 0. It is higher for tombstones (records of deletions). A member writes tombstones only while it keeps
+    /// outdated records for a snapshot.
     pub sub: u32,
 }
 
@@ -86,10 +86,10 @@ pub trait Loader: Sized {
 
 /// Writes the journals of log entries for a model in which each object has one record.
 ///
-/// Each object remembers the [`Stored`] of its record. A change adds a record that supersedes the previous one, so the
-/// newest record of an object wins. While a snapshot is being read, outdated records are kept. Deleting an object
-/// during that time adds a final record, its tombstone. The tombstone is itself outdated at once, but is removed only
-/// after the object's other records, so that the object cannot reappear.
+/// Each object remembers where its record is, as a [`Stored`]. A change adds a record that supersedes the previous one,
+/// so the newest record of an object wins. While a snapshot is being read, outdated records are kept. Deleting an
+/// object during that time adds a final record, its tombstone. The tombstone counts as outdated as soon as it is
+/// written. However, it is removed only after the object's other records, so that the object cannot reappear.
 #[derive(Debug, Default)]
 pub struct Writer {
     journal: Journal,
@@ -148,7 +148,8 @@ impl Writer {
         }
     }
 
-    /// Removes a record that needs no tombstone, because another record shows that it is outdated.
+    /// Removes a record without writing a tombstone. Use this if another record already shows that the record is
+    /// outdated.
     pub fn remove(&mut self, before: Stored) {
         self.journal.removed.push(before);
     }

@@ -90,7 +90,8 @@ impl Resolver {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
                 }
-                // Try the next name: a local name server that cannot reach other servers still knows its own domains.
+                // Continue with the next search domain. The error may only mean that a local name server cannot reach
+                // its upstream servers, and such a server can still answer for its own domains.
                 Err(error) => reason = reason.or(Some(error)),
             }
         }
@@ -193,7 +194,8 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
-/// Decodes the name at `at`, following compression pointers. Returns it with a trailing dot, and the offset after it.
+/// Decodes the name at `at`, following compression pointers. Returns the name with a trailing dot, and the offset of
+/// the first byte after the name.
 fn name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
     let mut text = String::new();
     let mut end = None;

@@ -5,8 +5,8 @@
 //! length (8 bytes), record, padding  the highest byte of the length has the size of the padding
 //! record {type 1, crc 2, data 3}     the checksum includes all previous records
 //! ```
-//! A record that was truncated by a crash ends the log. Everything else that is invalid is damage. As in etcd, files
-//! with other names are ignored.
+//! A record that was truncated by a crash ends the log. Any other invalid record is reported as damage. As in etcd,
+//! files whose names do not have the form above are ignored.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -179,8 +179,8 @@ impl Log {
             }
         }
         if kind == CHECKSUM {
-            // The first checksum record is accepted with any value, because the oldest remaining segment can start in
-            // the middle of the log.
+            // The first checksum record is accepted with any value. The checksum covers all earlier records, and those
+            // may be in segments that etcd has deleted.
             let is_next = sum.is_none_or(|sum| sum == crc);
             *sum = Some(crc);
             return is_next.then_some(());
@@ -213,7 +213,7 @@ impl Log {
         Some(())
     }
 
-    /// Adds an entry. It replaces all earlier ones with the same or a higher index.
+    /// Adds an entry. It replaces all entries that were added before with the same or a higher index.
     fn add(&mut self, entry: Entry, applied: u64) {
         self.last = (entry.term, entry.index);
         self.entries.retain(|before| before.index < entry.index);

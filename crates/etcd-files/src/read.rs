@@ -118,7 +118,8 @@ impl<S: Source> Reader<S> {
         Ok(Reader { source, meta })
     }
 
-    /// The size of all pages, including free ones. In a snapshot, a checksum follows.
+    /// The size of all pages, including free pages. In a snapshot, the pages are followed by a checksum, which is not
+    /// counted.
     pub fn bytes(&self) -> u64 {
         self.meta.pages * self.meta.page_bytes
     }
@@ -203,7 +204,7 @@ impl<S: Source> Reader<S> {
     }
 }
 
-/// The newer of the two meta pages, located as bbolt does it.
+/// Returns the newer of the two meta pages. They are located in the same way as in bbolt.
 ///
 /// The position of the second meta page depends on the page size, which is stored in the first meta page. Searching for
 /// the second meta page is risky, because a stored value can look like a meta page. So other positions are tried only

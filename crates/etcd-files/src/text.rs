@@ -49,7 +49,8 @@ impl<R: BufRead> Lines<R> {
                 line.drain(..mark.len());
             }
             if self.encoding == Encoding::Utf16Little && line.len() % 2 == 1 {
-                // Read the second byte of a character whose first byte looks like `\n`.
+                // The line was cut after a byte that equals `\n`, but in UTF-16LE that is only the first half of a
+                // character. Read the second half.
                 self.input.by_ref().take(1).read_to_end(&mut line)?;
             }
             let is_whole = match self.encoding {

@@ -5,12 +5,13 @@
 //! page 2 …    for each bucket its leaves in key order, then the branches above them, up to its root
 //! last page   the root: the name and the root page of each bucket
 //! ```
-//! The meta pages come first and refer to the last page. So writing takes two passes: a [`Tree`] first gets all keys
-//! and value lengths and lays out its pages, then the same pairs are passed again to be written. A tree takes about
-//! forty bytes per page, regardless of the length of the values.
+//! The meta pages come first, but refer to the last page, so the layout must be known before anything is written.
+//! Writing therefore takes two passes. In the first pass, a [`Tree`] receives all keys and value lengths, and lays out
+//! its pages. In the second pass, the caller supplies the same pairs again, and they are written. A `Tree` needs about
+//! forty bytes of memory per page, regardless of the length of the values.
 //!
 //! **Invariant:** every branch has at least two children. etcd would fail on a branch with a single child, possibly
-//! weeks later. Keys are in order, both within a page and across pages.
+//! weeks after it has loaded the file. Keys are in order, both within a page and across pages.
 
 use crate::{
     BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META, Pair, VERSION, checksum,
@@ -255,7 +256,8 @@ fn header(page: u64, flags: u16, count: usize, pages: u64) -> Vec<u8> {
     out
 }
 
-/// The value for a bucket: its root page, and a counter that etcd does not use. An empty bucket has its leaf inline.
+/// Encodes the value that represents a bucket: the bucket's root page, and a counter that etcd does not use. For an
+/// empty bucket, the value also contains the bucket's leaf inline.
 fn bucket(root: u64) -> Vec<u8> {
     let mut out = [root.to_le_bytes(), [0; 8]].concat();
     if root == 0 {

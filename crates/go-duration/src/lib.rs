@@ -1,7 +1,7 @@
 //! Parses durations such as `1h2m3.5s` like Go's `time.ParseDuration`, for the flags of `quorate` and `quoratectl`.
 //!
-//! Errors have no message text, because the two programs need different messages: `quorate` reproduces etcd's, and
-//! `quoratectl` reproduces etcdctl's.
+//! Errors have no message text, because the two programs need different messages: `quorate` reproduces the messages of
+//! etcd, and `quoratectl` those of etcdctl.
 
 /// Why a text is not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

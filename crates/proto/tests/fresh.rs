@@ -24,8 +24,8 @@ const FILES: [&str; 9] = [
 
 const REFLECTION: &str = "grpc/reflection/v1/reflection.proto";
 
-/// The earlier version of [`REFLECTION`]. The two versions differ only in their names, so this one is derived from the
-/// newer file.
+/// The earlier version of [`REFLECTION`]. The two versions differ only in their names, so the earlier version is
+/// derived from the file of the newer version.
 const REFLECTION_ALPHA: &str = "grpc/reflection/v1alpha/reflection.proto";
 
 /// The files with the services of the client port. Reflection describes these and their imports.
@@ -43,7 +43,7 @@ const REFLECTED: [&str; 7] = [
 const DESCRIBED: [&str; 6] =
     ["mvccpb", "authpb", "etcdserverpb", "v3lockpb", "v3electionpb", "quorate.operate"];
 
-/// The service in these packages that the JSON gateway does not serve.
+/// The only service in the `DESCRIBED` packages that the JSON gateway does not serve.
 const OPERATE: &str = "Operate";
 
 /// The source of the tables of `quorate_proto::describe`.
