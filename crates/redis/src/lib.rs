@@ -6,17 +6,17 @@
 //! for the disk. This crate uses no clocks, random numbers, tasks or sockets, so every member computes the same
 //! results.
 //!
-//! - `call`: calls a command by its name. `execute`: executes one that has been looked up.
-//! - [`command`]: the table of commands. `spec`: the types of its rows. `commands`: their implementations.
-//!   [`syntax`]: the syntax of their arguments.
-//! - [`cost`]: estimates how long commands take. [`stored`]: how much they can store.
+//! - `call`: calls a command by its name. `execute`: executes a command that has already been looked up.
+//! - [`command`]: the table of commands. `spec`: the types of the table's rows. `commands`: the implementations of the
+//!   commands. [`syntax`]: the syntax of their arguments.
+//! - [`cost`]: estimates how long commands take. [`stored`]: estimates how much data they can store.
 //! - `rules`: differences between feature levels.
 //! - `keyspace`: keys, types, expiry and records.
 //! - [`settings`]: CONFIG. `script`: Lua.
-//! - [`split`]: long commands in parts.
+//! - [`split`]: splits long-running commands into parts.
 //! - `rdb`: the format of DUMP and RESTORE.
-//! - `geohash`: positions as numbers. [`reply`]: replies. [`resp`]: the protocol. [`number`], [`glob`]: Redis's formats
-//!   of numbers and patterns.
+//! - `geohash`: encodes geographic positions as numbers. [`reply`]: replies. [`resp`]: the protocol. [`number`],
+//!   [`glob`]: Redis's formats of numbers and patterns.
 
 mod call;
 pub mod command;

@@ -14,7 +14,7 @@ pub fn integer(text: &[u8]) -> Result<i64, Error> {
         [first, ..] => first.is_ascii_digit() && *first != b'0' && digits.len() < 20,
         [] => false,
     };
-    // Validate the UTF-8 last, because a stored value may be megabytes long.
+    // Check for valid UTF-8 last. That check reads the whole text, and a stored value may be megabytes long.
     let text = is_plain.then(|| std::str::from_utf8(text).ok()).flatten();
     text.and_then(|text| text.parse().ok()).ok_or(Error::NOT_AN_INTEGER)
 }
@@ -224,7 +224,7 @@ const PLACES: u32 = 17;
 /// The maximum length of a summand, as in Redis. The limit is needed because parsing takes quadratic time.
 const DIGITS_MAX: usize = 5 * 1024;
 
-/// The approximate time that [`sum`] takes for a summand.
+/// The approximate time in nanoseconds that [`sum`] takes to process `summand`.
 pub(crate) fn sum_nanos(summand: &[u8]) -> usize {
     30 * summand.len().min(DIGITS_MAX)
 }
@@ -243,8 +243,9 @@ pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<Strin
         }
         float_by(rules, text)?;
         let text = std::str::from_utf8(text).map_err(|_| Error::NOT_A_FLOAT)?;
-        // Add an exponent to hexadecimal numbers, because the parser requires one. The text is known to be a valid
-        // number, so parsing fails only for infinity, which the parser spells differently.
+        // Add an exponent to hexadecimal numbers, because the parser requires an exponent. The text is known to be a
+        // valid number. Parsing can therefore fail only for infinity, for which the parser expects a different
+        // spelling.
         let lacks_exponent = text.contains(['x', 'X']) && !text.contains(['p', 'P']);
         let parsed = match lacks_exponent {
             true => format!("{text}p0").parse::<X87DoubleExtended>(),

@@ -56,7 +56,7 @@ impl From<String> for Error {
 pub enum Reply {
     /// `OK`, `PONG`, `QUEUED` and the like.
     Status(Cow<'static, str>),
-    /// An error as one of several replies.
+    /// An error that is one of several replies, such as an element of an array.
     Error(Error),
     /// A non-UTF-8 status returned by a script.
     RawStatus(Data),
@@ -74,28 +74,28 @@ pub enum Reply {
     NullArray,
     /// An array.
     Array(Vec<Reply>),
-    /// Alternating names and values; in RESP2 an array.
+    /// Alternating names and values. Encoded as an array in RESP2.
     Map(Vec<Reply>),
-    /// Unordered elements; in RESP2 an array.
+    /// Unordered elements. Encoded as an array in RESP2.
     Set(Vec<Reply>),
-    /// Alternating names and values; in RESP3 an array of pairs.
+    /// Alternating names and values. Encoded as an array of pairs in RESP3.
     Pairs(Vec<Reply>),
-    /// Alternating names and values; in RESP2 an array of pairs, in RESP3 a map.
+    /// Alternating names and values. Encoded as an array of pairs in RESP2, and as a map in RESP3.
     Named(Vec<Reply>),
-    /// A floating-point number as text; in RESP2 bytes.
+    /// A floating-point number as text. Encoded as a bulk string in RESP2.
     Double(String),
-    /// An integer of any size as text; in RESP2 bytes.
+    /// An integer of any size as text. Encoded as a bulk string in RESP2.
     BigNumber(Data),
-    /// Text for users; in RESP2 bytes.
+    /// Human-readable text. Encoded as a bulk string in RESP2.
     Verbatim(String),
-    /// Text for users in the format that a script has named, such as `mkd`; in RESP2 bytes.
+    /// Human-readable text in a format that a script has named, such as `mkd`. Encoded as a bulk string in RESP2.
     Formatted([u8; 3], Data),
-    /// A boolean; in RESP2 1 or 0.
+    /// A boolean. Encoded as 1 or 0 in RESP2.
     Boolean(bool),
-    /// A message that is not a reply, as in pub/sub; in RESP2 an array.
+    /// A message that is not a reply, as in pub/sub. Encoded as an array in RESP2.
     Push(Vec<Reply>),
-    /// A reply together with the commands that this member recorded for MONITOR and SLOWLOG: those that a script
-    /// executed, and the command itself if it was slow.
+    /// A reply together with the commands that this member recorded for MONITOR and SLOWLOG. The recorded commands are
+    /// the calls that a script made, and the client's command itself if it was slow.
     Traced(Box<Reply>, Vec<RecordedCall>),
 }
 
@@ -117,8 +117,8 @@ pub struct RecordedCall {
 #[derive(Debug, Default)]
 pub struct Replies {
     all: Vec<Reply>,
-    /// The size of the replies, which determines which commands are refused. It excludes the text of statuses and
-    /// errors. Release 0.2.0 does not count that text, and all members must refuse the same commands of a log entry.
+    /// The size of the replies, which determines which commands are refused. The text of statuses and errors is
+    /// excluded, because release 0.2.0 does not count it, and all members must refuse the same commands of a log entry.
     bytes: usize,
     /// The size of the text of statuses and errors, which determines which replies are omitted.
     message_bytes: usize,
@@ -128,7 +128,7 @@ impl Replies {
     /// The maximum total size of the replies to commands that are executed together. Once it is exceeded, the remaining
     /// commands are refused.
     pub const BYTES_MAX: usize = 256 * 1024 * 1024;
-    /// The maximum size of a reply, which is encoded as a whole.
+    /// The maximum size of a single reply. It is limited because a reply is encoded as a whole.
     pub(crate) const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
     /// Statuses and errors up to this length are never omitted. Only scripts return longer ones.
     const MESSAGE_BYTES: usize = 1024;
@@ -278,7 +278,7 @@ impl Reply {
         }
     }
 
-    /// A reply with text as bytes.
+    /// A bulk string reply that contains `text`.
     pub fn text(text: impl AsRef<[u8]>) -> Reply {
         Reply::Bulk(Data::from(text.as_ref()))
     }
@@ -288,12 +288,12 @@ impl Reply {
         Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// Bytes, or null.
+    /// A bulk string, or null if `data` is `None`.
     pub fn maybe(data: Option<&Data>) -> Reply {
         data.map_or(Reply::Null, |data| Reply::Bulk(Data::clone(data)))
     }
 
-    /// An array of bytes.
+    /// An array of bulk strings.
     pub fn bulks<'a>(all: impl IntoIterator<Item = &'a Data>) -> Reply {
         Reply::Array(all.into_iter().map(|data| Reply::Bulk(Data::clone(data))).collect())
     }

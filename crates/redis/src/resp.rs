@@ -39,7 +39,7 @@ impl Bounds {
     pub const UNAUTHENTICATED: Bounds =
         Bounds { arguments: 10, bytes: 16 * 1024, command_bytes: 160 * 1024 };
 
-    /// The limits for other clients, with arguments of up to `bytes`.
+    /// The limits for an authenticated client. An argument may be up to `bytes` long.
     pub const fn of(bytes: i64) -> Bounds {
         Bounds { arguments: ARGUMENTS_MAX, bytes, command_bytes: usize::MAX }
     }
@@ -50,20 +50,21 @@ impl Bounds {
 pub enum Received {
     /// A command. The first argument is its name.
     Command(Vec<Bytes>),
-    /// A command above a limit. It was skipped, and the connection can continue.
+    /// A command that exceeds a limit. It was skipped, and the connection can continue.
     TooLarge(Error),
 }
 
 /// Parses commands from incoming data incrementally.
 #[derive(Debug, Default)]
 pub struct Reader {
-    /// The number of arguments that are still missing, once the header of a command is parsed.
+    /// The number of arguments of the current command that have yet to be parsed. Set when the command's header is
+    /// parsed.
     missing: usize,
     /// The size of the arguments so far.
     bytes: usize,
     arguments: Vec<Bytes>,
-    /// The length of the current argument, once it is known. If the argument is skipped, the length of its remaining
-    /// part.
+    /// The length of the current argument, once it is known. While an argument is being skipped, this is the number of
+    /// its bytes that have yet to be discarded.
     length: Option<usize>,
     /// Why the command is skipped.
     refusal: Option<Error>,
@@ -131,7 +132,7 @@ impl Reader {
         }
     }
 
-    /// The memory of the arguments that were taken from the buffer for an incomplete command.
+    /// The memory used by the arguments that have already been parsed for an incomplete command.
     pub fn pending_bytes(&self) -> usize {
         if self.arguments.is_empty() { 0 } else { self.bytes - self.length.unwrap_or(0) }
     }
@@ -205,7 +206,7 @@ impl Reader {
         true
     }
 
-    /// The next line without its end; `None` if it has not arrived completely.
+    /// Returns the next line without its line ending, or `None` if the line has not arrived completely.
     fn line(&mut self, buffer: &mut BytesMut, too_long: &str) -> Result<Option<BytesMut>, Error> {
         let searchable = &buffer[..buffer.len().min(LINE_BYTES_MAX)];
         let found = searchable[self.searched..].iter().position(|byte| *byte == b'\n');

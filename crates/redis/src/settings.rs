@@ -105,8 +105,8 @@ fn out_of_range(name: &str, value: &str) -> Option<String> {
     (!is_inside).then(|| format!("argument must be between {least} and {most} inclusive"))
 }
 
-/// The settings whose names match one of `patterns`, with their values. `changed` returns the value of a setting that
-/// was set.
+/// Returns the settings whose names match one of `patterns`, with their values. `changed` returns the value of a
+/// setting if CONFIG SET has changed it.
 ///
 /// # Errors
 /// If matching takes too many steps.
@@ -177,7 +177,7 @@ fn not_set(name: &str, reason: &str) -> Error {
     Error(format!("{text} '{name}') - {reason}").into())
 }
 
-/// CONFIG SET: sets all pairs or none.
+/// CONFIG SET. Atomic: either all of the given settings are changed, or none of them.
 pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let (pairs, rest) = args.get(2..).unwrap_or_default().as_chunks::<2>();
     if !args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"set")) || pairs.is_empty() {

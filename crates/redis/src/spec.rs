@@ -1,4 +1,4 @@
-//! What the table says about a command: its name, arguments and properties.
+//! The rows of the command table. A row describes one command: its name, arguments and properties.
 //!
 //! A read-only command is implemented as a function that takes a [`View`], and a writing command as a function that
 //! takes a [`Work`]. Commands that concern the connection are executed by the connection, which uses the same table.
@@ -12,7 +12,7 @@ use crate::keyspace::{View, Work};
 use crate::reply::Answer;
 use crate::rules::Rules;
 
-/// A command with its arguments. The first one is the command's name.
+/// A command with its arguments. The first element is the command's name.
 pub type Args<'a> = &'a [Bytes];
 
 /// How a command is executed.
@@ -181,8 +181,8 @@ pub(crate) const fn own_flags(run: &Run) -> u32 {
     }
 }
 
-/// Defines a table of commands. A row contains the name, the number of arguments (including the name; a negative number
-/// is a minimum), the function, the flags, the positions of the keys, and a description.
+/// Defines a table of commands. A row contains the name, the arity, the function, the flags, the positions of the keys,
+/// and a description. The arity is the number of arguments including the name. A negative arity specifies a minimum.
 macro_rules! table {
     ($($name:literal, $arity:literal, $run:expr, [$($flag:ident)*], ($first:literal $last:literal $step:literal), $about:literal;)*) => {
         &[$(crate::spec::Spec {
@@ -201,7 +201,7 @@ pub(crate) use table;
 /// A hash map by command name. Clients cannot add names, so it needs no protection against hash flooding.
 pub(crate) type ByName<T> = HashMap<&'static [u8], T, BuildHasherDefault<NameHasher>>;
 
-/// FNV-1a, which hashes a short name several times as fast as the default does.
+/// FNV-1a, which hashes a short name several times as fast as the default hasher does.
 #[derive(Default)]
 pub(crate) struct NameHasher(u64);
 

@@ -58,7 +58,8 @@ fn long_effect(args: Args<'_>) -> Option<(&'static Spec, Effect)> {
         "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
             (Effect::PopsFromFirst, count() > PART_ELEMENTS as i64)
         }
-        // Only negative counts in the valid range are split: a positive count requests distinct elements.
+        // Split only if the count is negative and in the valid range. A positive count requests distinct elements, but
+        // separate parts could return the same element.
         "srandmember" | "hrandfield" | "zrandmember" => {
             let long = -commands::REPEATING_COUNT_MAX..-(PART_ELEMENTS as i64);
             (Effect::Reads, long.contains(&count()))
@@ -118,8 +119,8 @@ impl View<'_> {
 }
 
 /// Splits a command whose argument at `count_at` requests `count` elements. `existing` is the number of elements that
-/// exist when the command is split. The last part requests all that remains of `count`, because more elements may have
-/// been added by the time it runs.
+/// exist when the command is split. The last part requests the whole remainder of `count`, even beyond `existing`,
+/// because more elements may have been added by the time that part runs.
 fn counted_parts(
     args: Args<'_>,
     count_at: usize,
@@ -144,9 +145,10 @@ impl Split {
         self.parts.pop_front()
     }
 
-    /// Adds the reply to a part. After an error or null, the remaining parts are not executed.
+    /// Merges the reply of one part into the combined reply. After an error or null, the remaining parts are not
+    /// executed.
     pub fn add(&mut self, mut reply: Reply) {
-        // Drop the calls recorded for this part, because SLOWLOG gets the whole command.
+        // Drop the calls recorded for this part, because SLOWLOG records the whole command instead.
         reply.take_calls();
         self.bytes += reply.bytes();
         let is_popping = matches!(self.effect, Effect::Pops | Effect::PopsFromFirst);

@@ -1,4 +1,5 @@
-//! Upper bounds of what commands store, so that a member can refuse a command for which its disk has no room.
+//! Upper bounds for how much data a command stores, so that a member can refuse a command that does not fit on its
+//! disk.
 //!
 //! A bound covers the net growth of the records: the bytes that a command adds, minus the size of the records that it
 //! replaces. A change of one element rewrites the record that contains the element, and the old record stays on the
@@ -24,14 +25,14 @@ pub const RECORD_OVERHEAD_BYTES: u64 = 32;
 const ELEMENT_BYTES: u64 = 64;
 /// The growth when a small collection is divided into parts.
 const DIVISION_BYTES: u64 = 2048;
-/// The record of a chunk of a long string, rounded up.
+/// The size of the record for one chunk of a long string, rounded up.
 const CHUNK_BYTES: u64 = 4200;
 /// The longest result of INCRBYFLOAT.
 const FLOAT_BYTES: u64 = 5 * 1024;
-/// A HyperLogLog with all its registers, rounded up.
+/// The size of a HyperLogLog with all its registers, rounded up.
 const SKETCH_BYTES: u64 = 13 * 1024;
 
-/// What the growth of a command depends on.
+/// What determines how much a command makes the records grow.
 #[derive(Debug, Clone, Copy)]
 enum Growth {
     /// The command stores nothing.
@@ -40,7 +41,8 @@ enum Growth {
     Arguments(u64),
     /// The offset at which the command writes into a string.
     Offset,
-    /// The element that the command moves from a list. It counts because the record of the source list may keep a copy.
+    /// The element that the command moves out of a list. A move can add data, because the record of the source list may
+    /// keep a copy of the element.
     Moved,
     /// The keys that the command reads.
     Sources,
@@ -90,7 +92,8 @@ fn growth(spec: &Spec, group: Group, args: Args<'_>) -> Growth {
     }
 }
 
-/// The command and its growth; `None` if it is refused for its name or its number of arguments.
+/// Looks up a command and its kind of growth. Returns `None` if the command is unknown or has the wrong number of
+/// arguments.
 fn classified(args: Args<'_>) -> Option<(&'static Spec, Growth)> {
     let (spec, group) = find(args.first()?).filter(|(spec, _)| spec.takes(args.len()))?;
     Some((spec, growth(spec, group, args)))
@@ -104,7 +107,7 @@ fn with_arguments(args: Args<'_>, more: u64) -> u64 {
     bytes.saturating_add(bytes / 64)
 }
 
-/// As [`View::stored_bytes_max`], if the bound does not depend on the keys.
+/// Like [`View::stored_bytes_max`], but without access to the keys. Returns `None` if the bound depends on the keys.
 pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
     match classified(args) {
         None | Some((_, Growth::None)) => Some(0),
@@ -113,14 +116,14 @@ pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
     }
 }
 
-/// Whether a command is a script or a SORT with patterns. Their bounds are far too high to be reserved, so
-/// [`Keyspace::set_room`](crate::Keyspace::set_room) limits them instead.
+/// Whether a command is a script or a SORT with patterns. The upper bounds of these commands are far too high to
+/// reserve that much space, so [`Keyspace::set_room`](crate::Keyspace::set_room) limits their growth instead.
 pub fn is_open_ended(args: &[Bytes]) -> bool {
     matches!(classified(args), Some((_, Growth::Script | Growth::Patterns)))
 }
 
-/// The disk space that a member reserves for a command in database `number`. `None` if it depends on the keys and there
-/// is no `view`.
+/// The disk space that a member reserves for a command in database `number`. Returns `None` if the space depends on the
+/// keys and `view` is `None`.
 ///
 /// No space is reserved for the commands that Redis accepts at its memory limit, so that locks can be renewed on a full
 /// disk. For [open-ended](is_open_ended) commands, only the arguments count.
@@ -188,7 +191,7 @@ impl View<'_> {
         with_arguments(args, more.saturating_add(DIVISION_BYTES))
     }
 
-    /// The zeros that SETRANGE, SETBIT or BITFIELD stores around what it writes.
+    /// An upper bound for the zero bytes with which SETRANGE, SETBIT or BITFIELD pads the data that it writes.
     fn filled_bytes_max(&self, spec: &Spec, args: Args<'_>) -> u64 {
         if self.space.rules >= Rules::Level2 {
             // Each write takes at least two arguments and fills at most two chunks, so there is at most one chunk per

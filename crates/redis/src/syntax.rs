@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use crate::command;
 
-    /// The smallest number of words that `arguments` accept.
+    /// The minimum number of words that a call with these `arguments` has.
     fn shortest(arguments: &[Argument]) -> usize {
         let words = |it: &Argument| match it.kind {
             _ if it.is_optional => 0,

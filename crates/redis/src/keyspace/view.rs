@@ -25,7 +25,8 @@ pub struct View<'a> {
     /// The time on the reader's clock; at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
-    /// Whether the reader found a key that has expired on the reader's clock, but not yet on all members.
+    /// Whether the reader found a key that has expired according to `clock_ms`, but not yet according to `now_ms`.
+    /// Other members may still return such a key.
     pub(crate) is_late: Cell<bool>,
     /// Whether every member executes the command, as part of a log entry, and must return the same reply.
     pub(crate) is_replicated: bool,
@@ -35,7 +36,7 @@ pub struct View<'a> {
     pub(crate) meter: Cell<Meter>,
 }
 
-/// The initial budget for metered work: about 150 ms. Each element that a command processes adds to the budget.
+/// The initial budget for metered work: about 150 ms. The budget grows with each element that a command processes.
 const METER: Meter = Meter::new(1 << 26);
 
 impl Keyspace {
@@ -125,7 +126,7 @@ impl<'a> View<'a> {
         is_left.then_some(()).ok_or(Error::new("ERR the command looks up too many bytes"))
     }
 
-    /// Counts `nanos` of work towards the budgets of the script and the log entry. It never fails the command.
+    /// Counts `nanos` of work towards the budgets of the script and the log entry. Never makes the command fail.
     pub(crate) fn count_nanos(&self, nanos: usize) {
         if self.is_metered() {
             let mut meter = self.meter.get();
@@ -154,7 +155,7 @@ impl<'a> View<'a> {
         self.clock_ms.saturating_sub(self.space.times.of(entry.version).unwrap_or(self.clock_ms))
     }
 
-    /// Sets how often the key of the next command was recently read.
+    /// Sets how often this member has recently read the key of the next command. OBJECT FREQ returns this number.
     pub fn set_reads(&self, reads: u32) {
         self.reads.set(reads);
     }
@@ -201,7 +202,7 @@ impl<'a> View<'a> {
         self.space.metadata.next_slot
     }
 
-    /// The version of the value at `name`, which is different after every change; 0 if it does not exist.
+    /// The version of the key `name`, which is different after every change; 0 if the key does not exist.
     pub fn version(&self, name: &[u8]) -> u64 {
         self.entry(name).map_or(0, |entry| self.space.version_of(entry))
     }
@@ -345,7 +346,7 @@ mod tests {
         let until = say(&mut space, 2000, unix_ms, "pexpiretime token");
         assert_eq!(until, Reply::Integer(day.cast_signed()));
         assert_eq!(say(&mut space, 2000, 3 * DAY_MS, "pttl lock"), Reply::Integer(4000));
-        // An outage of two days counts towards the expiry.
+        // An outage of two days counts towards the expiry of keys.
         space.begin(2000, 7, false);
         space.set_time_of_day(5 * DAY_MS, u64::MAX);
         let _ = space.finish();

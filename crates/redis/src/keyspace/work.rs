@@ -154,7 +154,7 @@ impl Work<'_> {
         self.replace(entry);
     }
 
-    /// Inserts `entry` under its name. An existing entry must not have expired.
+    /// Inserts `entry` under its name. If a key with that name exists, it must not have expired.
     fn replace(&mut self, entry: Entry) {
         let is_new = !self.remove(entry.name());
         if is_new {
@@ -299,7 +299,7 @@ impl Work<'_> {
         Some(entry)
     }
 
-    /// Renames a key, or moves it to another database. The new name must not exist there.
+    /// Renames a key, or moves it to another database. The key `to` must not exist in `database`.
     pub(crate) fn relocate(&mut self, from: &[u8], database: usize, to: &[u8]) {
         let Some(entry) = self.take(from) else { return };
         self.wake_consumers(from, &entry);
@@ -323,7 +323,7 @@ impl Work<'_> {
         }
     }
 
-    /// Removes `name` with its value; returns whether it existed, expired or not.
+    /// Removes the key `name` and its value. Returns whether the key existed, even if it had expired.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         let Some(entry) = self.take(name) else { return false };
         self.wake_consumers(name, &entry);
@@ -402,7 +402,7 @@ impl Work<'_> {
         Ok(result)
     }
 
-    /// Sets the expiry of an existing key; 0 for none.
+    /// Sets the expiry time of an existing key. A deadline of 0 means that the key never expires.
     pub(crate) fn set_deadline(&mut self, name: &[u8], deadline_ms: u64) {
         if let Some(entry) = self.take(name) {
             self.insert(entry.moved(self.database_index() as u8, name, deadline_ms));

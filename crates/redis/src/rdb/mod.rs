@@ -1,7 +1,9 @@
-//! The format of DUMP and RESTORE: a value as in Redis's RDB files, the version of that format, and a checksum.
+//! The payload format of DUMP and RESTORE. A payload consists of a value in the encoding of Redis's RDB files, the RDB
+//! version, and a checksum.
 //!
 //! RESTORE reads all encodings that Redis 3 and later write, except for modules and for hashes whose fields expire.
-//! DUMP writes the plain encodings, which Redis 5 and later read; streams need Redis 7.
+//! DUMP writes the plain encodings, which Redis 5 and later can read. A dumped stream can be read only by Redis 7 and
+//! later.
 //!
 //! - `read`: decodes values. `write`: encodes them.
 //! - `packed`: listpacks, ziplists and intsets, Redis's compact encodings of short collections. `compressed`: LZF.
@@ -14,7 +16,8 @@ mod write;
 pub(crate) use read::{Loaded, stored_bytes_max, unpacked_bytes, value};
 pub(crate) use write::dump;
 
-/// The newest version that is read: that of Redis 7.4. A later version may encode known types differently.
+/// The newest RDB version that RESTORE accepts, which is the version of Redis 7.4. A later version may encode known
+/// types differently.
 const VERSION_MAX: u16 = 12;
 /// The length of the version and the checksum, which follow the value.
 const FOOTER_BYTES: usize = 10;

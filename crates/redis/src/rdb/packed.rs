@@ -1,10 +1,10 @@
-//! Listpacks, ziplists and intsets: the elements of a short collection in one piece of memory.
+//! Listpacks, ziplists and intsets. These encodings store all elements of a short collection in one block of memory.
 
 use std::borrow::Cow;
 
 use super::{take, take_array, take_byte};
 
-/// An element. Numbers are in decimal digits, as clients see them.
+/// An element of a collection. Integers are converted to decimal text, which is how clients see them.
 pub(super) type Element<'a> = Cow<'a, [u8]>;
 
 /// Ends listpacks and ziplists.
@@ -38,7 +38,7 @@ pub(super) fn listpack(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
             0..=0x7F => number(i64::from(first)),
             0x80..=0xBF => take(&mut from, low(6))?.into(),
             0xC0..=0xDF => {
-                // 13 bits with a sign.
+                // A signed 13-bit integer.
                 let value = (low(5) as i64) << 8 | i64::from(take_byte(&mut from)?);
                 number(if value >= 1 << 12 { value - (1 << 13) } else { value })
             }
@@ -84,7 +84,7 @@ pub(super) fn ziplist(mut from: &[u8]) -> Option<Vec<Element<'_>>> {
     loop {
         match take_byte(&mut from)? {
             END => return from.is_empty().then_some(elements),
-            // The length of the previous element, in one byte or in the next four.
+            // The length of the previous element is either this byte or, after 0xFE, the next four bytes.
             0xFE => drop(take_array::<4>(&mut from)?),
             _ => {}
         }

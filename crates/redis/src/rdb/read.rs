@@ -14,8 +14,8 @@ use crate::keyspace::stream_id::Id;
 use crate::keyspace::value::{Hash, Set, Typed, Value};
 use crate::reply::Data;
 
-/// The maximum memory of a decoded stream. In the encoded form, entries may share their field names, so one megabyte
-/// could expand to more memory than any member has.
+/// The maximum memory of a decoded stream. In the encoded form, entries may share their field names. Without this
+/// limit, one encoded megabyte could therefore expand to more memory than any member has.
 const STREAM_BYTES_MAX: usize = 1 << 30;
 
 /// A decoded value.
@@ -24,8 +24,9 @@ pub(crate) enum Loaded<'a> {
     Collection(Value),
 }
 
-/// Decodes the value in `from` for `space`; `None` if it is damaged, empty, or of an unknown type. A collection is
-/// stored under the number `owner`. Also returns the number of bytes by which the value has expanded.
+/// Decodes the value in `from` for `space`. The value is `None` if it is damaged, empty, or of an unknown type. A
+/// collection is stored under the number `owner`. Also returns the number of bytes that decoding has produced by
+/// decompressing strings and by expanding a stream.
 pub(crate) fn value<'a>(
     from: &'a [u8],
     owner: u64,
@@ -171,7 +172,8 @@ impl<'a> Reader<'a, '_> {
         Some(Cow::Owned(value.to_string().into_bytes()))
     }
 
-    /// Skips the strings that contain several elements each, and adds up the lengths of the compressed ones.
+    /// Skips the strings that pack several elements each, such as listpacks. For each such string that is compressed,
+    /// adds its decompressed length to `unpacked`.
     fn skip_packed(&mut self, kind: u8) -> Option<()> {
         let strings = match kind {
             kind::STRING
@@ -215,7 +217,7 @@ impl<'a> Reader<'a, '_> {
             }
             kind::QUICKLIST | kind::QUICKLIST_2 => {
                 for _ in 0..self.number()? {
-                    // An element that is too long for a listpack is stored plainly.
+                    // An element that is too long for a listpack is stored as a plain string.
                     let is_plain = kind == kind::QUICKLIST_2 && self.number()? == 1;
                     let node = self.text()?;
                     match kind {
@@ -293,7 +295,8 @@ impl<'a> Reader<'a, '_> {
         take_array(&mut self.rest).map(Id::from_bytes)
     }
 
-    /// A Unix time, converted to the keys' clock; `Some(None)` for -1, which means never.
+    /// Reads a Unix time and converts it to the clock by which keys expire. Returns `Some(None)` for -1, which means
+    /// never.
     fn time(&mut self) -> Option<Option<u64>> {
         let unix_ms = i64::from_le_bytes(take_array(&mut self.rest)?);
         let clock_ms = || self.space.clock_of(unix_ms).max(0).cast_unsigned();
@@ -338,7 +341,7 @@ impl<'a> Reader<'a, '_> {
             let name = self.text()?;
             let seen_ms = self.time()?;
             group.touch_consumer(&name, seen_ms.unwrap_or(0)).then_some(())?;
-            // Redis before 7.2 stores a single time for the last request and the last delivery.
+            // Redis before 7.2 stores a single timestamp for both the consumer's last request and its last delivery.
             let active_ms = if kind >= kind::STREAM_3 { self.time()? } else { seen_ms };
             if let Some(active_ms) = active_ms {
                 group.active(&name, active_ms);
@@ -354,8 +357,8 @@ impl<'a> Reader<'a, '_> {
     }
 }
 
-/// Adds the entries of one listpack, whose ids are relative to `first`. The header of the listpack contains the fields
-/// that most entries share.
+/// Adds the entries of one listpack to `stream`. Their ids are stored relative to `first`. The header of the listpack
+/// contains the fields that most entries share.
 fn stream_entries(first: Id, piece: &[u8], stream: &mut Stream) -> Option<()> {
     const IS_DELETED: i64 = 1;
     const HAS_SHARED_FIELDS: i64 = 2;

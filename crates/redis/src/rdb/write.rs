@@ -11,7 +11,7 @@ use crate::keyspace::value::Value;
 
 /// The format version of Redis 5, used for everything but streams.
 const VERSION: u16 = 9;
-/// The version of Redis 7.0.
+/// The format version of Redis 7.0, used for streams.
 const VERSION_OF_STREAMS: u16 = 10;
 
 /// As in Redis, a stream's listpack is full once it reaches this length or number of entries.
@@ -105,7 +105,7 @@ fn put_stream(out: &mut Vec<u8>, space: &Keyspace, stream: &Stream) {
     }
 }
 
-/// The entries in listpacks, each with the id of its first entry.
+/// Encodes the entries of `stream` as listpacks. Returns each listpack with the id of its first entry.
 fn pieces(stream: &Stream) -> Vec<(Id, Vec<u8>)> {
     let mut pieces = Vec::new();
     let mut entries = stream.from(Id::default()).peekable();
@@ -122,7 +122,7 @@ fn pieces(stream: &Stream) -> Vec<(Id, Vec<u8>)> {
             body.push(entry);
         }
         let mut piece = Listpack::new();
-        // No deleted entries, and no shared fields.
+        // Write the listpack's header, which declares no deleted entries and no shared fields.
         [count, 0, 0, 0].into_iter().for_each(|number| piece.number(number));
         for entry in body {
             let id = entry.id();

@@ -38,8 +38,8 @@ pub(crate) struct Limits {
 impl Limits {
     /// The same limits as in release 0.2.0, so that scripts are aborted at the same step.
     const LEVEL_1: Limits = Limits { steps: 3_000_000, memory: 32 << 20, interval: 100 };
-    /// A few seconds of execution. For comparison: a script that removes 50,000 finished jobs from a queue takes 100
-    /// million steps.
+    /// The step limit allows a few seconds of execution. For comparison, a script that removes 50,000 finished jobs
+    /// from a queue takes 100 million steps.
     const LEVEL_2: Limits = Limits { steps: 500_000_000, memory: 256 << 20, interval: 1000 };
 
     pub(crate) fn of(rules: Rules) -> Limits {
@@ -63,13 +63,13 @@ pub(super) enum Reached {
 /// The maximum length of a result of `gsub`, as in release 0.2.0.
 pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of the data that a library function written in Rust may build in one call, at every feature level.
-/// It is twice the memory limit of a script. That limit alone is not enough: it is checked only after the call returns,
-/// and a few arguments can ask for terabytes.
+/// It is twice the memory limit of a script. The memory limit alone is not enough, because it is checked only after the
+/// call returns, and a call with a few small arguments can request terabytes.
 const BUILT_BYTES_MAX: usize = 512 << 20;
-/// If memory grows by more than this between two checks, the likely cause is a single string.
+/// If memory grows by more than this between two checks, the growth is assumed to be a single long string.
 const LONG_BYTES: usize = 256 * 1024;
-/// Growth of up to `LONG_BYTES` is often caused by a table. In that case, each instruction is charged one extra step
-/// per this many bytes of growth.
+/// Memory growth of up to `LONG_BYTES` between two checks is often caused by a table. For every `GROWTH_BYTES` of the
+/// largest such growth, each instruction is charged one extra step.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -90,7 +90,8 @@ pub(super) struct Budget {
     reached: Cell<Option<Reached>>,
     /// The size of the reply so far, in bytes.
     answered: Cell<usize>,
-    /// The size of the keys that were copied to iterate over tables in order. The keys of nested tables add up.
+    /// The total size of the table keys that were copied in order to iterate over tables in sorted order. With nested
+    /// tables, the keys of all nesting levels count together.
     keys: Cell<usize>,
     /// The memory of the values that functions in Rust have created since Lua's memory was last checked.
     created: Cell<usize>,
@@ -130,8 +131,8 @@ impl Budget {
         self.limits.get()
     }
 
-    /// Feature level 1: sets the baseline for the script's memory growth to `memory` bytes, which the script did not
-    /// allocate itself.
+    /// Feature level 1: makes `memory` the baseline from which memory growth is measured. The script is not charged for
+    /// these bytes, because it did not allocate them itself.
     pub(super) fn begin(&self, memory: usize) {
         self.memory.set(memory);
     }
@@ -152,8 +153,8 @@ impl Budget {
         self.take(if self.is_exact { steps.saturating_mul(factor) } else { steps })
     }
 
-    /// Charges for `bytes` that a single function call reads or writes. At level 1, long strings increase the cost of
-    /// each instruction instead.
+    /// Charges for `bytes` that a single function call reads or writes. Charges nothing at level 1, where long strings
+    /// increase the cost of each instruction instead.
     pub(super) fn reads(&self, bytes: usize) -> bool {
         !self.is_exact || self.take(bytes as u64 / 4)
     }
@@ -226,7 +227,7 @@ impl Budget {
         if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }
     }
 
-    /// From level 2 on: as [`Budget::creates`], for further elements of a table.
+    /// From level 2 on: like [`Budget::creates`], but for elements that are added to an existing table.
     pub(super) fn grows(&self, elements: usize) -> mlua::Result<()> {
         self.created.set(self.created.get().saturating_add(elements * ELEMENT_BYTES));
         let has_room = self.has_room(self.created.get());
@@ -239,7 +240,7 @@ impl Budget {
         self.captured.set(0);
     }
 
-    /// Aborts the script because of a limit other than its steps.
+    /// Aborts the script because it has reached a limit other than the step limit.
     pub(super) fn end(&self, reached: Reached) {
         self.reached.set(self.reached.get().or(Some(reached)));
     }
@@ -253,8 +254,8 @@ impl Budget {
         self.reached.get().or(self.is_spent().then_some(Reached::Steps))
     }
 
-    /// The used steps plus `more`, capped at the limit plus one. Work is charged in advance, so steps beyond the limit
-    /// were charged but never executed.
+    /// The used steps plus `more`, capped at the limit plus one. The result is capped because work is charged in
+    /// advance: any steps beyond the limit were charged but never executed.
     pub(super) fn used_with(&self, more: u64) -> u64 {
         self.used.get().saturating_add(more).min(self.limits().steps + 1)
     }

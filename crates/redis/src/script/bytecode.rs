@@ -16,8 +16,8 @@ pub(super) static LIMITS: LazyLock<Vec<u8>> =
 pub(super) static PERMISSIONS: LazyLock<Vec<u8>> =
     LazyLock::new(|| own_code(include_str!("permissions.lua")));
 
-/// The name of our own code in stack traces. At level 1, scripts can store stack traces, so the name must be the same
-/// as in release 0.2.0.
+/// The name of our own code in stack traces. At level 1, a script can store a stack trace in a key, so the name must be
+/// the same as in release 0.2.0.
 const OWN_NAME: &str = "@redis/src/script/mod.rs:53";
 
 fn own_code(source: &str) -> Vec<u8> {

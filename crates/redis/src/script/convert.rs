@@ -9,7 +9,7 @@ use crate::number::{float, shortest};
 use crate::reply::{Data, Error, Replies, Reply};
 use crate::resp::on_one_line;
 
-/// The maximum depth of nested tables. A table may contain itself.
+/// The maximum depth of nested tables. The limit is needed because a table may contain itself.
 const DEPTH_MAX: usize = 100;
 
 /// Converts `reply` to a Lua value, using RESP3 conventions if `is_resp3` is set.
@@ -120,18 +120,19 @@ fn whole(number: f64) -> i64 {
     if fits { number as i64 } else { i64::MIN }
 }
 
-/// The text of a script's message. At feature level 1, it is escaped.
+/// Converts a script's message to the text of a reply. At feature level 1, the text is escaped.
 pub(super) fn text_of(message: &[u8], budget: &Budget) -> Vec<u8> {
     if budget.is_exact { message.to_vec() } else { message.escape_ascii().collect() }
 }
 
-/// A message on one line.
+/// Converts a script's message to a single line of text.
 fn line(message: &[u8], budget: &Budget) -> Result<Vec<u8>> {
     if budget.is_exact {
         charge_text(budget, message)?;
         return Ok(on_one_line(message).into_owned());
     }
-    // Level 1 has no limit for messages. Omit the text once the reply is too large to be sent anyway.
+    // Level 1 does not limit the size of messages. To save memory, omit the text once the reply is too large to be sent
+    // anyway.
     if budget.answered() > Replies::REPLY_BYTES_MAX {
         return Ok(Vec::new());
     }

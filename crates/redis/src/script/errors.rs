@@ -1,4 +1,4 @@
-//! The errors of Lua: their texts, their positions in the script, and whether they are about memory.
+//! Lua errors: formats their texts, adds their positions in the script, and detects out-of-memory errors.
 
 use mlua::{Lua, Value};
 
@@ -50,8 +50,8 @@ pub(super) fn placed<T>(lua: &Lua, result: mlua::Result<T>) -> mlua::Result<T> {
     placed_at(lua, 1, result)
 }
 
-/// As [`placed`], for a function that the prelude calls on behalf of a script. At level 1, the error points into the
-/// prelude instead.
+/// Like [`placed`], but for a function that the prelude calls on behalf of a script. The error gets the position in the
+/// script, except at level 1, where it gets the position in the prelude.
 pub(super) fn placed_in_script<T>(
     lua: &Lua,
     budget: &Budget,

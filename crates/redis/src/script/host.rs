@@ -53,7 +53,7 @@ pub(super) struct Host<'a, 'w> {
     bytes_max: u64,
     /// The database that the script has selected.
     database: Cell<usize>,
-    /// The line of the last call.
+    /// The line of the script at which a command was last called.
     pub(super) line: Cell<usize>,
     /// The error of the last command that failed.
     command_error: RefCell<Cow<'static, str>>,
@@ -147,7 +147,7 @@ impl<'a, 'w> Host<'a, 'w> {
         lua.globals().raw_set("ARGV", given(script.arguments)?)
     }
 
-    /// The reply for what `pcall` returned.
+    /// Converts the results of `pcall` to the script's reply.
     fn reply(
         &self,
         lua: &Lua,
@@ -167,11 +167,11 @@ impl<'a, 'w> Host<'a, 'w> {
 
     /// Executes a command. On failure, returns nil and the error text.
     fn call(&self, lua: &Lua, args: MultiValue) -> mlua::Result<(Value, Option<LuaString>)> {
-        // Take the line from stack level 2: the prelude's function lies between this function and the script.
+        // Take the line number from stack level 2, which is the script. Stack level 1 is a function of the prelude.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
-        // Check the memory before converting the arguments. Lua stores a repeated string only once, but each argument
-        // of a command is a separate copy.
+        // Check the memory limit before converting the arguments, because the conversion can need far more memory than
+        // the Lua values do. Lua stores a repeated string only once, but each argument of a command is a separate copy.
         let text_bytes = text_bytes(&args);
         if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
@@ -234,8 +234,9 @@ impl<'a, 'w> Host<'a, 'w> {
         })
     }
 
-    /// Returns an error with `text`, the wording of Redis 7.2. Level 1 uses `before`, the wording of release 0.2.0. All
-    /// members must use the same wording, because a script can store the error text in a key.
+    /// Returns an error with the message `text`, which is the wording of Redis 7.2. At level 1, the message is
+    /// `before`, which is the wording of release 0.2.0. All members must use the same wording, because a script can
+    /// store the error text in a key.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
@@ -268,7 +269,7 @@ impl<'a, 'w> Host<'a, 'w> {
         Ok(arguments)
     }
 
-    /// As [`Host::carry_out`], and records the command for INFO, MONITOR and SLOWLOG.
+    /// Like [`Host::carry_out`], but also records the command for INFO, MONITOR and SLOWLOG.
     fn traced(&self, arguments: &[Bytes]) -> Reply {
         let began = self.work.borrow().space.trace.now();
         let result = self.carry_out(arguments);
@@ -317,7 +318,8 @@ impl<'a, 'w> Host<'a, 'w> {
             return Ok(Reply::Array(parts.collect()));
         }
         if is("wait") && work.space.rules >= Rules::Level2 {
-            // WAIT returns 0: scripts do not block, and the log does not contain the acknowledgements of members.
+            // WAIT returns 0, because scripts must not block, and the log does not record which members acknowledged a
+            // write.
             return Ok(Reply::Integer(0));
         }
         if matches!(spec.run, Run::Session) || spec.is(flag::NOSCRIPT) && !spec.is(flag::BLOCKING) {
@@ -353,7 +355,7 @@ impl<'a, 'w> Host<'a, 'w> {
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
         let reply = work.call_within(spec, arguments, is_out_of_memory);
-        // Charge the steps that the command metered while it ran. They were not known in advance.
+        // Charge the steps that the command counted while it ran. Their number was not known in advance.
         let metered = work.space.command_steps() - counted;
         if metered > 0 && !self.context.budget.take(metered) {
             return Err(Error::new("ERR the script takes too many steps"));

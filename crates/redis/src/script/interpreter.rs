@@ -54,7 +54,7 @@ pub(super) struct Interpreter {
     checksum: String,
     pub(super) lua: Lua,
     pub(super) context: Rc<Context>,
-    /// The functions for the prelude.
+    /// The table of functions written in Rust that the prelude calls.
     pub(super) host_table: Table,
     pub(super) script: Function,
     /// `pcall`, which returns the error value itself, even if that is a table.
@@ -103,7 +103,7 @@ impl Interpreter {
         let context = Rc::new(Context::new(budget));
         let host_table = lua.create_table()?;
         machine::add_libraries(&lua, &host_table, &context, program.libraries)?;
-        // Create these fields now, so that the tables have the same layout in every execution.
+        // Create these fields in advance, so that the tables have the same layout in every execution.
         host_table.raw_set("call", false)?;
         globals.raw_set("KEYS", false)?;
         globals.raw_set("ARGV", false)?;
@@ -201,8 +201,8 @@ fn load_prelude(lua: &Lua, host_table: &Table) -> mlua::Result<()> {
     counted.into_iter().try_for_each(|(library, name, function)| library.raw_set(name, function))
 }
 
-/// Charges for the instructions of scripts, and for any copying, comparing and converting beyond an instruction's usual
-/// cost.
+/// Installs the hook that charges for the instructions of a script. The hook also charges for any copying, comparing
+/// and converting that exceeds the usual cost of an instruction.
 fn count_work(lua: &Lua, budget: &Rc<Budget>, control: Function) -> mlua::Result<()> {
     let interval = budget.limits().interval;
     let budget = Rc::clone(budget);

@@ -1,4 +1,4 @@
-//! The Lua interpreter for scripts, with its libraries, and the limits of level 1.
+//! Creates the Lua interpreter for scripts, adds its libraries, and enforces the limits of feature level 1.
 
 use std::rc::Rc;
 
@@ -100,7 +100,7 @@ fn add_host_functions(lua: &Lua, host_table: &Table, context: &Rc<Context>) -> m
     host_table.raw_set("is_spent", lua.create_function(move |_, ()| Ok(counted.is_spent()))?)?;
     if budget.is_exact {
         let counted = Rc::clone(budget);
-        // As in Redis, scripts receive the errors of functions as text.
+        // As in Redis, the errors of library functions reach the script as strings.
         let failed = lua.create_function(move |lua, value: Value| {
             if is_out_of_memory(&value) {
                 counted.end(Reached::Memory);

@@ -12,10 +12,10 @@
 //! **Limit:** the operator `^` uses the C library, and the last bit of its result may depend on the library's version.
 //! All members of a cluster should use the same version of the C library. They do if they run the same image.
 //!
-//! - `program`: compiled scripts. `machine`: the interpreter with its libraries. `interpreter`: interpreters for many
-//!   executions. `host`: an execution, with the commands that it calls. `header`: the flags of a script.
-//! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps scripts from catching the error for their memory
-//!   limit. `permissions.lua`: `redis.acl_check_cmd`.
+//! - `program`: compiled scripts. `machine`: the interpreter with its libraries. `interpreter`: reusable interpreters.
+//!   `host`: one execution of a script, with the commands that it calls. `header`: the flags of a script.
+//! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps a script from catching the error that is raised at
+//!   its memory limit. `permissions.lua`: `redis.acl_check_cmd`.
 //! - `bytecode`: these three files, compiled. `context`: the state of the functions in Rust. `errors`: error texts.
 //! - `convert`: replies. `text`, `pattern`: strings. `json`: `cjson`. `msgpack`: `cmsgpack`. `packed`: `struct`.
 
@@ -67,7 +67,8 @@ pub(crate) use program::Programs;
 /// recurse further from the innermost call. Together, these calls take a little over 2 MiB in an unoptimized build.
 pub const SCRIPT_STACK_BYTES: usize = 8 << 20;
 
-/// The steps that a log entry is charged for starting a script, plus an eighth of a step for each byte of its source.
+/// The fixed number of steps that a log entry is charged for starting a script. Each byte of the script's source costs
+/// another eighth of a step.
 const START_STEPS: u64 = 5000;
 /// The maximum number of stored scripts. Scripts are evicted when this limit or [`STORE_BYTES_MAX`] is exceeded.
 const SCRIPTS_MAX: usize = 10_000;
@@ -114,8 +115,8 @@ pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer
 }
 
 /// Charges the log entry for the worst-case cost of compiling a script that is not stored yet. Nothing is charged for a
-/// stored script: whether it has to be compiled depends on each member's cache, and the charge must be the same on all
-/// members.
+/// stored script. Whether a stored script has to be compiled depends on each member's cache, but the charge must be the
+/// same on all members.
 fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
     if work.view().script(checksum.as_bytes()).is_none() {
         let len = source.len().min(SOURCE_BYTES_MAX) as u64;
@@ -126,9 +127,9 @@ fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
 /// The command that stores a script.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// EVAL. Its clients send the script again if EVALSHA does not find it.
+    /// EVAL. A client that uses EVAL sends the script again if EVALSHA does not find it.
     Eval,
-    /// SCRIPT LOAD. Its clients rely on EVALSHA afterwards.
+    /// SCRIPT LOAD. A client that has loaded a script expects EVALSHA to find it.
     Load,
 }
 

@@ -8,7 +8,7 @@ use super::order;
 
 /// A table at this depth is encoded as nil.
 const DEPTH_MAX: usize = 16;
-/// The maximum depth for decoding. Threads have a small stack.
+/// The maximum nesting depth for decoding. It keeps the recursion from overflowing the stack.
 const READ_DEPTH_MAX: usize = 128;
 
 const MISSING: &str = "Missing bytes in input.";
@@ -60,7 +60,7 @@ fn put_number(number: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Uses the shortest encoding.
+/// Appends `number` to `out` in its shortest encoding.
 fn put_integer(number: i64, out: &mut Vec<u8>) {
     let bytes = number.to_be_bytes();
     if (-32..0x80).contains(&number) {

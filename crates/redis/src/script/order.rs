@@ -11,7 +11,8 @@ const KEY_STEPS_1: u64 = 10;
 /// The number of steps per key from level 2 on. The bytes of a string are charged separately.
 const KEY_STEPS: u64 = 30;
 
-/// Key in Lua's registry for the modified `collectgarbage`, which returns an object's number.
+/// The key under which Lua's registry holds the modified `collectgarbage`. That function can return the sequence number
+/// of an object.
 pub(super) const CONTROL: &str = "control";
 
 /// A copy of a table key that can be sorted.
@@ -24,7 +25,7 @@ enum SortKey {
     Object(u32),
 }
 
-/// The objects among the keys of a table, by number.
+/// The keys of a table that are objects (tables, functions or threads), indexed by their sequence numbers.
 struct Objects<'l> {
     lua: &'l Lua,
     all: Option<Table>,
@@ -115,8 +116,8 @@ impl Drop for Copied<'_> {
 }
 
 enum Keys<'a> {
-    /// The keys with their values, at level 1. Lua has about 8000 slots for references from Rust, and each string or
-    /// object in this list takes one slot.
+    /// The keys with their values, as used at level 1. Lua has about 8000 slots for references from Rust, and each
+    /// string or object in this list takes one slot.
     Pairs(Vec<(Value, Value)>),
     Copies(Vec<SortKey>, Objects<'a>, Copied<'a>),
 }
@@ -176,8 +177,8 @@ impl Sorted<'_> {
     /// Calls `visit` with each key and its value.
     pub(super) fn visit(self, mut visit: impl FnMut(&Value, &Value) -> Result<()>) -> Result<()> {
         match self.keys {
-            // Keep all pairs until the end, as release 0.2.0 does, so that Lua runs out of references at the same
-            // point.
+            // Keep all pairs until the end, so that Lua runs out of slots for references at the same point as in
+            // release 0.2.0.
             Keys::Pairs(all) => all.iter().try_for_each(|(key, value)| visit(key, value)),
             Keys::Copies(all, objects, _copied) => all.into_iter().try_for_each(|sort_key| {
                 let key = objects.value(sort_key)?;

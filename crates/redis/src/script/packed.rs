@@ -20,7 +20,7 @@ struct Item {
 
 /// A parser of format strings.
 struct Format<'a> {
-    /// The calling function, for errors.
+    /// The name of the calling function, for error messages.
     function: &'static str,
     rest: &'a [u8],
     is_big: bool,
@@ -38,7 +38,7 @@ impl Format<'_> {
         })
     }
 
-    /// The next item, for the offset `at` in the data.
+    /// Parses the next item of the format. `at` is the current offset in the data, which determines the item's padding.
     fn next(&mut self, at: usize) -> Result<Option<Item>> {
         loop {
             let Some((&letter, rest)) = self.rest.split_first() else { return Ok(None) };

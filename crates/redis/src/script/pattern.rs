@@ -11,7 +11,7 @@ const DEPTH_MAX: usize = 200;
 /// The reason for a failed match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The pattern is invalid; with Lua's error text.
+    /// The pattern is invalid. Holds Lua's error text.
     Malformed(&'static str),
     /// There are no steps left.
     Spent,
@@ -67,7 +67,8 @@ struct Matcher<'a> {
     depth: usize,
 }
 
-/// Finds the first match of `pattern` in `subject` at or after `from`, with its captures. Uses `steps`.
+/// Finds the first match of `pattern` in `subject` at or after `from`, and returns it with its captures. The work is
+/// subtracted from `steps`.
 pub(super) fn find(
     subject: &[u8],
     pattern: &[u8],
@@ -120,7 +121,8 @@ impl Matcher<'_> {
         self.steps.take(if is_set { (end - item) as u64 / 2 } else { 0 })
     }
 
-    /// The end of a match that starts at offset `at` of the subject and `item` of the pattern.
+    /// Matches the pattern against the subject, starting at offset `item` in the pattern and at offset `at` in the
+    /// subject. Returns the offset in the subject at which the match ends.
     fn matches(&mut self, at: usize, item: usize) -> Result<Option<usize>, Failure> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -188,7 +190,8 @@ impl Matcher<'_> {
         }
     }
 
-    /// The offset after the item at `item`, without its quantifier.
+    /// Returns the offset in the pattern just after the item that starts at `item`, not including the item's
+    /// quantifier.
     fn item_end(&self, item: usize) -> Result<usize, Failure> {
         match &self.pattern[item..] {
             [b'%'] => Err(Failure::Malformed("malformed pattern (ends with '%')")),

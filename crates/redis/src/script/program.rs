@@ -9,7 +9,7 @@ use sha1::{Digest, Sha1};
 use super::errors::SETUP_WORKS;
 use super::header::{self, Flags};
 
-/// The maximum length of a script in bytes. Compiling may take quadratic time.
+/// The maximum length of a script in bytes. The limit is needed because compiling may take quadratic time.
 pub(super) const SOURCE_BYTES_MAX: usize = 128 * 1024;
 
 /// The libraries that a script gets. Unused libraries are left out, because creating their functions takes as long as
@@ -52,7 +52,8 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Compiles `source` in a separate interpreter, so that a cached script behaves exactly like a new one.
+    /// Compiles `source` in a separate interpreter. The interpreter that runs the script then ends up in the same state
+    /// whether or not the compiled script was cached.
     fn new(source: &[u8]) -> mlua::Result<Program> {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::default()).expect(SETUP_WORKS);
         let (flags, body) = header::split(source)?;

@@ -12,7 +12,7 @@ fn counted<T>(
     pattern: &[u8],
     look: impl FnOnce(&mut Steps) -> std::result::Result<T, Failure>,
 ) -> Result<T> {
-    /// The fixed cost of a match: the first value at level 1, the second from level 2 on.
+    /// The fixed cost of a match. The first value applies at level 1, the second from level 2 on.
     const MATCH_STEPS: [u64; 2] = [50, 10];
     budget.take(MATCH_STEPS[usize::from(budget.is_exact)]);
     let before = budget.left();
@@ -45,7 +45,8 @@ fn values(
     subject: &[u8],
     (start, end, captures): &(usize, usize, Vec<Capture>),
 ) -> Result<Vec<Value>> {
-    // Check the total size: nested captures each copy the same part of the subject.
+    // Check the total size of the captures. It can exceed the size of the subject, because nested captures each copy
+    // the same part of the subject.
     budget.captures(captures.iter().map(|capture| capture.len()).sum())?;
     if captures.is_empty() {
         return Ok(vec![value(lua, subject, Capture::Part(*start, *end))?]);
@@ -231,8 +232,8 @@ fn put_text(
             _ => out.push(byte),
         }
     }
-    // The caller charges for the output, which can be shorter than the replacement text if captures are empty. Charge
-    // for the difference here.
+    // The caller charges for the output. If captures are empty, the output can be shorter than the replacement text
+    // that was scanned. Charge for the difference here.
     budget.scans(text.len().saturating_sub(out.len() - before))
 }
 

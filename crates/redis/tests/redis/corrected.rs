@@ -256,11 +256,11 @@ fn scripts_return_all_types_of_replies() {
     check_script(&format!("{setresp} false"), &Reply::Null, &Reply::Boolean(false));
     check_script("return true", &number(1), &number(1));
     let empty = Reply::Array(Vec::new());
-    // Regression: this was a string in RESP3.
+    // Regression: a big number was returned as a plain string in RESP3.
     check_script("return {big_number='12'}", &empty, &Reply::BigNumber(b"12"[..].into()));
     let verbatim = "return {verbatim_string={string='a', format='txt'}}";
     check_script(verbatim, &empty, &Reply::Formatted(*b"txt", b"a"[..].into()));
-    // Regression: these were strings in RESP3.
+    // Regression: verbatim strings were returned as plain strings in RESP3.
     for (format, name) in [("mkd", b"mkd"), ("x", b"x  "), ("longer", b"lon")] {
         let script = format!("return {{verbatim_string={{string='\\255', format='{format}'}}}}");
         check_script(&script, &empty, &Reply::Formatted(*name, [255][..].into()));

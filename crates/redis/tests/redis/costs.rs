@@ -1,7 +1,7 @@
-//! Checks that the estimated cost of each command covers its work: a command that returns, writes or removes many
-//! elements must never have a cost of zero. Zero-cost commands are applied on the raft thread, share log entries, and
-//! are not refused in transactions. Also checks that the records that a command writes stay within its bound on stored
-//! bytes.
+//! Checks that the estimated cost of each command covers its work. A command that returns, writes or removes many
+//! elements must never have a cost of zero. The reason is that zero-cost commands are applied on the raft thread, share
+//! log entries, and are not refused in transactions. Also checks that no command stores more bytes than its upper bound
+//! allows.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
@@ -227,7 +227,8 @@ impl Database {
         (reply, journal.added.len() + journal.removed.len() + journal.orphaned.len())
     }
 
-    /// Executes a command as a log entry, and checks the bounds of what it stores. Returns the bound and the growth.
+    /// Executes a command as a log entry, and checks that the records grow by no more than the command's upper bound.
+    /// Returns the bound and the actual growth.
     fn check_growth(&mut self, words: &[Bytes]) -> (u64, u64) {
         let bound = self.space.view(0, 1000, 1000, 0).stored_bytes_max(0, words);
         assert!(fixed_bytes_max(words).is_none_or(|fixed| fixed == bound), "{:?}", words[0]);
@@ -382,7 +383,7 @@ fn bounds_cover_commands_that_store_more_than_they_contain() {
     }
 }
 
-/// Regression: a consumer that read its own few pending entries was refused once other consumers had many pending
+/// Regression: a consumer's request for its own few pending entries was refused if other consumers had many pending
 /// entries.
 #[test]
 fn pending_entries_of_other_consumers_cost_nothing() {

@@ -89,7 +89,8 @@ impl Server {
 struct Ours {
     space: Keyspace,
     disk: BTreeMap<Slot, Vec<u8>>,
-    /// Outdated records that are kept while all records are being read.
+    /// Outdated records that have not been removed yet. A member delays such removals while all its records are being
+    /// read.
     held: Option<Vec<(Slot, u32)>>,
 }
 
@@ -176,7 +177,7 @@ struct Shapes {
     rows: Vec<&'static str>,
 }
 
-/// Commands that create values of each type with several records.
+/// Commands that create a value of each type, large enough to be stored in several records.
 fn growth() -> Vec<Vec<Bytes>> {
     let many = |head: &str, one: &dyn Fn(usize) -> String| {
         let all: String = (0..600).map(|number| format!(" {}", one(number))).collect();
@@ -387,8 +388,8 @@ fn settled(name: &str, tree: Tree) -> Tree {
     }
 }
 
-/// Connects to the server and deletes all its data; `None` without `REDIS_SERVER`.
-/// Other tests wait for the server until the guard is dropped.
+/// Connects to the server and deletes all its data. Returns `None` if `REDIS_SERVER` is not set. Other tests wait for
+/// the server until the guard is dropped.
 fn server() -> Option<(Server, MutexGuard<'static, ()>)> {
     let (address, guard) = crate::oracle::reserve()?;
     let stream = TcpStream::connect(address).expect("REDIS_SERVER answers");
@@ -430,7 +431,7 @@ fn run(commands: u32) -> (u64, u32) {
     (seed, number("QUORATE_COMMANDS").map_or(commands, |count| count as u32))
 }
 
-/// Members restart at different times, and have to write the same records afterwards.
+/// Members restart at different times. A member that has restarted must write the same records as one that has not.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn reloaded_keyspace_behaves_identically() {
@@ -469,7 +470,7 @@ fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree
         // Valkey accepts a start without an end.
         (b"bitcount", Tree::Line('-', _), Tree::Line(':', _)) => command.len() == 3,
         (b"lcs", Tree::Line('-', text), _) => text == "the strings are too long",
-        // Redis shares small integers between keys.
+        // Redis shares small integers between keys, and reports `i32::MAX` as their reference count.
         (b"object", Tree::Line(':', count), Tree::Line(':', _)) => *count == i32::MAX.to_string(),
         // The choice is random if the set has more members than were requested.
         (b"spop", Tree::Many(_, one), Tree::Many(_, other)) => {
@@ -485,8 +486,8 @@ fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree
     }
 }
 
-/// The seeds are fixed, because rare replies depend on the server's version. `QUORATE_SEED` or `QUORATE_COMMANDS`
-/// selects another run.
+/// The seeds are fixed, because a few rarely reached replies depend on the server's version. Set `QUORATE_SEED` or
+/// `QUORATE_COMMANDS` to select another run.
 #[test]
 fn random_commands_respond_like_redis() {
     let is_asked =

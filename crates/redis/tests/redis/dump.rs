@@ -1,6 +1,7 @@
 //! RESTORE reads the dumps of Redis, and both Redis and RESTORE read our dumps.
 //!
-//! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7 restores our dumps, too. It **replaces keys** there.
+//! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7 restores our dumps, too. The test **replaces keys** on that
+//! server.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Keyspace, Rules};
 
-/// Keys of Redis 7.0.15 in each of its encodings, as DUMP returned them.
+/// Payloads that DUMP returned on Redis 7.0.15, for keys in each of its encodings.
 const DUMPED: &[(&str, &str)] = &[
     ("text", "0007612076616c75650a0015b2f899b8be20d5"),
     ("number", "00c0b30a001da3a02b63e122e5"),
@@ -202,8 +203,8 @@ fn earlier_releases_refuse_it_and_so_does_their_level() {
     assert!(reply.contains("ERR unknown command 'dump'"), "{reply}");
 }
 
-/// Regression: after a correction of the wall clocks, restored stream entries appeared to have been idle for years, or
-/// not at all.
+/// Regression: after a correction of the wall clocks, the idle time of restored stream entries was either years or
+/// zero.
 #[test]
 fn idle_times_of_pending_entries_survive_on_clusters_with_other_clocks() {
     const UNIX_MS: u64 = 1_700_000_000_000;

@@ -1,7 +1,7 @@
 //! Every command publishes the same keyspace notifications as a real Redis, in the same order.
 //!
-//! `events.txt` contains commands with the events that Redis 7.2 publishes for them. This command records them again
-//! from a server, and **deletes all its data**:
+//! `events.txt` contains commands with the events that Redis 7.2 publishes for them. To record the events again from a
+//! Redis server, run the following. It **deletes all data on that server**:
 //!
 //! ```text
 //! REDIS_SERVER=127.0.0.1:6379 QUORATE_BLESS=1 cargo test --test redis events::
@@ -21,7 +21,7 @@ fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }
 
-/// An event in the script: the name and the key, with the database unless it is 0.
+/// Formats an event as it appears in `events.txt`: the database (omitted if it is 0), the event's name, and the key.
 fn shown(channel: &str, key: &str) -> String {
     let (database, event) =
         channel.strip_prefix("__keyevent@").and_then(|rest| rest.split_once("__:")).unwrap();
@@ -29,7 +29,7 @@ fn shown(channel: &str, key: &str) -> String {
     format!("{database}{event} {key}")
 }
 
-/// Runs each command of `script`, and inserts the events that `events_of` returns.
+/// Runs each command of `script`. Returns the script with each command followed by the events that `events_of` returns.
 fn replay(script: &str, mut events_of: impl FnMut(&str) -> Vec<String>) -> String {
     let mut out = String::new();
     for line in script.lines() {
@@ -78,7 +78,7 @@ impl Server {
         events.write_all(b"psubscribe __keyevent@*\r\n").unwrap();
         let commands = TcpStream::connect(address).unwrap();
         let mut server = Server { commands, events: BufReader::new(events) };
-        // The reply to PSUBSCRIBE.
+        // Skip the reply to PSUBSCRIBE.
         server.lines(6);
         server.events_of("flushall");
         server.events_of(ENABLE);
@@ -109,7 +109,8 @@ impl Server {
         self.commands.write_all(&out).unwrap();
         let mut events = Vec::new();
         loop {
-            // `pmessage`, the pattern, the channel and the message, each after its length.
+            // An event consists of `pmessage`, the pattern, the channel and the message. Each is preceded by a line
+            // with its length.
             let message = self.lines(9);
             if message[6] == END {
                 return events;

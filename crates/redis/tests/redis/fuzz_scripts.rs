@@ -95,7 +95,7 @@ impl Generator {
     }
 
     /// Generates a script. Some scripts loop until they reach their limit. Each iteration runs INCR, so the counter
-    /// shows where they were aborted.
+    /// shows in which iteration the script was aborted.
     fn script(&mut self) -> String {
         format!(
             "local a, b, c, t = 'abc', 2, {{3, 1, 2}}, {{}}
@@ -134,7 +134,7 @@ fn fuzz() {
     let duration = Duration::from_secs(variable("QUORATE_FUZZ_SECONDS").unwrap_or(2));
     let began = Instant::now();
     for seed in first.. {
-        // Printed for each script, because a crash leaves no other trace.
+        // Print the seed of each script in advance, because a crash leaves no other trace.
         eprintln!("seed {seed}");
         let script = Generator(Rng::with_seed(seed)).script();
         // Do not run `table.insert` at level 1, where an insertion far before the start of a table takes a minute.

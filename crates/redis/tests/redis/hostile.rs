@@ -168,7 +168,7 @@ fn memory_addresses_are_not_observable() {
     }
 }
 
-/// Executes a command, and returns its error; empty if it succeeds.
+/// Executes a command. Returns its error text, or an empty string if the command succeeds.
 fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
     let words: Vec<_> = words.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
     match space.work(0).call(&words) {
@@ -272,7 +272,8 @@ fn groups_of_a_stream_are_limited() {
     assert_eq!(create(&"g".repeat(6 << 20)), "ERR the consumer groups of the stream exceed 8 MiB");
 }
 
-/// Regression: each client's commands in a log entry could copy a large stream entry, or rewrite a large record.
+/// Regression: a log entry did not limit work on large streams. The commands of every client in the entry could copy a
+/// large stream entry, or rewrite a large record.
 #[test]
 fn work_on_large_streams_is_deferred_once_the_entry_is_full() {
     let large = "e".repeat(6 << 20);
@@ -327,7 +328,8 @@ fn scripts_are_charged_for_long_arguments() {
     }
 }
 
-/// Regression: Lua's hash skips the first bytes of these strings, so creating them took minutes.
+/// Regression: Lua's hash function skips the first bytes of these strings, so their hashes collided, and creating them
+/// took minutes.
 #[test]
 fn similar_strings_are_created_in_linear_time() {
     let script =

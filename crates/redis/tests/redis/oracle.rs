@@ -2,7 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The address of the server; `None` if there is none. Other tests wait for the server until the guard is dropped.
+/// Returns the address of the server, or `None` if `REDIS_SERVER` is not set. Other tests wait for the server until the
+/// guard is dropped.
 pub(crate) fn reserve() -> Option<(String, MutexGuard<'static, ()>)> {
     static IN_USE: Mutex<()> = Mutex::new(());
     let address = crate::skip::oracle("REDIS_SERVER")?;

@@ -24,7 +24,7 @@ fn say(space: &mut Keyspace, line: &str) -> Reply {
     call(space, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Regression: the list was empty for a moment, and lost its expiry.
+/// Regression: while its only element was rotated, the list was empty for a moment, and so lost its expiry.
 #[test]
 fn rotating_a_single_element_keeps_the_ttl() {
     for command in
@@ -52,7 +52,8 @@ fn no_key_has_an_unknown_type() {
     }
 }
 
-/// Regression: with an eviction policy, memory is nearly always full, and SORT could not store its result.
+/// Regression: SORT could not store its result while memory was nearly full, which is the normal state under an
+/// eviction policy.
 #[test]
 fn sort_may_store_its_result_while_memory_is_nearly_full() {
     let oom = Reply::Error(Error::OUT_OF_MEMORY);
@@ -74,7 +75,8 @@ fn full(rules: Rules) -> Keyspace {
     space
 }
 
-/// Regression: `allow-oom` had no effect, and a script without the flag ran until its first command that needed memory.
+/// Regression: `allow-oom` had no effect. A script without that flag was not refused at its start, but ran until its
+/// first command that needed memory.
 #[test]
 fn flags_of_a_script_decide_whether_it_runs_while_memory_is_full() {
     let moves = "redis.call('lpop', 'queue') return redis.call('set', 'active', 'job')";

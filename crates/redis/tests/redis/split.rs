@@ -153,7 +153,7 @@ fn short_and_missing_keys_are_not_split() {
         "xreadgroup group group one streams stream 0",
         "xreadgroup group group one streams stream stream > >",
         "zremrangebyscore sorted 1 100",
-        // These count from both ends.
+        // These ranges have one index that counts from the end, and one that counts from the start.
         "ltrim list -6500 6000",
         "zremrangebyrank sorted -11000 9000",
         "zunionstore to 1 sorted",
@@ -162,7 +162,7 @@ fn short_and_missing_keys_are_not_split() {
     }
 }
 
-/// Regression: LTRIM removed all elements if the list was too short when it was split.
+/// Regression: LTRIM removed all elements if the list was too short at the time the command was split.
 #[test]
 fn elements_that_are_added_meanwhile_are_kept() {
     let mut space = filled();

@@ -1,5 +1,5 @@
-//! Functions of scripts use steps in proportion to the bytes and elements that they produce or visit. Otherwise, a
-//! script could block every member for minutes before it reaches its limit.
+//! The functions that scripts call must be charged steps in proportion to the bytes and elements that they produce or
+//! visit. Otherwise, a script could block every member for minutes before it reaches its limit.
 
 use std::time::Instant;
 
@@ -80,7 +80,7 @@ const CALLS: &[(&str, u64)] = &[
     ("redis.call('set', 'k', s)", 100_000),
 ];
 
-/// Executes `call` until the script has used `steps`. Returns how many times it was completed, and the reply.
+/// Repeats `call` in a script until the script has used `steps`. Returns the number of completed calls, and the reply.
 fn calls(call: &str, steps: u64) -> (u64, Reply) {
     let mut space = Keyspace::default();
     space.set_script_steps(steps);

@@ -62,7 +62,8 @@ impl Member {
         let (journal, notices) = self.space.finish();
         self.disk.extend(journal.added.clone());
         let garbage = self.space.take_garbage().into_iter().flat_map(Garbage::records);
-        // Sort, because the short strings of a flushed database are listed in the order of its buckets.
+        // Sort the records, because the short strings of a flushed database are listed in the order of its hash
+        // buckets.
         let mut removed: Vec<_> = journal.orphaned.into_iter().chain(garbage).collect();
         removed.sort_unstable();
         removed.extend(journal.removed);
@@ -177,7 +178,7 @@ const SHAPES: &str = "
     | del ?K | rename ?K ?K | copy ?K ?K replace | pexpire ?K N | persist ?K | move ?K 1
     | publish channel N";
 
-/// Commands that leave few keys behind. The test therefore picks them rarely.
+/// Commands that can leave a database nearly empty. The test therefore picks them rarely.
 const RARE_SHAPES: &str = "flushdb | flushall | swapdb 0 1";
 
 fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
@@ -192,7 +193,7 @@ fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
         let shape = random.choice(shapes).unwrap().trim();
         let (once, repeated) =
             shape.split_once('*').filter(|_| shape.contains(" * ")).unwrap_or((shape, ""));
-        // Repeat some insertions, because rows and buckets are split only after many.
+        // Repeat some insertions, because rows and buckets are split only after many insertions.
         let is_repeated =
             (shape.starts_with("linsert") || shape.starts_with("xadd")) && random.u8(..4) == 0;
         let shape = once.to_owned() + &repeated.repeat(random.usize(1..300));
@@ -228,7 +229,7 @@ fn script_of(commands: &[Vec<Bytes>], is_undone: bool) -> Vec<Bytes> {
     script
 }
 
-/// Returns two lists of the same random commands and scripts. The second list omits the scripts that are undone.
+/// Returns two lists of the same random commands and scripts. The second list omits the scripts that will be undone.
 fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
     let [mut all, mut kept] = [Vec::new(), Vec::new()];
     for _ in 0..random.usize(1..4) {
@@ -292,8 +293,8 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     assert!(one.disk == other.disk && one.space.bytes() == other.space.bytes());
 }
 
-/// The key versions that an undone script assigned are reused. WATCH must not mistake the undone changes for later
-/// changes.
+/// The key versions that an undone script assigned are used again for later changes. WATCH must not mistake the undone
+/// changes for those later changes.
 #[test]
 fn undone_removal_does_not_disturb_watch() {
     let mut member = Member::new(100_000);
@@ -350,14 +351,14 @@ fn every_script_gets_a_different_time() {
     }
     assert!(times.is_sorted_by(|one, next| one < next), "{times:?}");
     assert!(times[0] >= 1_000_000 && times[59] < 1_010_000, "{times:?}");
-    // Release 0.2.0 has a precision of milliseconds.
+    // In release 0.2.0, the time has only millisecond precision.
     member.space.set_rules(Rules::Level1);
     let Reply::Array(replies) = member.call(&eval(script)) else { panic!("three times") };
     assert_eq!(replies[0], replies[2]);
 }
 
-/// Regression: the text contained the source location of our own code, so members running 0.2.0 stored a different
-/// text.
+/// Regression: the error text contained the source location of our own code, so it differed from the text that members
+/// running 0.2.0 stored.
 #[test]
 fn caught_errors_have_the_same_text_as_in_0_2_0() {
     let mut member = Member::new(1_000_000);

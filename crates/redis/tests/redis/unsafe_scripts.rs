@@ -126,7 +126,7 @@ fn bytecode_is_refused() {
 }
 
 /// Regression: each of these scripts requested many gigabytes within a single call, where no limit was checked. Each
-/// must be aborted at 512 MiB.
+/// script must be aborted once it has requested 512 MiB.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn single_calls_cannot_take_all_memory() {

@@ -1,6 +1,6 @@
 //! The settings and limits of `cjson`.
 
-/// The maximum depth of nested tables, for encoding and decoding. Threads have a small stack.
+/// The maximum depth of nested tables, for encoding and decoding. It keeps the recursion from overflowing the stack.
 pub(super) const DEPTH_MAX: i64 = 128;
 
 /// The number of significant digits, as in Lua's `print`.
@@ -29,7 +29,7 @@ pub(crate) struct Config {
     pub(super) invalid: Invalid,
     /// Whether decoding accepts infinity, NaN, hexadecimal numbers and leading zeros.
     pub(super) decode_invalid: bool,
-    /// Has no effect: buffers are cheap.
+    /// The setting for reusing the encoding buffer. It has no effect, because allocating a buffer is cheap.
     pub(super) keep_buffer: bool,
 }
 

@@ -47,7 +47,7 @@ enum Token {
     Invalid(&'static str),
 }
 
-/// A token with its offset; for an invalid token, the offset of the error.
+/// A token with its offset in the text. For an invalid token, the offset is that of the error.
 struct LocatedToken {
     token: Token,
     at: usize,
@@ -115,7 +115,7 @@ impl Decoder<'_> {
         LocatedToken { token, at }
     }
 
-    /// A number or a literal, with its length.
+    /// Reads a number or a literal. Returns the token and its length.
     fn word(&self) -> (Token, usize) {
         let rest = &self.text[self.at..];
         let accepts_all = self.config.decode_invalid;
@@ -176,7 +176,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// The character of a Unicode escape, which may be a pair of surrogates, with the length of the escape.
+    /// Decodes a Unicode escape, which may be a pair of surrogates. Returns the character and the length of the escape.
     fn escaped(&self) -> Option<(char, usize)> {
         let unit = |at: usize| {
             let [b'\\', b'u', digits @ ..] = self.text.get(at..at + 6)? else { return None };

@@ -108,7 +108,7 @@ impl Encoder<'_> {
             if sparse_convert {
                 return Ok(None);
             }
-            // Charge 20 bytes per element, because visiting one takes as long as reading 20 bytes.
+            // Charge 20 bytes per element, because visiting an element takes as long as reading 20 bytes.
             self.budget.scans(count as usize * 20)?;
             return Err(Error::runtime("Cannot serialise table: excessively sparse array"));
         }

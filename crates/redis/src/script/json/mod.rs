@@ -19,11 +19,12 @@ use config::{DIGITS, Invalid};
 
 pub(super) use config::Config;
 
-/// The cost of `cjson.new` in steps. It limits how many instances a script can create, because Lua's memory limit does
-/// not cover their Rust closures.
+/// The cost of `cjson.new` in steps. This cost limits how many instances of the library a script can create. Lua's
+/// memory limit cannot do that, because it does not cover the Rust closures of an instance.
 const LIBRARY_STEPS: u64 = 10_000;
 
-/// The library with these settings. From level 2 on, it has functions that release 0.2.0 lacks.
+/// Creates the `cjson` table with the settings `config`. From level 2 on, the table has functions that release 0.2.0
+/// lacks.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<Table> {
     let json = lua.create_table()?;
     let counted = Rc::clone(budget);
@@ -85,7 +86,7 @@ fn decoder(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<
 /// Changes settings according to the arguments, and returns the resulting settings.
 type Choose = fn(&mut Config, &Arguments<'_>) -> Result<MultiValue>;
 
-/// The functions that change settings.
+/// Adds the functions that change settings to the table `json`.
 fn add_choices(lua: &Lua, json: &Table, config: &Rc<Cell<Config>>) -> Result<()> {
     let choices: [(&'static str, usize, Choose); 7] = [
         ("encode_sparse_array", 3, |config, args| {
@@ -147,7 +148,7 @@ fn one(value: Value) -> MultiValue {
     [value].into_iter().collect()
 }
 
-/// The arguments of a function that changes settings. A missing or nil argument keeps the setting.
+/// The arguments of a function that changes settings. A missing or nil argument leaves its setting unchanged.
 struct Arguments<'a> {
     lua: &'a Lua,
     name: &'static str,
@@ -180,7 +181,7 @@ impl Arguments<'_> {
         Ok(())
     }
 
-    /// The index in `words` of the word at this position.
+    /// Returns the index in `words` of `value`, which is the argument at position `at`.
     fn word(&self, at: usize, value: &Value, words: &[&str]) -> Result<usize> {
         let kind = value.type_name();
         let text = self.lua.coerce_string(value.clone())?;
