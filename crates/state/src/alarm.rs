@@ -12,8 +12,8 @@ use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Backend;
 
-/// Whether `command` does nothing but expire Redis keys. Reads of expired keys wait for such commands, so an alarm must
-/// not refuse them.
+/// Whether `command` does nothing but expire Redis keys. An alarm must not refuse such a command, because a read of an
+/// expired key waits until the command has been applied.
 fn only_expires(command: &Body) -> bool {
     matches!(command, Body::Redis(it) if it.commands.is_empty() && it.evicted.is_empty())
 }

@@ -35,8 +35,8 @@ impl<B: Backend> State<B> {
         Some(self.cluster.held_for.as_str()).filter(|target| !target.is_empty())
     }
 
-    /// The cluster version that results from applying `raise`. The command has no effect if it is outdated, or during a
-    /// downgrade.
+    /// The cluster version that results from applying `raise`. The command has no effect if the cluster has already
+    /// reached the requested level, or if a downgrade is in progress.
     pub fn version_after_raise(&self, raise: &RaiseLevel) -> ClusterVersion {
         let ClusterVersion { level, incarnation } = self.cluster_version();
         let rises = Level(raise.level) > level && self.downgrade_target().is_none();
@@ -72,7 +72,7 @@ impl<B: Backend> State<B> {
     ) -> Result<Response, RequestError> {
         match (self.downgrade_target().is_some(), hold.target.is_empty()) {
             (true, false) => Err(RequestError::DowngradeInProcess),
-            // As in etcd, canceling without a downgrade is not an error.
+            // As in etcd, it is not an error to cancel a downgrade when none is in progress.
             (false, true) => Ok(Response::Cluster),
             (true, true) | (false, false) => {
                 self.cluster.held_for.clone_from(&hold.target);
@@ -111,7 +111,7 @@ impl<B: Backend> State<B> {
         self.store_cluster(pending);
     }
 
-    /// The encoded cluster data; `None` at feature level 0, where there is none.
+    /// The encoded cluster data; `None` at feature level 0, which has no cluster data.
     pub(super) fn stored_cluster(&self) -> Option<Vec<u8>> {
         (self.cluster != Cluster::default()).then(|| self.cluster.encode_to_vec())
     }

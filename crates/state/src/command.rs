@@ -1,5 +1,5 @@
-//! The properties of each command, the permission that it needs, its cost, and its execution. All matches are
-//! exhaustive, so a new command does not compile until each of these is defined for it.
+//! Defines four things for each command: its properties, the permission that it needs, its cost, and its execution. All
+//! `match` expressions are exhaustive, so a new command does not compile until all four are defined for it.
 
 use std::io;
 
@@ -103,9 +103,9 @@ pub fn properties(command: &Body) -> CommandProperties {
         Body::LeaseRenew(_) | Body::LeaseExpire(_) | Body::PublishMember(_) => first,
         // This command is allowed at level 0, because it is the command that raises the level.
         Body::RaiseLevel(_) => first,
-        // Redis's keys have a memory limit of their own.
+        // `adds_data` stays false, because Redis's keys have a memory limit of their own.
         Body::Redis(_) => CommandProperties { changes_data: true, ..since(V0_2) },
-        // As with leases, an active alarm does not keep sessions from continuing or ending.
+        // As with leases, sessions can still be renewed and closed while an alarm is active.
         Body::Zookeeper(command) => CommandProperties {
             level: V0_3,
             adds_data: quorate_zookeeper::Command::adds_data(command),

@@ -79,7 +79,7 @@ pub enum RequestError {
     /// A key has changed since the client previewed the rollback.
     #[error("a key of the range has changed in the meantime; nothing was rolled back")]
     RollbackOutdated,
-    /// A rollback beyond [`ROLLBACK_BYTES_MAX`](crate::ROLLBACK_BYTES_MAX).
+    /// The rollback is larger than [`ROLLBACK_BYTES_MAX`](crate::ROLLBACK_BYTES_MAX).
     #[error(
         "the rollback is too large: the old and current pairs of the changed keys, plus 256 bytes for each key, \
          exceed 32 MiB; choose a narrower range"

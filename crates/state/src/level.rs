@@ -1,10 +1,10 @@
 //! Feature levels: which log entries, snapshots and files the members of a cluster understand.
 //!
 //! The state is a function of the log. If two releases interpreted an entry differently, the members would diverge
-//! silently. So every change of meaning belongs to a *feature level*: a new command, a new field that `apply` reads, a
-//! different result, or a different file format. A release supports all levels up to its latest. The leader raises the
-//! cluster's level with a log entry, once **all** members support the next level. Until then, no member proposes, sends
-//! or writes anything of that level, so each member can still be downgraded.
+//! silently. So every change of meaning belongs to a *feature level*. Such a change can be a new command, a new field
+//! that `apply` reads, a different result, or a different file format. A release supports all levels up to its latest.
+//! The leader raises the cluster's level with a log entry, once **all** members support the next level. Until then, no
+//! member proposes, sends or writes anything of that level, so each member can still be downgraded.
 //!
 //! **To add something:** add a row to [`LEVELS`], unless the newest row is not released yet. The feature level of a new
 //! command goes into [`properties`](crate::properties).
@@ -29,8 +29,9 @@ impl fmt::Display for Level {
 pub struct ClusterVersion {
     /// The current feature level.
     pub level: Level,
-    /// A random id, chosen when the cluster is formed or when it first rises above level 0. Until then it is 0. It
-    /// distinguishes clusters that were formed with the same flags and therefore have the same cluster and member ids.
+    /// A random id, chosen when the cluster is formed or when it first rises above level 0. Until then the id is 0. It
+    /// distinguishes clusters that were formed with the same flags and therefore have the same cluster id and member
+    /// ids.
     pub incarnation: u64,
 }
 
@@ -64,8 +65,8 @@ pub const LATEST: Level = Level(LEVELS.len() as u32 - 1);
 /// The feature level of release 0.2.0: incarnation ids, and the second format of the log.
 pub const V0_2: Level = Level(1);
 
-/// The feature level of release 0.3.0: corrected results. Wherever `apply` computes or stores something differently
-/// from release 0.2.0, it checks this level.
+/// The feature level of release 0.3.0, which corrects some results. Wherever `apply` computes or stores something
+/// differently from release 0.2.0, it checks this level.
 pub const V0_3: Level = Level(2);
 
 /// The feature level of release 0.4.0. Wherever `apply` computes or stores something differently from release 0.3.0, it

@@ -149,7 +149,7 @@ impl<B: Backend> State<B> {
         self.applied
     }
 
-    /// The argument of the last [`State::apply_membership`]; empty before the first call.
+    /// The encoded membership that was last passed to [`State::apply_membership`]; empty before the first call.
     pub fn membership(&self) -> Bytes {
         self.membership.clone()
     }
@@ -221,8 +221,9 @@ impl<B: Backend> State<B> {
         self.apply_observed(at, time_unix_ms, commands, &|_| {})
     }
 
-    /// Like [`State::apply_awaited`]. Calls `before` with each command's index before executing it, and with the
-    /// command count before committing, so that a crash can be traced to a command or to the commit.
+    /// Like [`State::apply_awaited`], but reports its progress to `before`, so that a crash can be traced to a command
+    /// or to the commit. `before` is called with the index of each command before that command is executed, and with
+    /// the number of commands before the commit.
     pub fn apply_observed<'c>(
         &mut self,
         at: Position,
@@ -291,7 +292,7 @@ impl<B: Backend> State<B> {
         self.requests.finish(&mut pending.metadata);
         self.models.finish(&mut pending.metadata);
         self.backend.commit(pending.into_batch())?;
-        // Evict only after the commit: until then, the new pairs exist only in memory.
+        // Evict from the cache only after the commit. Until then, the new pairs cannot be read back from the storage.
         self.index.evict();
         Ok(())
     }

@@ -120,7 +120,8 @@ fn read_members<B: Backend>(backend: &B) -> Result<BTreeMap<u64, PublishMember>,
 /// The number of records that are sorted by key and then added to the index together. Adding them in key order is
 /// faster, because neighboring keys are in the same leaf.
 const SORTED_RECORDS: usize = 1 << 16;
-/// The maximum size of these records, so that large pairs do not take much more memory than the cache.
+/// The maximum total size of the records that are sorted together. Without this limit, large pairs could take much more
+/// memory than the cache.
 const SORTED_BYTES: usize = 4 << 20;
 
 /// A loaded record that is not yet in the index.
@@ -166,8 +167,8 @@ fn load_index<B: Backend>(
     add_records(&mut index, &mut loaded);
     index.set_cached_bytes_max(options.value_cache_bytes);
     if error.is_none() && newest != revision && compact_revision < revision {
-        // The record of the newest change must exist, because a compaction retains it even if it is a tombstone. It may
-        // be missing only in an imported store that was compacted at its current revision.
+        // The record of the newest change must exist, because a compaction retains it even if it is a tombstone. The
+        // record may be missing only in an imported store that was compacted at its current revision.
         error = Some(damaged(format!(
             "the last record has revision {newest}, but the state has revision {revision}"
         )));

@@ -9,7 +9,8 @@
 //! r <main> <sub>             →  <kind | 0x80> <length: 4 bytes BE> <chunk 0>         long
 //! r <main> <sub> <n: 4 BE>   →  <chunk n>, from 1 on
 //! ```
-//! The chunks of a record follow its head in key order. They are written and removed together with it in one batch.
+//! The first storage entry of a long record is its *head*. The remaining chunks follow the head in key order. A head
+//! and its chunks are always written and removed in the same batch.
 
 use std::ops::ControlFlow;
 
@@ -90,8 +91,8 @@ pub(super) fn remove(batch: &mut Batch, revision: Revision, len: u32) {
 /// An estimate of the bytes that the storage rewrites to remove the record at `revision`, whose pair has `len` bytes.
 /// `previous` is the revision of the record that was removed before it.
 ///
-/// The records between these two revisions are kept, so the storage must copy them. At most one leaf of them is copied.
-/// Removed bytes are only read and not written, so they count half.
+/// The records between these two revisions are kept, so the storage must copy them, but it copies at most one leaf. The
+/// bytes of the removed record are only read and not written, so they are counted at half their size.
 pub(super) fn removal_work_bytes(
     previous: Option<Revision>,
     revision: Revision,
@@ -353,7 +354,7 @@ mod tests {
             let (at, value) = record(main, length);
             put(&mut batch, at, value);
         }
-        // These two are being removed.
+        // Simulate two records whose removal is in progress.
         batch.remove(schema::record_key(Revision::first(12)).to_vec());
         batch.remove(chunk_key(&schema::record_key(Revision::first(14)), 2));
         store.commit(batch).unwrap();

@@ -13,8 +13,8 @@ use quorate_proto::etcdserverpb::AlarmMember;
 /// The result of one command of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The response, or the refusal. It is the same on every member, except that pairs and replies are omitted where no
-    /// client awaits them.
+    /// The response, or the refusal. It is the same on every member, except that a member omits pairs and replies if
+    /// none of its clients awaits them.
     pub outcome: Result<Response, RequestError>,
     /// The revision for the response's header.
     pub revision: i64,
@@ -82,7 +82,7 @@ pub struct RollbackResult {
     pub leased_keys: Vec<Bytes>,
 }
 
-/// The outcome of the first request with an id.
+/// The kept outcome of the original request, which is returned for a retry with the same request id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repeated {
     /// The revision for the response's header.
@@ -173,7 +173,8 @@ pub struct TxnResult {
 /// The result of one operation of a Txn.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnOpResult {
-    /// The revision for the operation's header, which has no other fields. As in etcd, 0 for a nested Txn.
+    /// The revision for the operation's response header, which has no other fields. As in etcd, the revision is 0 for a
+    /// nested Txn.
     pub revision: i64,
     /// The result itself.
     pub result: OpResult,

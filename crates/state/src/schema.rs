@@ -222,7 +222,8 @@ pub(super) fn decode_renewals(bytes: &[u8]) -> Option<(u64, impl Iterator<Item =
     rest.is_empty().then(|| (u64::from_be_bytes(*time_unix_ms), ids))
 }
 
-/// The storage key for a chunk of the requests with an id in the log entry at `index`.
+/// The storage key for one chunk of a page of requests. The page holds the requests of the log entry at `index` that
+/// have a request id.
 pub(super) fn requests_key(index: u64, number: u32) -> Bytes {
     Bytes::from([REQUESTS_PREFIX, &index.to_be_bytes(), &number.to_be_bytes()].concat())
 }
@@ -253,10 +254,11 @@ pub(super) const fn stamps_keys() -> (&'static [u8], &'static [u8]) {
     (STAMPS_PREFIX, STAMPS_END)
 }
 
-/// Above every possible log index and revision: at a million changes per second, reaching it takes 146,000 years.
+/// A number above every possible log index and revision. At a million changes per second, reaching it would take
+/// 146,000 years.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// The position of the last applied entry, and the state's clock and revision after it.
+/// The position of the last applied entry, and the state's clock and revision after that entry was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) position: Position,
@@ -290,7 +292,7 @@ pub(super) fn is_of_model(key: &[u8]) -> bool {
         || has_prefix && RecordKey::of(key).is_some()
 }
 
-/// Whether `key` exists in this layout.
+/// Whether `key` is a valid key in this layout.
 pub(super) fn is_known(key: &[u8]) -> bool {
     RecordKey::of(key).is_some()
         || [FORMAT, POSITION, MEMBERSHIP, COMPACT, CLUSTER].contains(&key)

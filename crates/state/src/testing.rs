@@ -81,7 +81,7 @@ impl State<Memory> {
         self.run(own(Body::Auth(AuthChange { change: Some(change) }))).outcome.unwrap();
     }
 
-    /// Enables authentication, with root and a user with a role of the same name and these permissions.
+    /// Enables authentication. Adds the user root, and adds `user` with a role of the same name that has `permissions`.
     pub(crate) fn add_user(&mut self, user: &str, permissions: &[(Type, &str, &str)]) {
         for name in ["root", user].map(str::to_owned) {
             self.change_access(Change::UserAdd(AuthUserAddRequest {

@@ -38,7 +38,7 @@ pub enum Caller {
 pub enum Credential {
     /// By a certificate, which is always valid.
     Certificate,
-    /// By a token that was issued at this auth revision. It is valid until users or roles change.
+    /// By a token that was issued at this auth revision. The token is valid until users or roles change.
     Revision(u64),
     /// By a token that is valid while the password has this [fingerprint](super::Auth::password_fingerprint).
     Password(u64),
@@ -58,9 +58,9 @@ pub enum Access<'a> {
     Root,
     /// To read keys, or to start watching them.
     Read(KeyRange<'a>),
-    /// To continue watching keys. A credential from before a change of users or roles is still accepted.
+    /// To continue watching keys. The credential is accepted even if users or roles have changed since it was issued.
     Watched(KeyRange<'a>),
-    /// To put or delete keys without a lease, and without seeing their values.
+    /// To put or delete keys without attaching a lease, and without seeing their previous values.
     Write(KeyRange<'a>),
     /// To put a key.
     Put(&'a PutRequest),
@@ -68,7 +68,8 @@ pub enum Access<'a> {
     Delete(&'a DeleteRangeRequest),
     /// To execute a Txn: the permissions for all operations in both branches, including nested Txns.
     Txn(&'a TxnRequest),
-    /// To renew or revoke a lease. Both operations determine how long the lease's keys exist.
+    /// To renew or revoke a lease. Both operations need a permission because they determine how long the lease's keys
+    /// exist.
     Lease(i64),
     /// To list these keys.
     Keys(&'a [Bytes]),
@@ -265,7 +266,8 @@ impl<B: Backend> Permissions<'_, B> {
 
     /// Returns the range whose permission is checked. As in etcd, an empty range whose end equals its start requires
     /// the permission for the start key. Before feature level 2, or if the end is before the start, the range is
-    /// unchanged and the decision is left to [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range).
+    /// returned unchanged. [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range) then decides
+    /// whether it is permitted.
     fn corrected<'r>(&self, range: KeyRange<'r>) -> KeyRange<'r> {
         match range {
             KeyRange::Span { start, end: Some(end) }

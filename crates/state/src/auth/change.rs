@@ -60,8 +60,8 @@ impl AuthChanges<'_> {
         }
         self.auth.is_enabled = true;
         if level >= level::V0_3 {
-            // Record when auth was enabled. The value is different each time, because disabling auth increases the
-            // revision.
+            // Record the auth revision at which auth was enabled. It is different each time that auth is enabled,
+            // because disabling auth increases the revision.
             self.auth.enabled_at = self.auth.revision;
             if let Some((key, value)) = self.auth.stored_enabled_at() {
                 self.batch.put(key, value);
@@ -189,7 +189,7 @@ impl AuthChanges<'_> {
         let mut role = self.auth.roles.get(&request.name).ok_or(AuthError::RoleNotFound)?.clone();
         let permissions = &mut role.key_permission;
         let at = permissions.partition_point(|it| it.key < granted.key);
-        // As in etcd, only the first of several permissions that start at the same key can be changed.
+        // As in etcd, if several permissions start at the same key, only the first of them can be changed.
         match permissions.get_mut(at).filter(|it| is_same(it, &granted.key, &granted.range_end)) {
             Some(permission) => permission.perm_type = granted.perm_type,
             None => {

@@ -48,7 +48,7 @@ const USERS: &str = "authUsers";
 /// Keys in the bucket [`SETTINGS`].
 const ENABLED: &[u8] = b"authEnabled";
 const REVISION: &[u8] = b"authRevision";
-/// etcd does not have this key.
+/// A key that only Quorate stores in this bucket; etcd does not have it.
 const ENABLED_AT: &[u8] = b"quorateEnabledAt";
 
 /// The revision before the first change, as in etcd.
@@ -95,7 +95,7 @@ impl Auth {
         self.revision
     }
 
-    /// The revision while auth is enabled, else 0.
+    /// The auth revision if auth is enabled, and 0 otherwise.
     pub fn active_revision(&self) -> u64 {
         if self.is_enabled { self.revision } else { 0 }
     }
@@ -107,7 +107,7 @@ impl Auth {
         has_password.then_some(&user.password)
     }
 
-    /// The hash to verify a password of `user`; `None` if the user cannot log in with a password.
+    /// The hash against which a password of `user` is verified; `None` if the user cannot log in with a password.
     ///
     /// As in etcd, an empty password is stored as an empty hash.
     pub fn login_hash(&self, user: &str) -> Option<&Bytes> {
@@ -197,7 +197,8 @@ impl Auth {
         [(ENABLED, enabled), (REVISION, revision)]
     }
 
-    /// The revision at which auth was enabled. It is not part of [`Auth::pairs`], because etcd does not have it.
+    /// The storage pair that holds the revision at which auth was enabled. It is not part of [`Auth::pairs`], because
+    /// etcd has no such pair.
     fn stored_enabled_at(&self) -> Option<StoredPair> {
         let value = Bytes::copy_from_slice(&self.enabled_at.to_be_bytes());
         (self.enabled_at > 0).then(|| (schema::auth_key(SETTINGS.as_bytes(), ENABLED_AT), value))

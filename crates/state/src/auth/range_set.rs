@@ -19,7 +19,7 @@ impl RangeSet {
         for (start, end) in all {
             match ranges.last_mut() {
                 Some((_, last)) if last.as_ref().is_none_or(|last| start <= *last) => {
-                    // `None` is the highest end.
+                    // An end of `None` means unbounded, so it is higher than any other end.
                     *last = last.take().and_then(|last| end.map(|end| end.max(last)));
                 }
                 _ => ranges.push((start, end)),

@@ -107,8 +107,8 @@ fn has_option(arguments: &[Bytes], at: usize, word: &str) -> bool {
     arguments.iter().skip(at).any(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Whether an option makes a command in [`WRITE_ONLY`] return a value. These options are GET for SET and INCR for ZADD.
-/// At feature level 1, a value or member with one of these names is mistaken for the option.
+/// Whether an option makes a command in [`WRITE_ONLY`] return a value. These options are GET in a SET command, and INCR
+/// in a ZADD command. At feature level 1, a value or member with one of these names is mistaken for the option.
 fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     if rules < Rules::Level2 {
         return has_option(arguments, 2, "GET") || has_option(arguments, 2, "INCR");
@@ -116,7 +116,7 @@ fn returns_value(rules: Rules, command: &str, arguments: &[Bytes]) -> bool {
     match command {
         "set" => has_option(arguments, 3, "GET"),
         "zadd" => {
-            // The first score ends the options.
+            // The options are the arguments before the first score.
             let scores_at = arguments.iter().skip(2).position(|argument| float(argument).is_ok());
             has_option(&arguments[..scores_at.map_or(arguments.len(), |at| at + 2)], 2, "INCR")
         }
@@ -165,11 +165,11 @@ impl RequiredAccess {
         arguments: &[Bytes],
         keys: Vec<Vec<u8>>,
     ) -> RequiredAccess {
-        // At level 1, the sources have to be writable, too.
+        // From level 2 on, the source keys only have to be readable. At level 1, they have to be writable, too.
         if rules >= Rules::Level2
             && let Some([sources, targets]) = command::sources_and_targets(spec.name, &keys)
         {
-            // PFMERGE includes the previous value of its target.
+            // PFMERGE also reads its target, because the result includes the target's previous value.
             let reads = if spec.name == "pfmerge" { &keys[..] } else { sources }.to_vec();
             return RequiredAccess { reads, writes: targets.to_vec(), ..RequiredAccess::default() };
         }
@@ -194,7 +194,7 @@ impl RequiredAccess {
         let own = |key: &[u8]| [format!("redis/{database}/").as_bytes(), key].concat();
         let channel = |name: &[u8]| [b"redis/channel/", name].concat();
         let option = |word: &str| has_option(arguments, 2, word);
-        // At level 1, a key named `db` is mistaken for the option.
+        // At level 1, a destination key named `db` is mistaken for the DB option of COPY.
         let copy_options_at = if rules >= Rules::Level2 { 3 } else { 2 };
         match spec.name {
             "flushall" | "swapdb" | "config" => RequiredAccess::root(),
@@ -211,7 +211,7 @@ impl RequiredAccess {
                 is_prefix: true,
                 ..RequiredAccess::default()
             },
-            // From level 2 on, a permission for any key is enough, because INFO shows the same number to all users.
+            // From level 2 on, a permission for any one key is enough, because INFO shows all users the key count.
             "dbsize" if rules >= Rules::Level2 => RequiredAccess::to_any_key(),
             "keys" | "scan" | "randomkey" | "dbsize" => {
                 let pattern = pattern_of_keys(spec.name, arguments);
@@ -303,7 +303,8 @@ mod tests {
         };
         assert!(is_granted(Rules::Level2, b"a\xff*"));
         assert!(!is_granted(Rules::Level2, b"a*"));
-        // Level 1 still refuses the pattern: scripts call SCAN too, so all members must agree during an upgrade.
+        // Level 1 still refuses the pattern. Scripts can call SCAN, and every member executes them, so all members must
+        // make the same decision during an upgrade.
         assert!(!is_granted(Rules::Level1, b"a\xff*"));
     }
 

@@ -275,7 +275,8 @@ fn outdated_token_is_refused_for_leases_with_keys() {
     assert_eq!(revoke(8), Ok(()), "it has no keys");
 }
 
-/// The password may change during a read, after the client is authenticated and before the member has caught up.
+/// The password may change while a read is in flight: after the client has been authenticated, but before the member
+/// has caught up with the leader.
 #[test]
 fn password_credential_ends_with_the_password() {
     let mut fixture = Fixture::enabled();

@@ -18,14 +18,15 @@ const OTHERS_MAX: usize = 1 << 20;
 /// A priority queue of records and their lengths.
 #[derive(Debug, Default)]
 pub(super) struct DeletionQueue {
-    /// Main revisions whose first record is short and queued.
+    /// The queued records that are short (stored without chunks) and are the first record of their revision. The bitmap
+    /// holds their main revisions.
     short_firsts: RoaringTreemap,
     /// All other queued records.
     others: BinaryHeap<Reverse<(Revision, u32)>>,
 }
 
 impl DeletionQueue {
-    /// Adds the record at `revision`, whose pair has `len` bytes. It must not be queued yet.
+    /// Adds the record at `revision`, whose pair has `len` bytes. The record must not be in the queue already.
     pub(super) fn add(&mut self, revision: Revision, len: u32) {
         match u64::try_from(revision.main) {
             Ok(main) if revision.sub == 0 && records::is_short(len) => {

@@ -1,9 +1,9 @@
-//! Compaction: history becomes unreadable at once, and is deleted in small steps.
+//! Compaction. The compacted history becomes unreadable immediately, and is then deleted in small steps.
 //!
 //! Applying a compaction only moves the compact revision. From then on, reads below that revision are refused. Later,
-//! [`State::compact_step`] deletes the records that can no longer be read. Each member does this deletion at its own
-//! pace, which does not affect the results that it returns. After a restart, the deletion begins again at the first
-//! key. That costs a scan of the index, but nothing is deleted twice.
+//! [`State::compact_step`] deletes the records that can no longer be read. Each member deletes at its own pace, and its
+//! progress does not affect the results of requests. After a restart, the deletion begins again at the first key. That
+//! costs a scan of the index, but nothing is deleted twice.
 //!
 //! The index is scanned in key order, but the records are deleted in revision order, which is their order in the
 //! storage. If they were deleted in key order, each deletion would hit a different leaf of the storage, and every flush
@@ -41,7 +41,8 @@ pub(super) struct Compaction {
     pub(super) requested: i64,
     /// The revision up to which unreadable records have been deleted.
     pub(super) finished: i64,
-    /// The revision up to which some unreadable records may have been deleted.
+    /// The revision up to which the deletion has begun. Some unreadable records up to this revision may already be
+    /// gone.
     begun: i64,
     sweep: Option<Sweep>,
 }
@@ -144,7 +145,7 @@ impl<B: Backend> State<B> {
     /// Does one step of the deletion: either finds about `keys_max` unreadable records in the index, or deletes about
     /// that many from the storage. Fewer records are deleted if they are long.
     ///
-    /// Call it from time to time while it returns [`CompactStep::More`].
+    /// Call this method periodically for as long as it returns [`CompactStep::More`].
     pub fn compact_step(&mut self, keys_max: usize) -> Result<CompactStep, StorageError> {
         if !self.compaction_pending() {
             return Ok(self.compact_progress());
@@ -218,7 +219,7 @@ impl<B: Backend> State<B> {
         lowest.is_some_and(|pinned| pinned < main)
     }
 
-    /// The revision up to which records can be deleted now, if there are any.
+    /// The revision up to which records can be deleted now; `None` if no records can be deleted.
     fn sweep_target(&self) -> Option<i64> {
         let requested = self.compact_revision();
         let lowest = self.pins.lowest();

@@ -57,7 +57,7 @@ impl fmt::Debug for Pins {
     }
 }
 
-/// Keeps a revision and all later ones readable until it is dropped.
+/// A guard that keeps a revision and all later revisions readable until the guard is dropped.
 #[derive(Debug)]
 pub struct Pin {
     pins: Pins,

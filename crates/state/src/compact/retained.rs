@@ -38,7 +38,7 @@ pub(crate) struct RecordReader {
     bytes: Vec<u8>,
     /// The records in `bytes`, each with the position of its end.
     records: Vec<(Revision, usize)>,
-    /// The number of these records that were returned.
+    /// How many of the buffered `records` have already been returned.
     returned: usize,
     /// While a reader is active, a compaction deletes nothing above this revision.
     compact_revision: i64,
@@ -59,8 +59,8 @@ impl RecordReader {
 
     /// Prefetches the next records without the state's lock, if they are safe to read without it.
     pub(crate) fn read_ahead<B: Backend>(&mut self, backend: &B) -> Result<(), StorageError> {
-        // Prefetch only above the compact revision. At or below it, a compaction may have deleted part of a long
-        // record.
+        // Prefetch only above the compact revision. At or below that revision, a concurrent compaction may have deleted
+        // some chunks of a long record.
         let settled = schema::record_key(Revision::first(self.compact_revision + 1));
         let is_settled = self.next.as_ref().is_some_and(|next| next[..] >= settled[..]);
         if is_settled { self.fill(backend, READ_BYTES) } else { Ok(()) }
@@ -135,8 +135,8 @@ impl RetainedRecords {
         }))
     }
 
-    /// Whether the latest version at `kept_revision` is retained. As in etcd, a tombstone is retained only at exactly
-    /// the compact revision.
+    /// Whether `newest`, the latest version of a key at `kept_revision`, is retained. As in etcd, a tombstone is
+    /// retained only if its revision is exactly the compact revision.
     fn is_latest_retained(&self, newest: &KeyVersion) -> bool {
         newest.is_live() || newest.main == self.compact_revision
     }

@@ -60,7 +60,7 @@ struct Pairs {
     backwards: bool,
     /// The scan ends after this number of live keys.
     scanned_max: usize,
-    /// The maximum number of pairs that are read. They may be any of the scanned pairs.
+    /// The maximum number of pairs that are read. Which of the scanned pairs will be read is not known in advance.
     read_max: usize,
 }
 
@@ -115,7 +115,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         deleted + self.pairs(range, &Pairs::ALL)
     }
 
-    /// Assumes the more expensive branch of the Txn.
+    /// The cost of a Txn, assuming that its more expensive branch is executed.
     pub(crate) fn txn(&mut self, request: &'c TxnRequest) -> u64 {
         let compares = sum(&request.compare, |compare| self.compare(compare));
         let success = sum(&request.success, |operation| self.operation(operation));
@@ -123,7 +123,7 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         compares.saturating_add(success.max(failure))
     }
 
-    /// A rollback scans its range, and reads two pairs of each key that it may change.
+    /// The cost of a rollback, which scans its range and reads two pairs of each key that it may change.
     pub(crate) fn rollback(&self, request: &Rollback) -> u64 {
         let scanned = self.keys_with_history(KeyRange::new(&request.key, &request.range_end));
         let changed = request.bytes_max / KEY_OVERHEAD_BYTES;
@@ -217,9 +217,9 @@ impl<'s, 'c, B: Backend> KvEstimate<'s, 'c, B> {
         puts.iter().copied().filter(move |put| range.contains(&put.key))
     }
 
-    /// The cost of [`KvEstimate::puts_in`], which is work done by the estimate itself. It is added to the cost of the
-    /// request, so that an estimate that has to search many Puts for many ranges stops early and reports the entry as
-    /// expensive.
+    /// The cost of [`KvEstimate::puts_in`]. This work is done while estimating, not while applying, but it is still
+    /// added to the cost of the request. As a result, an estimate that has to search many Puts for many ranges stops
+    /// early and reports the entry as expensive.
     fn search_cost(&self, range: KeyRange<'_>) -> u64 {
         if self.searches_puts(range) { self.puts.len() as u64 / SEARCHED_PUTS_PER_KEY } else { 0 }
     }

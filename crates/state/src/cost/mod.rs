@@ -1,8 +1,8 @@
-//! Estimates the cost of a command. This file, `kv` and `scans` estimate how long `apply` takes for it. `space`
-//! estimates its disk space and memory.
+//! Estimates the cost of a command. This file and the modules `kv` and `scans` estimate how long it takes to apply the
+//! command. The module `space` estimates the disk space and the memory that the command needs.
 //!
 //! `command::cost` selects the time estimate for each command. The estimate determines which commands share a log
-//! entry, and which thread applies that entry. It never influences the result.
+//! entry, and which thread applies that entry. It never influences the result of a command.
 
 pub(crate) mod kv;
 pub(crate) mod scans;
@@ -67,7 +67,7 @@ impl<B: Backend> State<B> {
         commands.into_iter().take_while(is_affordable).count()
     }
 
-    /// The number of keys of the lease.
+    /// The cost of revoking a lease, which is the number of its keys.
     pub(crate) fn lease_cost(&self, id: i64) -> u64 {
         self.lease(id).map_or(0, |lease| lease.keys().len() as u64)
     }
@@ -169,14 +169,14 @@ mod tests {
         };
         assert!(is_estimated(&["Copy", "s", "t"]) && is_estimated(&["SORT", "s", "STORE", "t"]));
 
-        // Regression: these were applied on the raft thread, regardless of their keys.
+        // Regression: these commands were applied on the raft thread, however much data their keys held.
         assert!(is_estimated(&["LCS", "t", "t"]) && is_estimated(&["sunion", "s"]));
         for short in SHORT {
             let words = [short.to_vec().into(), "s".into(), "a".into(), "b".into()];
             assert_eq!(quorate_redis::cost::Cost::fixed(&words), Some(Default::default()));
         }
 
-        // Regression: these counted as one key, however many arguments they had.
+        // Regression: these commands had the cost of one key, however many arguments they had.
         assert!(state.is_expensive([(&redis(&[&["SADD"][..], &["m"; 30_000]].concat()), true)]));
 
         for script in ["EVAL", "evalsha", "EvalSha_ro"] {

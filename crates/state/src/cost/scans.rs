@@ -24,8 +24,8 @@ use crate::mvcc::index::Traversal;
 /// A Txn may scan each key this many times, however large the store is.
 const SCANS_MAX: u64 = 8;
 
-/// The maximum total cost of the scans beyond `SCANS_MAX` in one Txn, counted in keys. It corresponds to about a
-/// second.
+/// The maximum total cost of the excess scans in one Txn, counted in keys. It corresponds to about a second. A scan of
+/// a key is an excess scan if the Txn already scans that key `SCANS_MAX` times.
 const EXCESS_KEYS_MAX: u64 = 100 * KEYS_MAX;
 
 /// A Range does not count as a scan if its limit stops it within this many keys.
@@ -41,12 +41,12 @@ fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.request {
             Some(Request::RequestRange(range)) if !range.range_end.is_empty() => {
-                // A Range that is sorted by value is never short: it reads pairs that do not count towards the limit of
-                // the response.
+                // A Range that is sorted by value is never short. In order to sort, it reads pairs that do not count
+                // towards the limit of the response.
                 let is_short = range.count_only
                     || Query::new(range).scanned_max() <= SHORT_RANGE_KEYS
                         && range.sort_target != i32::from(SortTarget::Value);
-                // At an earlier revision, even the count needs a scan.
+                // At an earlier revision, even a short Range needs a scan, in order to count the keys.
                 if !is_short || range.revision != 0 {
                     visit(KeyRange::new(&range.key, &range.range_end));
                 }
@@ -67,11 +67,11 @@ pub fn has_many_scans(command: &Body) -> bool {
 }
 
 impl<B: Backend> State<B> {
-    /// Whether `command` has to be refused because it scans the same keys again and again. Visits each key at most once,
-    /// and stops at the limit.
+    /// Whether `command` has to be refused because it scans the same keys again and again. The check itself visits each
+    /// key at most once, and stops as soon as the limit is exceeded.
     pub fn scans_too_often(&self, command: &Body) -> bool {
         let Body::Txn(txn) = command else { return false };
-        // Maps each range boundary to the change in the number of scans that cover the keys from there on.
+        // Maps each boundary of a range to a delta. At that key, the number of overlapping scans changes by the delta.
         let mut changes: BTreeMap<Cow<'_, [u8]>, i64> = BTreeMap::new();
         visit_scans(txn, &mut |range| match range {
             KeyRange::Span { start, end } if end.is_none_or(|end| start < end) => {

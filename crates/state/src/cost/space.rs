@@ -38,7 +38,8 @@ impl Space {
     /// The maximum number of in-memory copies of a command's data: one in its data model, one in the storage's batch.
     pub const DATA_COPIES: u64 = 2;
 
-    /// The space for `command`, given the current data. `None` if it depends on the data and there is no `state`.
+    /// The space for `command`, given the current data. Returns `None` if the space depends on the data and `state` is
+    /// `None`.
     pub fn of<B: Backend>(command: &Body, state: Option<&State<B>>) -> Option<Space> {
         let contained = || command.encoded_len() as u64;
         let (mut has_open_end, mut has_fixed) = (false, false);
@@ -179,7 +180,7 @@ mod tests {
         assert_eq!(fixed(&redis("COPY large copy")), None);
     }
 
-    /// Regression: only the few bytes of the request were reserved.
+    /// Regression: only the few bytes of the request were reserved, although the Put stores the existing value again.
     #[test]
     fn put_that_keeps_its_value_needs_space_for_it() {
         let options = Options { value_cache_bytes: 0 };

@@ -4,7 +4,7 @@
 //! ChangeList::new, ChangeList::step   find the changes in the index           read lock, each time
 //! ChangeList::finish                  read their pairs from the storage       no lock
 //! ```
-//! The time depends on the number of keys in the range, not on the length of the store's history.
+//! The running time depends on the number of keys in the range, not on the length of the store's history.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -37,7 +37,7 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 pub struct ChangeList {
     scan: KeyScan,
     newest: Newest,
-    /// The changes in the response, still without their events. Filled by the last step.
+    /// The changes for the response, whose events have not been read yet. The last step of the scan fills this list.
     page: Vec<(Change, Found)>,
     pin: Pin,
 }
@@ -63,7 +63,7 @@ struct Found {
 }
 
 impl Newest {
-    /// Adds the changes of `entry`, and returns how many it has looked at.
+    /// Adds the changes of `entry`. Returns the number of versions that were examined.
     fn add(&mut self, entry: &Entry) -> usize {
         let mut visited = 0;
         let mut next = entry.version_at(self.before.main.max(self.compact_revision));
@@ -98,7 +98,7 @@ impl Newest {
 }
 
 impl ChangeList {
-    /// Starts the list for `request`. Later revisions are not included.
+    /// Starts the list for `request`. Revisions that are written after this call are not included.
     pub fn new<B: Backend>(state: &State<B>, request: &ListChangesRequest) -> ChangeList {
         let mut before = Revision::first(state.revision() + 1);
         if request.before_revision > 0 {

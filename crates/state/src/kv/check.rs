@@ -1,9 +1,9 @@
 //! Validation that needs only the request, not the state.
 //!
 //! The APIs run these checks before they propose a command, to keep invalid commands out of the log. `apply` runs the
-//! checks again, because its result is authoritative. All members agree, because the checks depend on nothing but the
-//! request. The exception is the maximum number of operations in a Txn. Each member sets that limit with a command-line
-//! flag, so only the API enforces it.
+//! checks again, because the result of `apply` is authoritative. All members agree, because the checks depend on
+//! nothing but the request. The exception is the maximum number of operations in a Txn. Each member sets that limit
+//! with a command-line flag, so only the API enforces it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -65,7 +65,7 @@ pub fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// The nesting depth of a Txn; 1 without nested ones.
+/// The nesting depth of a Txn. A Txn that contains no nested Txns has depth 1.
 ///
 /// The API limits the depth to `limits::TXN_DEPTH_MAX`. `apply` does not limit it, and accepts every entry that can be
 /// decoded.
@@ -120,8 +120,8 @@ struct Changes<'a> {
 /// by a deletion in a later nested Txn.
 ///
 /// Unlike in etcd, an open-ended deletion does conflict with a put that keeps the value or the lease of its key
-/// (`ignore_value`, `ignore_lease`). The deletion might remove the key first and leave nothing to keep. etcd's members
-/// crash in that case.
+/// (`ignore_value`, `ignore_lease`). The deletion might remove the key first, and then the put would have no value or
+/// lease to keep. etcd's members crash in that case.
 fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, RequestError> {
     let mut all = Changes::default();
     for (at, op) in ops.iter().enumerate() {
@@ -222,7 +222,7 @@ fn merged(mut deletes: Vec<(KeyRange<'_>, usize)>) -> Vec<(KeyRange<'_>, usize)>
             && let KeyRange::Span { end: last_end, .. } = last
             && last_end.is_none_or(|last_end| start <= last_end)
         {
-            // `None` is the highest end.
+            // An end of `None` means unbounded, so it is higher than any other end.
             *last_end = last_end.and_then(|last_end| end.map(|end| end.max(last_end)));
         } else {
             merged.push((range, deleter));

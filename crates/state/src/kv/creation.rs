@@ -1,4 +1,4 @@
-//! Keys by create revision, for locks and elections.
+//! Looks up keys by create revision, for locks and elections.
 //!
 //! The waiters of a lock are keys with a common prefix, ordered by create revision. These lookups need only the index:
 //! they read no values and sort nothing.
@@ -24,7 +24,7 @@ impl<B: Backend> State<B> {
         latest.is_live().then_some(latest.create_revision)
     }
 
-    /// The live key of `range` with the lowest create revision, as etcd's `WithFirstCreate`.
+    /// The live key of `range` with the lowest create revision. It is the key that etcd's `WithFirstCreate` selects.
     pub fn first_created(&self, range: KeyRange<'_>) -> Option<CreatedKey> {
         self.find(range, ByCreation::First)
     }

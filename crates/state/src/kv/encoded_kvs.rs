@@ -91,7 +91,7 @@ impl EncodedKvs {
         }
     }
 
-    /// Appends a pair without value and lease, which needs only the index.
+    /// Appends a pair without its value and lease. Such a pair is built from the index alone.
     pub(crate) fn push_key(&mut self, key: &[u8], version: &KeyVersion) {
         self.push_pair(&Pair {
             key,

@@ -1,8 +1,8 @@
 //! Checksums of the history, with which members verify that their data is the same.
 //!
 //! The checksum covers only the records that a compaction at the compact revision retains, whether or not this member
-//! has already deleted the other records. So members can be compared at any time. Computing a checksum takes one scan,
-//! which runs in steps.
+//! has already deleted the other records. Members can therefore be compared at any time, even while they are deleting.
+//! Computing a checksum takes one scan, which runs in steps.
 
 use std::ops::ControlFlow;
 
@@ -85,8 +85,8 @@ impl HashJob {
         state: &State<B>,
         records_max: usize,
     ) -> Result<Option<HashResult>, StorageError> {
-        // As in etcd, exclude pairs up to the compact revision that were already overwritten at the hash's revision.
-        // This rule does not apply if no key is live at the hash's revision, so first search for a live key.
+        // As in etcd, exclude a pair at or below the compact revision if it was already overwritten at the hash's
+        // revision. This rule does not apply if no key is live at the hash's revision, so first search for a live key.
         if let Some(from) = self.live_search_from.take() {
             let revision = self.result.hash_revision;
             match state.index.is_any_live_at(revision, &from, records_max) {

@@ -27,7 +27,7 @@ pub struct History {
     pin: Pin,
 }
 
-/// Limits for one step. All events of a revision stay together, so a step can exceed them.
+/// Limits for one step. A step can exceed the limits, because all events of a revision stay together.
 #[derive(Debug, Clone, Copy)]
 pub struct HistoryLimits {
     /// Stop after this number of events.
@@ -47,8 +47,8 @@ impl History {
         Ok(History { next: start, last: state.revision(), pin })
     }
 
-    /// Like [`History::new`], for a reader that has received all events below `start`. Unlike `new`, this accepts
-    /// compacted revisions until their physical deletion has begun.
+    /// Like [`History::new`], but for a reader that has received all events below `start`. Unlike `new`, this function
+    /// accepts a compacted revision as long as its physical deletion has not begun.
     pub fn resume<B: Backend>(state: &State<B>, start: i64) -> Result<Self, RequestError> {
         let oldest = state.oldest_revision();
         if start < oldest {

@@ -10,7 +10,7 @@ use crate::mvcc::index::{Index, Traversal};
 /// The keys of a range that have yet to be visited, including deleted ones.
 #[derive(Debug)]
 pub(super) struct KeyScan {
-    /// `None` at the end.
+    /// The key at which the scan resumes; `None` once the scan is finished.
     next: Option<Vec<u8>>,
     range_end: Vec<u8>,
 }

@@ -3,12 +3,12 @@
 //! - `check`: validation that needs only the request.
 //! - `key_range`, `event`: basic types.
 //! - `write`: the write transaction.
-//! - `txn`, `txn_read`: compares and branches of a Txn; Txns that only read.
+//! - `txn`: the compares and branches of a Txn. `txn_read`: Txns that only read.
 //! - `partial`: large deletions, whose records are committed in several batches.
 //! - `range`, `encoded_kvs`: reads in bounded steps.
 //! - `creation`: the first and the last created key of a range.
 //! - `history`: events of past revisions, for watchers.
-//! - `change_list`, `rollback`: the changes of a range with their authors; undoing them. Both use `key_scan`.
+//! - `change_list`: lists the changes of a range with their authors. `rollback`: undoes changes. Both use `key_scan`.
 //! - `hash`: the checksum by which members are compared.
 
 pub(crate) mod change_list;

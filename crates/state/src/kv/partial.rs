@@ -1,9 +1,9 @@
 //! Large deletions: log entries whose records are committed in several batches.
 //!
 //! If the tombstones of millions of keys were committed or flushed all at once, they would take more memory than the
-//! keys themselves. So they are committed in parts, together with the marker `mpartial`. The entry's last batch
-//! contains its log position and the new revision, and removes the marker. If the marker exists at startup, the records
-//! above the stored revision are removed, and the entry is applied again from the log.
+//! keys themselves. So the tombstones are committed in parts, together with the marker `mpartial`. The entry's last
+//! batch contains the entry's log position and the new revision, and removes the marker. If the marker exists at
+//! startup, the records above the stored revision are removed, and the entry is applied again from the log.
 //!
 //! **Invariant:** the storage contains records above its stored revision only while the marker exists.
 
@@ -15,7 +15,8 @@ use quorate_storage::{Backend, Batch, StorageError};
 use crate::revision::Revision;
 use crate::schema;
 
-/// The number of records in a part. An entry that deletes this many keys is applied on a thread that may block.
+/// The number of records in a part. Committing a part may block. That is safe, because an entry that deletes this many
+/// keys is applied on a thread that is allowed to block.
 pub(crate) const PART_RECORDS: usize = 50_000;
 
 /// Commits `part`, which holds some of the records of a log entry. `last` is the batch that will complete the entry.

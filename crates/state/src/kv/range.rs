@@ -7,7 +7,7 @@
 //! State::cache_pairs    cache these pairs if they are still the latest             write lock
 //! ```
 //! The first call completes the plan if the range is small. Otherwise the plan pins its revision, so that no compaction
-//! deletes its records.
+//! deletes the records that the plan has yet to read.
 //!
 //! A response above the maximum message size is replaced by an error that reports the response's size. So once a plan
 //! exceeds the limit, it drops the pairs it has collected and only adds up their sizes.
@@ -44,7 +44,7 @@ pub const RANGE_STEP_KEYS_MAX: usize = 4096;
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) index: &'a Index,
-    /// The current revision. Inside a Txn that has written, the revision of that Txn.
+    /// The current revision. Inside a Txn that has already written a key, this is the revision of the Txn's writes.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
 }
@@ -57,7 +57,8 @@ pub enum SizeLimit {
     /// Stop once the pairs have at least this many bytes, and set `more`. This does not apply to pairs that have to be
     /// sorted first.
     Truncate(usize),
-    /// Like `Truncate`, but keys are not counted, because counting at an earlier revision scans the whole range.
+    /// Like `Truncate`, but does not count the keys of the range, because counting at an earlier revision would scan
+    /// the whole range.
     TruncateUncounted(usize),
 }
 
@@ -412,7 +413,7 @@ pub(crate) fn read_with(
     put_pair(&fetch(revision)?, revision).map(Some)
 }
 
-/// The revision at which the request is executed, or the refusal.
+/// Returns the revision at which the request is executed. Fails if the requested revision cannot be read.
 fn read_revision(view: View<'_>, revision: i64) -> Result<i64, RequestError> {
     if revision > view.revision {
         return Err(RequestError::FutureRev);
@@ -458,8 +459,8 @@ impl Query {
             (SortOrder::Descend, SortTarget::Key) => Order::Key { backwards: true },
             (SortOrder::None, target) => {
                 // As in etcd, a request with a sort target but no sort order applies the limit in key order, before
-                // sorting. So only the keys within the limit are sorted, plus the first key beyond the limit, which
-                // sets `more`.
+                // sorting. So the sort covers only the keys within the limit and one extra key. The extra key shows
+                // whether `more` must be set.
                 if filter.is_open() {
                     items_max = limit.saturating_add(1);
                 }
@@ -625,8 +626,8 @@ mod tests {
         }
     }
 
-    /// Regression: after a later snapshot had replaced the state, a plan continued in the new state and missed the keys
-    /// that this state had compacted.
+    /// Regression: after a later snapshot had replaced the state, a plan continued in the new state, and missed the
+    /// keys that the new state had compacted.
     #[test]
     fn plan_belongs_to_one_state() {
         let state = state_of_one();

@@ -3,8 +3,8 @@
 //!
 //! The command names only the range and the revision. Every member reads the old values from its own history. Before
 //! proposing, the proposer computes the same [`RollbackPlan`] in steps, to learn the rollback's size or to show a
-//! preview to the client. The command is refused if a key of the range has changed since then, so it does exactly what
-//! was planned.
+//! preview to the client. The command is refused if a key of the range has changed since that plan was made. So a
+//! rollback that succeeds does exactly what was planned.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
@@ -23,9 +23,9 @@ use crate::response::RollbackResult;
 use crate::revision::Revision;
 use crate::{Access, RequestError, State, records};
 
-/// The maximum size of a rollback. Each key that was written after the target revision counts with its old pair, its
-/// current pair, and 256 bytes of overhead. The text of [`RequestError::RollbackTooLarge`] states both this limit and
-/// the overhead.
+/// The maximum size of a rollback. For each key that was written after the target revision, the size includes the old
+/// pair, the current pair, and 256 bytes of overhead. The text of [`RequestError::RollbackTooLarge`] states both this
+/// limit and the overhead.
 pub const ROLLBACK_BYTES_MAX: u64 = 32 << 20;
 
 /// The overhead that is counted per key. It limits a rollback to about 110,000 keys even if they are tiny. Reading and
@@ -123,7 +123,7 @@ impl RollbackPlan {
         self.selection.bytes
     }
 
-    /// Whether a key of the range has changed after the revision that was seen.
+    /// Whether a key of the range has changed after `seen_revision`.
     pub fn is_outdated(&self) -> bool {
         self.selection.is_outdated
     }
@@ -133,7 +133,7 @@ impl RollbackPlan {
         self.compare(|revision| records::read(backend, revision))
     }
 
-    /// `fetch` reads the value of a record.
+    /// Compares the old and the current pair of each key. `fetch` reads the value of a record.
     fn compare(
         &self,
         fetch: impl Fn(Revision) -> Result<Bytes, StorageError>,
@@ -160,7 +160,7 @@ impl RollbackPlan {
 }
 
 impl Difference {
-    /// The permissions to make the changes.
+    /// The permissions that are required to make the changes.
     pub fn accesses(&self) -> impl Iterator<Item = Access<'_>> {
         let pairs = self.changes.iter().flat_map(|change| &change.kv);
         pairs.map(|kv| Access::Write(KeyRange::Key(&kv.key)))

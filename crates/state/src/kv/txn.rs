@@ -1,4 +1,4 @@
-//! Txn: compares select a branch of operations.
+//! Executes a Txn. Its compares select one of its two branches of operations.
 //!
 //! All compares, including those of nested Txns, see the store as it was before the Txn. The compares determine the
 //! operations that will run. All of these operations are checked before the first is executed. After the checks they
@@ -39,7 +39,8 @@ fn ranges_only(request: &TxnRequest, allow: impl Fn(&RangeRequest) -> bool) -> b
     })
 }
 
-/// The operations that will run, in order, and the paths of the nested Txns among them.
+/// The path that the compares select through a Txn. It consists of the operations that will run, in order, and of the
+/// path through each nested Txn among these operations.
 struct Path<'r> {
     succeeded: bool,
     ops: &'r [RequestOp],
@@ -106,7 +107,7 @@ fn check_path<B: Backend>(txn: &WriteTxn<'_, B>, path: &Path<'_>) -> Result<(), 
     Ok(())
 }
 
-/// As in etcd, a negative revision inside a Txn counts as compacted, not as the latest one.
+/// Checks a Range inside a Txn. As in etcd, a negative revision counts as compacted here, not as the latest revision.
 pub(crate) fn check_range(view: View<'_>, range: &RangeRequest) -> Result<(), RequestError> {
     if range.revision > view.revision {
         return Err(RequestError::FutureRev);

@@ -34,7 +34,7 @@ pub struct TxnRead {
     unread: Vec<(usize, Revision)>,
     /// The reads that have been planned.
     ranges: Vec<RangePlan>,
-    /// Set once the Txn needs another step.
+    /// Keeps the revision readable. It is set only if the Txn needs more than one step.
     pin: Option<Pin>,
 }
 

@@ -44,11 +44,11 @@ pub(crate) struct PendingWrites {
     pub(crate) records: Batch,
     /// All other pairs: leases, members and so on.
     pub(crate) metadata: Batch,
-    /// Set if no client awaits the result of the current command, so that key-value pairs can be omitted from it.
+    /// Set if no client awaits the result of the current command. Key-value pairs can then be omitted from the result.
     pub(crate) omits_pairs: bool,
-    /// The size of the pairs that the current command has collected. `None` unless its result is kept to answer
-    /// retries. Up to [`KEPT_RESPONSE_BYTES_MAX`], all members collect the same pairs, whether or not a client awaits
-    /// them.
+    /// The size of the pairs that the current command has collected. `None` unless the command's result is kept to
+    /// answer retries. For a kept result, every member collects the pairs up to [`KEPT_RESPONSE_BYTES_MAX`], even if no
+    /// client awaits them, so that all members keep the same result.
     pub(crate) kept_bytes: Option<usize>,
     /// The size of the pairs in the results so far.
     result_bytes: usize,
@@ -95,7 +95,7 @@ impl Changes {
         self.count < EVENTS_MAX
     }
 
-    /// Whether there are too many changes for events.
+    /// Whether the events were omitted because there are too many changes.
     pub(crate) fn events_omitted(&self) -> bool {
         self.count > EVENTS_MAX
     }

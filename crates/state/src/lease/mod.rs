@@ -2,10 +2,11 @@
 //!
 //! A lease expires at a time on the state's clock, and each renewal moves that time. The state does not revoke expired
 //! leases by itself. Instead, the leader proposes a revocation that includes the expiry time that the leader has seen.
-//! If a renewal comes earlier in the log, the expiry time no longer matches, and the revocation has no effect.
+//! If a renewal precedes the revocation in the log, the expiry time no longer matches, and the revocation has no
+//! effect.
 //!
-//! The keys of a lease are not stored with the lease. When a state is opened, they are collected from the latest pair
-//! of each key.
+//! The keys of a lease are not stored with the lease. When a state is opened, each key is attached to the lease that
+//! its latest pair names.
 //!
 //! **Invariant:** an attached key is live, and its pair names its lease.
 
@@ -114,8 +115,8 @@ impl Leases {
         }
     }
 
-    /// Attaches orphaned keys whose lease has been granted in the meantime. Below level 2, this happens only when a
-    /// member is restarted.
+    /// Attaches orphaned keys whose lease has been granted in the meantime. Below level 2, such keys are attached only
+    /// when a member is restarted.
     pub(super) fn adopt_keys(&mut self) {
         let leases = &mut self.leases;
         let orphaned = &mut self.orphaned;
@@ -262,8 +263,8 @@ mod tests {
     use quorate_proto::quorate::command::{Command, LeaseRenew};
     use quorate_storage::memory::Memory;
 
-    /// Regression: LeaseLeases ordered leases by id if they were granted within the same millisecond. etcd orders them
-    /// by time, because its clock has nanosecond resolution.
+    /// Regression: LeaseLeases ordered leases by id if they were granted within the same millisecond. etcd orders even
+    /// those leases by time, because its clock has nanosecond resolution.
     #[test]
     fn leases_of_one_millisecond_are_ordered_by_grant_and_renewal() {
         let options = Options { value_cache_bytes: 0 };

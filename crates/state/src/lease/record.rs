@@ -34,7 +34,7 @@ impl Lease {
         self.keys.iter().map(|key| &**key)
     }
 
-    /// The attached keys, in order, to be used without the state.
+    /// The attached keys, in order, as shared pointers that the caller can keep after it has unlocked the state.
     pub fn shared_keys(&self) -> Vec<Arc<[u8]>> {
         self.keys.iter().cloned().collect()
     }

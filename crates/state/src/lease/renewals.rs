@@ -7,16 +7,17 @@
 //! ```text
 //! mrenew/ <index> <n>  →  <clock> <id> <id> …        up to IDS_MAX ids of one log entry
 //!
-//!   oldest ─────────── through ─────────── newest    when there are too many records:
-//!   └─ write the leases whose      └─ these stay     1. step by step, write these leases
-//!      last renewal is here                          2. step by step, remove these records
+//!   oldest ─────────── through ─────────── newest
+//!   └─ these records are folded └─ these records stay
 //! ```
-//! These two steps are called a *fold*. If a lease is renewed regularly, its latest renewal is among the newer records,
-//! so a fold rarely has to write the lease's own record.
+//! When there are too many renewal records, a *fold* removes the older records in two phases, each in small steps.
+//! First, it rewrites the record of each lease whose latest renewal is in one of the older records. Then it removes
+//! those older records. If a lease is renewed regularly, its latest renewal is among the newer records, so a fold
+//! rarely has to write the lease's own record.
 //!
-//! **Invariant:** the expiry time of a lease is the maximum over its own record and all stored renewals of its id.
-//! Renewals of an earlier lease with the same id do no harm: the clock never runs backwards, so those renewals are
-//! older than the grant of the current lease.
+//! **Invariant:** the expiry time of a lease is the maximum of the time in its own record and the times that result
+//! from all stored renewals of its id. Renewals of an earlier lease with the same id do no harm. The clock never runs
+//! backwards, so those renewals are older than the grant of the current lease.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
@@ -27,13 +28,15 @@ use crate::response::LeaseInfo;
 use crate::schema::{self, damaged};
 use quorate_storage::{Backend, StorageError};
 
-/// The maximum number of ids in a record. The storage needs short entries, see `records`.
+/// The maximum number of ids in a record. The limit keeps the storage's entries short; the module `records` explains
+/// why that matters.
 const IDS_MAX: usize = 63;
 /// If the stored renewals are larger than this, the older half of them is folded into the leases' own records.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
-/// With many leases, the limit is this size per lease instead. That is enough for several renewals of each lease.
+/// With many leases, the limit is this many bytes per lease instead of `BYTES_MAX`. That is enough for several renewals
+/// of each lease.
 const BYTES_MAX_PER_LEASE: usize = 32;
-/// The approximate cost of a record besides its ids.
+/// The approximate size of a record without its ids.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 /// The base number of writes in one step of a fold. Each newly stored renewal adds two writes to the step, so that a
 /// fold finishes before many renewals accumulate.
@@ -117,12 +120,12 @@ impl Renewals {
     }
 
     /// Returns a new fold if the stored renewals exceed their maximum size. The fold covers the oldest entries, which
-    /// together make up half of the size.
+    /// together make up half of the total size of the stored renewals.
     fn due(&self, leases: usize) -> Option<Fold> {
         if self.bytes <= self.bytes_max(leases) {
             return None;
         }
-        // Excludes the newest entry, to which records may still be added.
+        // Exclude the newest entry, because records may still be added to it.
         let older = self.entries.len().saturating_sub(1);
         let mut bytes = 0;
         let through = self.entries.iter().take(older).find(|entry| {

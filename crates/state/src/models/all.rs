@@ -1,5 +1,5 @@
 //! The operations that the state performs on all data models. Each function here destructures [`Models`] or matches on
-//! [`ModelKind`], so that it does not compile until it handles a new model.
+//! [`ModelKind`]. When a model is added, the function therefore does not compile until it handles that model.
 
 use quorate_data_model::DataModel as _;
 use quorate_storage::{Backend, Batch, StorageError};
@@ -53,7 +53,7 @@ impl Models {
 }
 
 impl<B: Backend> State<B> {
-    /// All data models, for a backup; `None` if none was ever used.
+    /// Exports all data models for a backup. Returns `None` if no model was ever used.
     pub fn export_models(&self) -> Option<ModelExport> {
         ModelExport::new(self.models.parts(), self.level(), self.time_unix_ms())
     }
@@ -73,8 +73,8 @@ impl<B: Backend> State<B> {
         }
     }
 
-    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. Two
-    /// members have the same checksum for the same time unless their data differs.
+    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. If two
+    /// members have different checksums for the same time, their data differs.
     pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
         let sums = match kind {
             ModelKind::DynamoDb => &self.models.dynamodb.sums,

@@ -39,8 +39,8 @@ impl<B: Backend> State<B> {
         &self.models.dynamodb.model
     }
 
-    /// An upper bound of the bytes that an encoded command stores if it is applied to the state as it is now; 0 if it
-    /// only frees space. See [`Tables::stored_bytes_max`].
+    /// An upper bound of the bytes that an encoded command stores if it is applied to the current state; 0 if the
+    /// command only frees space. See [`Tables::stored_bytes_max`].
     pub(crate) fn dynamodb_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
         store::with_chunk_keys(self.models.dynamodb.model.stored_bytes_max(encoded))
     }
@@ -203,7 +203,7 @@ mod tests {
         let caller = Caller::User { name: "root".into(), credential };
         let access = [Access { table: None, is_write: true }];
         state.permits_dynamodb(&caller, &access).unwrap();
-        // With the last request, the access key deletes itself.
+        // The last request deletes the access key with which it is signed.
         let remove = Body::Dynamodb(Command::remove_access_key(id()).encode().into());
         let request = command::Command { user: name(), access_key: id(), ..remove.into() };
         let outcomes = [(); 2].map(|()| match apply(&mut state, request.clone()) {
@@ -233,7 +233,7 @@ mod tests {
             );
             let Request::Write(write) = parse("DeleteItem", &body) else { panic!("it writes") };
             let command = write.prepare(state.dynamodb()).unwrap().0;
-            // Conditions that take long are not evaluated in advance.
+            // Conditions that take long to evaluate are not evaluated in advance.
             let is_long = state.dynamodb().preview(&command).is_none();
             let body = Body::Dynamodb(command.encode().into());
             assert_eq!(state.is_expensive([(&body.into(), true)]), is_long);

@@ -10,8 +10,9 @@ pub enum ModelKind {
 }
 
 impl ModelKind {
-    /// All models, in the order of their keys in the storage. A new model needs a key prefix in the storage; once that
-    /// is added, this array does not compile until it lists the model.
+    /// All models, in the order of their keys in the storage. A new model needs a key prefix in the storage. The length
+    /// of this array is the number of prefixes, so once the prefix is added, the array does not compile until it lists
+    /// the model.
     pub const ALL: [ModelKind; quorate_storage::APPEND_ONLY_PREFIXES.len()] =
         [ModelKind::DynamoDb, ModelKind::Redis, ModelKind::ZooKeeper];
 }

@@ -1,7 +1,7 @@
 //! The data models of the Redis, ZooKeeper and DynamoDB APIs. They have no revisions and no history.
 //!
-//! - `kind`: their list.
-//! - `all`: what the state does with each of them.
+//! - `kind`: the list of the models.
+//! - `all`: the operations that the state performs on every model.
 //! - `store`: the records of one model.
 //! - `sums`: the checksums by which members are compared.
 //! - `redis`, `zookeeper`, `dynamodb`: the commands and reads of each model.

@@ -4,8 +4,9 @@
 //! <prefix> <slot: 8 bytes BE> <sub: 4 bytes BE>  →  a record
 //! m<name>                                        →  metadata: all other data of the model, such as counters
 //! ```
-//! Each change of a model adds records and makes older ones outdated (see `quorate_data_model`). Outdated records are
-//! removed in the same batch, unless a snapshot or a backup is being read. In that case, they are queued in `ordered`.
+//! Each change of a model adds records and makes older records outdated (see `quorate_data_model`). Outdated records
+//! are removed in the same batch, unless a snapshot or a backup is being read. In that case, they are queued in
+//! `ModelStore::ordered` and removed later.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,8 +24,8 @@ use crate::schema::StoredPair;
 use crate::schema::{self, damaged};
 use crate::snapshot::import::MODELS_LEVEL;
 
-/// The maximum number of queued outdated records that one log entry or one cleanup step removes. A log entry may also
-/// remove one more record for each record that it replaced.
+/// The maximum number of queued outdated records that one log entry or one cleanup step removes. For a log entry, the
+/// limit rises by one for each record that the entry has replaced.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// A data model and its place in the storage.
@@ -45,7 +46,7 @@ pub(crate) struct ModelStore<M: DataModel> {
     is_begun: bool,
     pub(crate) sums: ModelSums,
     pins: Pins,
-    /// Outdated records, to be removed in this order: tombstones come last.
+    /// Outdated records that must be removed in the order of this queue, in which tombstones come last.
     ordered: VecDeque<Stored>,
     /// Outdated records, to be removed in any order.
     orphaned: Vec<Stored>,
@@ -153,7 +154,7 @@ impl<M: StoredModel> ModelStore<M> {
         has_outdated && !self.is_pinned()
     }
 
-    /// Removes `records` later, in any order.
+    /// Queues `records` to be removed later, in any order.
     pub(crate) fn outdate(&mut self, records: Vec<Stored>) {
         self.orphaned.extend(records);
     }
@@ -202,7 +203,8 @@ impl<M: StoredModel> ModelStore<M> {
     }
 }
 
-/// The space for records of `bytes`. The storage splits long records into chunks, each with a key of its own.
+/// The space that `bytes` of records take in the storage. It is more than `bytes`, because the storage splits long
+/// records into chunks, each with a key of its own.
 pub(crate) fn with_chunk_keys(bytes: u64) -> u64 {
     bytes + bytes / 16
 }
@@ -230,7 +232,7 @@ pub struct ModelExport {
 }
 
 impl ModelExport {
-    /// An export of `parts`, in the order of their prefixes; `None` if there are none.
+    /// An export of `parts`, in the order of their prefixes; `None` if there are no parts.
     pub(crate) fn new(parts: Vec<ModelPart>, level: Level, clock_ms: u64) -> Option<ModelExport> {
         debug_assert!(
             parts.is_sorted_by(|a, b| a.records.0 < b.records.0 && a.metadata.0 < b.metadata.0)
@@ -285,7 +287,7 @@ impl ModelExport {
         Ok(false)
     }
 
-    /// Restarts the export from the first pair. It returns the same pairs again.
+    /// Restarts the export from the first pair. The export then returns the same pairs again.
     pub fn rewind(&mut self) {
         self.next = (0, self.parts[0].records.0.clone());
         self.is_finished = false;

@@ -2,8 +2,8 @@
 //!
 //! Members are compared while they keep applying log entries, so each member is at a different log position. To get
 //! comparable values, every member saves its checksum at the same times on the cluster's clock. The checksum is a
-//! running checksum of all written records, so it needs no scan. That is sufficient: if the members' data differs after
-//! an entry, they must have written different records.
+//! running checksum of all written records, so it needs no scan. Covering only the writes is sufficient: if the
+//! members' data differs after an entry, they must have written different records.
 
 use std::collections::VecDeque;
 
@@ -27,7 +27,8 @@ impl ModelSums {
     pub(crate) fn note(&mut self, time_ms: u64, sum: u32) {
         let moment_ms = time_ms / INTERVAL_MS * INTERVAL_MS;
         let before_ms = self.passed_ms.replace(moment_ms);
-        // Skip the first call after a start: `sum` may already include log entries after `moment_ms`.
+        // Save nothing on the first call after the member has started, because `sum` may already include log entries
+        // after `moment_ms`.
         if before_ms.is_some_and(|before_ms| before_ms < moment_ms) {
             self.saved.push_back((moment_ms, sum));
             if self.saved.len() > SUMS_MAX {

@@ -1,7 +1,7 @@
 //! ZooKeeper's tree and sessions: a data model without revisions and history.
 //!
-//! The crate `crates/zookeeper` contains the nodes, sessions and commands. Permissions are the access control lists of
-//! the nodes, which the tree itself checks.
+//! The crate `crates/zookeeper` contains the nodes, sessions and commands. Permissions are defined by the access
+//! control lists of the nodes, and are checked by the tree itself.
 
 use quorate_storage::{Backend, StorageError};
 use quorate_zookeeper::{Command, Notice, Tree};
@@ -21,8 +21,8 @@ impl<B: Backend> State<B> {
         &self.models.zookeeper.model
     }
 
-    /// An upper bound of the bytes that an encoded command stores if it is applied to the state as it is now; 0 if it
-    /// only frees space. See [`Tree::stored_bytes_max`].
+    /// An upper bound of the bytes that an encoded command stores if it is applied to the current state; 0 if the
+    /// command only frees space. See [`Tree::stored_bytes_max`].
     pub(crate) fn zookeeper_stored_bytes_max(&self, encoded: &[u8]) -> u64 {
         let stored = |command| self.models.zookeeper.model.stored_bytes_max(&command);
         store::with_chunk_keys(Command::decode(encoded).map_or(0, stored))

@@ -1,9 +1,10 @@
 //! The range of create revisions in a subtree, and searches by create revision.
 //!
 //! Such a range cannot be updated incrementally when a key is removed. So when a key at either end of the range is
-//! removed, the range is recomputed from the node's entries or children. A node has at most 64 of them.
+//! removed, the range is recomputed from the node's entries or children. That is cheap, because a node has at most 64
+//! entries or children.
 
-/// The lowest and the highest create revision of live keys. `min` is above `max` if there are none.
+/// The lowest and the highest create revision of live keys. `min` is above `max` if there are no live keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CreationBounds {
     min: i64,
@@ -22,7 +23,7 @@ impl CreationBounds {
         CreationBounds { min: create_revision, max: create_revision }
     }
 
-    /// The bounds of both sets.
+    /// The bounds of the union of both sets of keys.
     pub(super) fn and(self, other: Self) -> Self {
         CreationBounds { min: self.min.min(other.min), max: self.max.max(other.max) }
     }

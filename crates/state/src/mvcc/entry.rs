@@ -14,7 +14,7 @@ pub(crate) struct KeyVersion {
     pub(crate) main: i64,
     /// The revision that created the key; 0 in a tombstone.
     pub(crate) create_revision: i64,
-    /// The number of writes since then; 0 in a tombstone.
+    /// The number of writes since the key was created; 0 in a tombstone.
     pub(crate) version: i64,
     /// The number of the change within its revision.
     pub(crate) sub: u32,
@@ -34,7 +34,8 @@ impl KeyVersion {
     }
 }
 
-/// A key and its versions: `older`, then `last`, then the tombstone in `tail`, if there is one.
+/// A key and its versions. From oldest to newest, the versions are in the fields `older`, `last` and `tail`. `tail`
+/// holds a version only if the key is deleted; that version is the tombstone.
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
     key: Box<[u8]>,
@@ -48,8 +49,8 @@ pub(crate) struct Entry {
 enum Tail {
     #[default]
     Empty,
-    /// The encoded pair of the `last` version, and whether it was read since the hand of the CLOCK eviction last passed
-    /// it.
+    /// The encoded pair of the `last` version. `is_read` says whether the pair was read since the hand of the CLOCK
+    /// eviction last passed this entry.
     Cached { kv: Box<[u8]>, is_read: AtomicBool },
     /// A deletion after the `last` version. In this case, `last` is always a write.
     Tombstone { main: i64, sub: u32, len: u32 },
@@ -105,7 +106,8 @@ impl Entry {
     /// The encoded pair of the latest version, if it is cached. Marks it as read, which delays its eviction.
     pub(crate) fn cached(&self) -> Option<&[u8]> {
         let Tail::Cached { kv, is_read } = &self.tail else { return None };
-        // Load first: an unconditional store would make readers of a hot key contend for its cache line.
+        // Load the flag before storing it. An unconditional store would make readers of a hot key contend for its cache
+        // line.
         if !is_read.load(Ordering::Relaxed) {
             is_read.store(true, Ordering::Relaxed);
         }

@@ -56,7 +56,7 @@ impl Index {
     /// An upper bound for the number of entries in `range`, including deleted keys. The bound is at most twice the
     /// actual number.
     ///
-    /// O(log n). Keys that are live and have older versions count twice.
+    /// Takes O(log n). The bound is inexact because a live key that has older versions is counted twice.
     pub(crate) fn entries_max(&self, range: KeyRange<'_>) -> i64 {
         let count = |summary: &Summary| summary.live + summary.garbage;
         match range {
@@ -88,14 +88,15 @@ impl Index {
             }
         };
         match flow {
-            // The result is not needed: if `visit` breaks, the closure has recorded the reason.
+            // The result is not needed. If `visit` breaks, the caller's closure has already recorded the reason.
             ControlFlow::Continue(()) | ControlFlow::Break(()) => {}
         }
     }
 
     /// The live entry of `range` that `order` selects.
     ///
-    /// O(log n) for [`ByCreation::First`], and for [`ByCreation::LastBefore`] if few keys of the range are newer.
+    /// Takes O(log n) for [`ByCreation::First`]. Also takes O(log n) for [`ByCreation::LastBefore`] if only a few keys
+    /// of the range were created after the given revision.
     pub(crate) fn find(&self, range: KeyRange<'_>, order: ByCreation) -> Option<&Entry> {
         match range {
             KeyRange::Key(key) => self.get(key).filter(|entry| {

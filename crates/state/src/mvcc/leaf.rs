@@ -1,10 +1,10 @@
-//! A leaf of the tree: entries in key order, and a hash of each key to find it.
+//! A leaf of the tree. It holds entries in key order, and a hash of each key for fast lookups.
 //!
 //! Comparing a key with an entry's key can miss the CPU cache twice, once for the entry and once for its key. A binary
 //! search makes six such comparisons. To avoid them, each key has a tag, which is a one-byte hash, and the tags of a
 //! leaf are stored contiguously. A lookup compares only the one or two keys whose tags match.
 //!
-//! **Invariant:** the tag and the entry of a key have the same position.
+//! **Invariant:** the tag and the entry of a key are at the same index in their arrays.
 
 use std::ops::Deref;
 
@@ -57,7 +57,7 @@ impl Leaf {
         self.entries.partition_point(|entry| entry.key() < key)
     }
 
-    /// The entry at `at`. Its key must not change.
+    /// The entry at position `at`. The caller must not change the entry's key.
     pub(super) fn entry_mut(&mut self, at: usize) -> &mut Entry {
         &mut self.entries[at]
     }

@@ -1,7 +1,8 @@
-//! The encoding of a change in the storage. Clients receive the same encoded pair.
+//! The encoding of a change in the storage. The key-value pair is stored in the same encoding in which clients receive
+//! it.
 //!
 //! A record's value is one byte for the kind, followed by the encoded `mvccpb.KeyValue`. The encoder is written by
-//! hand, because it is the hottest loop of the state. A test compares it with prost.
+//! hand, because it is the hottest loop of the state. A test compares its output with that of prost.
 
 use bytes::Bytes;
 

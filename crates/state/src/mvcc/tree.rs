@@ -18,7 +18,7 @@ use super::leaf::{LEAF_ENTRIES_MAX, Leaf};
 
 const CHILDREN_MAX: usize = 64;
 
-/// The content of a subtree.
+/// Aggregate information about the entries of a subtree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     /// The number of live keys.
@@ -154,7 +154,7 @@ impl Tree {
         self.sum_below(key, |summary| summary.live)
     }
 
-    /// Adds up `count` for all entries below `key`.
+    /// Sums the field of the summary that `count` selects, over all entries below `key`.
     pub(super) fn sum_below(&self, key: &[u8], count: impl Fn(&Summary) -> i64) -> i64 {
         let mut sum = 0;
         let mut node = &self.root;
@@ -520,7 +520,7 @@ fn absorb_into_left(children: &mut [Child], at: usize) -> bool {
     let left = &mut left[at - 1];
     let right = &mut right[0];
     if let Node::Inner(grandchildren) = &mut right.node {
-        // After a merge, this grandchild is no longer the first one of its node, so its `first` must be set.
+        // After a merge, this grandchild is no longer the first child of its node, so its field `first` must be set.
         grandchildren[0].first.clone_from(&right.first);
     }
     let absorbed = left.node.absorb(right);

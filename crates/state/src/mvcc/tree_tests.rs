@@ -162,7 +162,7 @@ fn find_agrees_with_a_full_scan() {
     let mut model: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
     for main in 1..12_000_i64 {
         let key = key(&mut random);
-        // The first key is removed as often as any other, as in the wait queue of a lock.
+        // Often remove the oldest key, as happens in the wait queue of a lock.
         let oldest = model.iter().min_by_key(|(_, create)| **create).map(|(key, _)| key.clone());
         match (random.u32(..10), oldest) {
             (0..2, Some(oldest)) => {

@@ -1,8 +1,8 @@
 //! Idempotent writes: a write with a request id takes effect only once, however often it is retried.
 //!
 //! Every member keeps the response of such a write for [`REQUEST_ID_SECONDS`] on the cluster's clock. A retry goes
-//! through the log like any other command. `apply` checks its permissions, and then returns the kept response. Refusals
-//! are not kept, because a refused command changes nothing.
+//! through the log like any other command. `apply` checks the permissions of the retry, and then returns the kept
+//! response. Refusals are not kept, because a refused command changes nothing.
 //!
 //! - `table`: the kept requests, in memory and in the storage. `response`: the encoding of a response.
 //!
@@ -30,7 +30,7 @@ pub const REQUEST_ID_SECONDS: u32 = 180;
 /// What identifies a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RequestKey {
-    /// The hash of the user and the client's id.
+    /// The hash of the user and of the request id that the client has chosen.
     id: RequestId,
     /// The hash of the method and the message.
     content: [u8; 16],
@@ -47,7 +47,7 @@ impl<B: Backend> State<B> {
         Some(RequestKey { id: *id, content: content.try_into().ok()?, user })
     }
 
-    /// Authorizes and executes `command`, unless it is a repetition.
+    /// Authorizes and executes `command`, unless it is a retry of a request that was already executed.
     pub(crate) fn execute_once(
         &mut self,
         key: RequestKey,

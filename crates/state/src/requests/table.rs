@@ -5,8 +5,9 @@
 //! page      <clock: varint> <request>*
 //! request   <id: 16 bytes> <content: 16 bytes> <user: 4 bytes> <length: varint> <response>
 //! ```
-//! For each limit, a user's usage may not exceed the amount that is still free. So a single user can take at most half
-//! of a limit, which leaves room for other users.
+//! The number of kept requests and the size of their responses are both limited. For each of these limits, a user's
+//! usage may not exceed the amount that is still free. So a single user can take at most half of a limit, which leaves
+//! room for other users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -24,18 +25,19 @@ use crate::schema::{self, StoredPair, damaged};
 /// The maximum number of requests. Each takes about 200 bytes of memory. Tests use lower limits.
 pub(super) const REQUESTS_MAX: usize = if cfg!(test) { 1000 } else { 1_000_000 };
 
-/// The maximum size of all responses that are not small.
+/// The maximum total size of the kept responses. Responses of up to `SMALL_RESPONSE_BYTES` do not count.
 pub(super) const RESPONSES_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
-/// Responses up to this size are always kept. This covers all responses without pairs, except those of long Txns.
+/// Responses up to this size are always kept. Every response without pairs is this small, except for the response to a
+/// long Txn.
 const SMALL_RESPONSE_BYTES: usize = 64;
 
 /// A log entry stops dropping old pages once it has dropped this many requests. That is more than an entry usually
 /// adds.
 const FORGOTTEN_PER_ENTRY: usize = 4096;
 
-/// A log entry also stops dropping old pages after this many bytes, because the storage needs space to remove them,
-/// even on a full disk.
+/// A log entry also stops dropping old pages once it has dropped this many bytes. Even a removal needs disk space, and
+/// the disk may be nearly full.
 const FORGOTTEN_BYTES_PER_ENTRY: usize = 256 * 1024;
 
 /// A response that would make its page larger than this is kept only if the response is small. This limits the space
@@ -57,7 +59,7 @@ pub(crate) struct Requests {
     users: BTreeMap<[u8; 4], Usage>,
 }
 
-/// Where a request is: the log index of its page, and its position there.
+/// The location of a request: the log index of its page, and its position within the page.
 #[derive(Debug)]
 struct Place {
     index: u64,
@@ -130,7 +132,8 @@ impl Requests {
         self.close_page().map(drop)
     }
 
-    /// The key and the encoded response of the request with the id of `key`, if it is still recognized at `now_ms`.
+    /// Looks up the kept request that has the same id as `key`, and returns its key and its encoded response. Returns
+    /// `None` if there is no such request, or if it has expired at `now_ms`.
     pub(super) fn get(&self, key: RequestKey, now_ms: u64) -> Option<(RequestKey, &[u8])> {
         let Place { index, start } = *self.places.get(&key.id, now_ms)?;
         let page: &[u8] = match &self.open {

@@ -1,4 +1,5 @@
-//! Repeated requests: the same response on every member, and the limits of what is kept.
+//! Tests that a retried request gets the same response on every member, and tests the limits on the kept requests and
+//! responses.
 
 use bytes::Bytes;
 use quorate_proto::authpb::permission::Type;
@@ -183,7 +184,8 @@ fn large_responses_are_not_kept_but_their_requests_are() {
     assert!(is_kept(30, Body::Put(swap("c", value(1)))), "small responses are always kept");
 }
 
-/// The storage needs space to remove pairs, and has little on a full disk.
+/// One entry may store or remove only a limited number of response bytes, because even a removal needs disk space, and
+/// the disk may be nearly full.
 #[test]
 fn entries_keep_and_forget_few_bytes() {
     let mut state = State::latest();

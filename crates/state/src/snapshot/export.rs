@@ -23,7 +23,7 @@ pub struct Export {
 }
 
 impl Export {
-    /// Starts with the first record.
+    /// Creates an export that starts at the first record.
     pub fn new<B: Backend>(state: &State<B>) -> Export {
         let compact_revision = state.compact_revision();
         Export {
@@ -34,7 +34,7 @@ impl Export {
         }
     }
 
-    /// Restarts the export from the first record. It returns the same records again.
+    /// Restarts the export from the first record. The export then returns the same records again.
     pub fn rewind(&mut self) {
         self.reader = RecordReader::new(self.retained.compact_revision, self.last_revision);
     }
@@ -109,7 +109,8 @@ impl RecordSizes {
         state: &State<B>,
         keys_max: usize,
     ) -> SizesStep {
-        // Comparing the compact revisions is only a precaution: the export's pin keeps its records in the index.
+        // Comparing the compact revisions is only a precaution, because the export's pin keeps the exported records in
+        // the index.
         if state.compact_revision() != export.retained.compact_revision
             || self.records.len() > RECORDS_MAX
         {

@@ -1,7 +1,7 @@
 //! Creates a state from etcd's database file instead of a log: from a backup, or from the data directory of an etcd.
 //!
-//! Every member that imports the same file gets the same state, as if all had received one snapshot. The log continues
-//! after it.
+//! Every member that imports the same file gets the same state, as if all members had received the same snapshot. The
+//! log continues from the position of that snapshot.
 
 use bytes::Bytes;
 use prost::Message;
@@ -23,7 +23,7 @@ use quorate_storage::{Backend, Batch, StorageError};
 /// The initial time of the cluster's clock, unless the backup contains one. It must be the same on every member.
 const CLOCK_MS: u64 = 1;
 
-/// The latest time that a backup can contain: the year 10,000.
+/// The highest clock value that is accepted in a backup: the year 10,000.
 const CLOCK_MS_MAX: u64 = 253_402_300_800_000;
 
 /// The total size of the records in one commit.
@@ -33,11 +33,12 @@ const BATCH_BYTES: usize = 1 << 20;
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 /// The log position of an imported state, as if one log entry without a leader had created the state. This position is
-/// higher than the position of the first entry of an empty cluster, so members with the imported data win every
-/// election.
+/// higher than the position of the first entry of an empty cluster. So in every election, a member with the imported
+/// data wins against a member without it.
 const INITIAL_POSITION: Position = Position { index: 1, term: 0, leader: 0 };
 
-/// The key under which a backup stores the feature level and the clock of its cluster. Files of level 1 do not have it.
+/// The key under which a backup stores the feature level and the clock of its cluster. Backups of level 1 do not have
+/// this key.
 pub(crate) const MODELS_LEVEL: &[u8] = b"level";
 
 /// The reason why a file cannot be imported.
@@ -369,7 +370,8 @@ mod tests {
         while new.compact_step(100).unwrap() == crate::CompactStep::More {}
         let left = pairs(&new);
         assert_eq!(left.len(), 2, "one record for each key that is left");
-        // Without later writes, the last record is below the current revision. This must not be reported as damage.
+        // Without later writes, the revision of the last record is below the current revision. This gap must not be
+        // reported as damage.
         let again = imported(&left, skips());
         assert_eq!(pairs(&again), left);
     }

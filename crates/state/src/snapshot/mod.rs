@@ -1,8 +1,8 @@
 //! Snapshots: the complete state as a stream of storage pairs.
 //!
 //! Creating a snapshot copies no records. The reader copies the current metadata and pins the history, so that
-//! compaction does not delete it. It then reads the records up to its revision while the state continues to change.
-//! Writing the pairs to an empty storage produces an equal state at the same log position.
+//! compaction does not delete the history. The reader then reads the records up to the snapshot's revision, while the
+//! state continues to change. Writing the pairs to an empty storage produces an equal state at the same log position.
 //!
 //! - `export`: the keys in the format of etcd's database file, for backups.
 //! - `import`: creates a state from such a file.
@@ -133,7 +133,7 @@ fn read_records<B: Backend>(
     Ok((bytes, stopped))
 }
 
-/// Everything but records, leases and data models, as it is stored.
+/// The storage pairs for all data except records, leases and data models.
 fn metadata<B: Backend>(state: &State<B>, progress: Option<Progress>) -> Vec<StoredPair> {
     let pair = |key: &'static [u8], value| (Bytes::from_static(key), value);
     let mut metadata = vec![pair(schema::FORMAT, Bytes::from(vec![schema::FORMAT_NUMBER]))];

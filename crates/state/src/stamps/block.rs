@@ -3,10 +3,10 @@
 //!
 //! ```text
 //! row     <revision modulo 128: 1 byte> <time> <records> <author>
-//! time    milliseconds since the previous row, or since 1970 in the first one; zigzag varint
+//! time    milliseconds since the previous row, or since 1970 in the first row; zigzag varint
 //! records the number of records of the revision that are still stored; varint, at least 1
 //! author  varint. 0: not authenticated; 1: the expiry of a lease; 2 + n: the n-th user of the block.
-//!         The first row of a user continues with <length: varint> <name>
+//!         In the first row of each user, the varint is followed by <length: varint> <name>
 //! ```
 //! A row usually takes four or five bytes.
 
@@ -50,7 +50,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// `None` if `bytes` is malformed or empty.
+    /// Parses a stored block. Returns `None` if `bytes` is malformed or empty.
     pub(super) fn parse(bytes: &[u8]) -> Option<Block> {
         let earliest_ms = decode(bytes)?.iter().map(|row| row.unix_ms).min()?;
         Some(Block { bytes: Bytes::copy_from_slice(bytes), earliest_ms })
@@ -161,7 +161,7 @@ mod tests {
         ]
     }
 
-    /// These bytes are in data directories and backups.
+    /// Existing data directories and backups contain these bytes, so the format must not change.
     #[test]
     fn format_is_unchanged() {
         let block = BlockWriter::with_rows(rows()).block().unwrap().bytes;

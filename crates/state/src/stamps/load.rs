@@ -15,7 +15,7 @@ use crate::schema::{self, damaged};
 /// Counts the records of each revision while the state is opened.
 pub(crate) struct StampLoader {
     stamps: Stamps,
-    /// The blocks of which no record was seen yet.
+    /// The numbers of the blocks for which no record has been seen yet.
     unseen: BTreeSet<i64>,
     /// The block whose records are being counted.
     number: i64,
@@ -61,7 +61,8 @@ impl StampLoader {
         self.records.fill(0);
     }
 
-    /// The stamps of a state at `revision`. Commits the corrections, if there are any.
+    /// Returns the stamps of a state at `revision`. If stamps had to be corrected to match the records, also commits
+    /// the corrections.
     pub(crate) fn finish<B: Backend>(
         mut self,
         backend: &B,

@@ -29,14 +29,15 @@ pub(crate) use load::StampLoader;
 /// Longer user names are cut off, which bounds the size of a block.
 const USER_BYTES_MAX: usize = 256;
 
-/// If the time of day goes back by less than this, as it may when the leader changes, a revision gets the time of its
-/// predecessor. A larger step back is treated as a clock correction, and the stamps use the new time.
+/// The time of day can go back a little, for example when the leader changes. If it goes back by less than this limit,
+/// a revision gets the time of the previous revision. A larger step back is treated as a clock correction, and the
+/// stamps use the new time.
 const SKEW_MS_MAX: u64 = 10_000;
 
 /// The stamps of all revisions.
 #[derive(Debug, Default)]
 pub(crate) struct Stamps {
-    /// By number: the revision divided by [`BLOCK_REVISIONS`].
+    /// The blocks by their number, which is the revision divided by [`BLOCK_REVISIONS`].
     blocks: BTreeMap<i64, Block>,
     /// The block to which stamps are being added.
     open: Option<OpenBlock>,
@@ -52,7 +53,7 @@ struct OpenBlock {
     is_changed: bool,
 }
 
-/// The number of the block of `revision`, and the position in it.
+/// The number of the block that contains `revision`, and the position of `revision` within that block.
 fn place(revision: i64) -> (i64, u8) {
     (revision.div_euclid(BLOCK_REVISIONS), revision.rem_euclid(BLOCK_REVISIONS) as u8)
 }
@@ -147,7 +148,8 @@ impl Stamps {
         Some((row.unix_ms, row.author))
     }
 
-    /// The last revision whose time is at or before `unix_ms`. Not a binary search, because times can go back.
+    /// The last revision whose time is at or before `unix_ms`. A binary search is not possible, because the time of day
+    /// can go back.
     fn last_by(&self, unix_ms: u64) -> Option<i64> {
         let (number, block) = self.blocks.iter().rfind(|(_, it)| it.earliest_ms <= unix_ms)?;
         let row = block.rows().into_iter().rfind(|row| row.unix_ms <= unix_ms)?;

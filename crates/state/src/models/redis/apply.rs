@@ -70,7 +70,7 @@ impl<B: Backend> State<B> {
         self.models.redis.model.evicted()
     }
 
-    /// The eviction policy; `None` if commands that need more memory are refused.
+    /// The eviction policy; `None` if nothing is evicted, in which case commands that need more memory are refused.
     pub fn redis_policy(&self) -> Option<Policy> {
         self.models.redis.model.policy()
     }
@@ -201,7 +201,7 @@ impl<B: Backend> State<B> {
         }
         let auth = &self.auth;
         let rules = self.models.redis.model.rules();
-        // A script determines its keys while it runs, so each of its commands is checked.
+        // The keys of a script are known only while it runs, so check the permissions for each command that it calls.
         let guard = |number: usize, arguments: &[Bytes]| {
             let permitted = auth.permits_redis_of(rules, command, number, arguments);
             permitted.map_err(|error| refusal(error, arguments))
@@ -217,8 +217,8 @@ impl<B: Backend> State<B> {
         self.models.redis.take_notices()
     }
 
-    /// Removed values that still take memory. They are freed without the state's lock; see
-    /// [`State::drop_redis_records`].
+    /// Takes the removed values that still occupy memory, so that the caller can free them without the state's lock.
+    /// See [`State::drop_redis_records`].
     pub fn take_redis_garbage(&mut self) -> Vec<Garbage> {
         self.models.redis.model.take_garbage()
     }
@@ -386,7 +386,7 @@ mod tests {
         assert_eq!(apply_all(&mut state, &[moves]), [[refused(), refused()]]);
         assert_eq!(read(&state, "lrange waiting 0 -1"), Reply::Array(vec![Reply::text("other")]));
 
-        // Memory is exceeded in the course of the transaction.
+        // The memory limit is exceeded in the middle of the transaction.
         apply(&mut state, 6, "config set maxmemory 100kb");
         let grows = ["lpop waiting", "copy fill more", "incr n", "copy fill most", "incr n"];
         let between = || redis_command("incr between");
@@ -456,7 +456,7 @@ mod tests {
         assert_eq!(read(&copied, "hget h f499"), Reply::text("499"));
         assert_eq!(read(&copied, "get long"), Reply::text(&long));
 
-        // Records stay in the storage while the snapshot is read. A restart must not restore their keys.
+        // Outdated records stay in the storage while the snapshot is read. A restart must not restore their keys.
         let mut again = State::open(Arc::clone(&memory), OPTIONS).unwrap();
         assert_eq!(read(&again, "exists a h"), Reply::Integer(0));
         while again.redis_step().unwrap() {}
