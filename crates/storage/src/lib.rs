@@ -1,10 +1,11 @@
 //! Ordered key-value storage on disk; it knows nothing about etcd's data.
 //!
-//! A [`Backend`] is one ordered map of bytes with atomic batches. It is **not** on the acknowledgement path: a write is
+//! A [`Backend`] is one ordered map of bytes with atomic batches. It is **not** on the acknowledgement path. A write is
 //! acknowledged once the write-ahead log has it, and everything here can be rebuilt from the log or from a peer. After
-//! any crash, a backend opens with an *exact prefix* of the commits. That prefix contains at least everything up to the
-//! last completed [`Backend::checkpoint`], so the log may be purged up to a checkpoint. The state writes the applied
-//! log id in the same batch as the data, so replay continues at the right entry.
+//! any crash, a backend opens with an *exact prefix* of the commits: it has all batches up to some point, and none
+//! after that point. The prefix contains at least everything up to the last completed [`Backend::checkpoint`], so the
+//! log may be purged up to a checkpoint. The state writes the applied log id in the same batch as the data, so replay
+//! continues at the right entry.
 //!
 //! ```text
 //! apply thread ── commit(Batch) ──▶ overlay ─┬─▶ get, scan      (visible immediately)
@@ -24,8 +25,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-/// The prefixes of append-only keys, in order. Their pairs are cheap to write and remove, and are meant to be read by
-/// scans, not one by one.
+/// The prefixes of append-only keys, in order. Pairs with such keys are cheap to write and remove, and are meant to be
+/// read by scans, not one by one.
 ///
 /// - A key consists of the prefix and a suffix of 12 or 16 bytes. The first two bits of the suffix are zero. The last
 ///   four bytes of a 16-byte suffix are not all zero.
@@ -119,8 +120,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Bytes of commits that are not yet written to the disk. Callers pause when this grows large.
     ///
-    /// While a commit waits for disk space, the result excludes that commit and all removals. This keeps callers from
-    /// pausing, which matters because their later commits may remove the data that the waiting commit adds.
+    /// While a commit waits for disk space, the result excludes that commit and all removals, so that callers do not
+    /// pause. Callers must be able to continue, because their later commits may remove the data that the waiting commit
+    /// adds.
     fn backlog_bytes(&self) -> usize;
 
     /// The sum of [`Batch::background_bytes`] of the commits that are not yet written. Background work throttles itself
@@ -143,7 +145,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Bytes in use on disk (in memory for a backend without a disk), including commits that are still to be written.
-    /// Pairs with append-only keys do not count: their owner limits them itself.
+    /// Pairs with append-only keys do not count, because the code that writes them enforces its own size limit.
     ///
     /// The result is cheap to get, but approximate. Removed records still count until the files are measured again,
     /// which happens whenever many records have changed. Free space within files does not count.

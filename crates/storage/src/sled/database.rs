@@ -4,8 +4,8 @@ use ::sled::Db;
 
 /// Entries per sled leaf, the unit that is read, compressed and written. Part of the disk format.
 ///
-/// A fanout of 128 performed best. With 64, reading a cold key takes 32 instead of 47 µs, but a write costs 25 % more
-/// CPU, a scan costs 40 % more, and there are twice as many leaves to keep in memory.
+/// A fanout of 128 performed best. With a fanout of 64, reading a cold key takes 32 instead of 47 µs. But a write then
+/// costs 25 % more CPU, a scan costs 40 % more, and there are twice as many leaves to keep in memory.
 pub(super) const LEAF_FANOUT: usize = 128;
 
 /// The key that stores the sequence number of the last commit. It is the first key in sled. All keys that begin with

@@ -35,7 +35,7 @@ pub(super) struct Estimate {
     /// The bytes that the flush writes even if there are no commits.
     fixed_bytes: u64,
     leaf_bytes: u64,
-    /// The space for append-only pairs. They are written when they are applied, not by the flush.
+    /// The space for append-only pairs. These pairs are written when their commit is applied, not by the flush.
     segment_bytes: u64,
 }
 

@@ -35,7 +35,7 @@ const BLOCK_BYTES: u64 = 512 * 1024;
 /// An export fails if its in-memory copies of freed slots would exceed this size.
 const PRESERVED_BYTES_MAX: u64 = 32 << 20;
 
-/// A part of a store's file. The rest of a file is either in other blocks or unused.
+/// A part of one of the store's files. Bytes of a file that no block covers are unused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileBlock {
     /// The path of the file within the store's directory.
@@ -52,7 +52,7 @@ pub struct FileExport {
     image: Option<SharedImage>,
 }
 
-/// The writer's end of a [`FileExport`] that has no image yet.
+/// The writer's end of a [`FileExport`] for which no image has been captured yet.
 pub(super) struct ExportRequest(mpsc::Sender<io::Result<SharedImage>>);
 
 /// An image, or the reason why the image can no longer be read.
@@ -93,7 +93,8 @@ impl FileExport {
 pub(super) struct Exports(Vec<Weak<Mutex<Result<Image, String>>>>);
 
 impl Exports {
-    /// Starts an export of the store in `dir`, which was flushed after commit `seq` and has not changed since.
+    /// Starts an export of the store in `dir`. The store must have been flushed after commit `seq`, and not changed
+    /// since.
     pub(super) fn start(
         &mut self,
         request: ExportRequest,
@@ -148,7 +149,7 @@ impl Exports {
 pub(super) struct Image {
     /// The small files, as they were captured.
     metadata: VecDeque<FileBlock>,
-    /// Copies of slots that were freed.
+    /// In-memory copies of slots that were freed before the export had read them.
     preserved: VecDeque<FileBlock>,
     /// The path and slot size of each slab.
     slabs: Vec<(PathBuf, u64)>,
@@ -219,7 +220,7 @@ impl Image {
         read_block(name, &File::open(path)?, slots.start * slot_bytes..slots.end * slot_bytes)
     }
 
-    /// Copies the unread slots that are not in `used` to memory.
+    /// Copies a slot to memory if the export has not read it yet and it is no longer in `used`.
     fn preserve(&mut self, used: &BTreeSet<Slot>) -> io::Result<()> {
         let freed: Vec<Slot> = self.unread_slots.difference(used).copied().collect();
         let held = self.preserved.iter().map(|block| block.data.len() as u64);

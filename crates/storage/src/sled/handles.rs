@@ -5,7 +5,7 @@
 //! chunk of a scan, and never while the caller's code runs.
 //!
 //! sled's flush interval is set to years instead of being disabled. With *no* interval (`None`), sled would flush
-//! whenever a handle or an iterator is dropped, on the thread that drops it. With the long interval only the writer
+//! whenever a handle or an iterator is dropped, on the thread that drops it. With the long interval, only the writer
 //! flushes, so all of the writer's changes between two flushes reach the disk atomically.
 
 use std::path::Path;
@@ -27,10 +27,11 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// Effectively disables sled's own flusher: only the writer may flush.
 const FLUSH_INTERVAL_MS: usize = 10 * 365 * 24 * 3600 * 1000;
 
-/// Maximum number of flushes before a close. Each flush moves at most a tenth as much data as the previous flush.
+/// Maximum number of flushes before a close. A few are enough, because each flush moves at most a tenth as much data as
+/// the previous flush.
 const CLOSE_FLUSHES_MAX: usize = 4;
 
-/// Interval and maximum number of attempts to get the database's file lock.
+/// The interval between attempts to get the database's file lock, and the maximum number of attempts.
 const LOCK_POLL: Duration = Duration::from_millis(5);
 const LOCK_POLLS_MAX: usize = 1000;
 
@@ -57,10 +58,10 @@ pub(super) fn open_database(dir: &Path, options: &SledOptions) -> Result<Databas
 
 /// Opens the database, waiting for its file lock if necessary.
 ///
-/// The lock on the data directory already keeps other members out, so sled's file lock can be busy only briefly, for
-/// the following reason. Each time sled opens a database, it starts a child process. Until the child has called `exec`,
-/// it holds copies of all file locks of this process. That includes the lock of any other store that is being reopened
-/// at the same time.
+/// The lock on the data directory already keeps other members out, but sled's file lock can still be busy for a moment.
+/// Each time sled opens a database, it starts a child process. Until the child has called `exec`, it holds copies of
+/// all file locks of this process. These copies include the lock of any other store that is being reopened at the same
+/// time.
 fn open_when_free(config: &Config) -> io::Result<Database> {
     let mut polls = 0;
     loop {
@@ -76,9 +77,10 @@ fn open_when_free(config: &Config) -> io::Result<Database> {
 
 /// Closes `database`. It must already be flushed, and no other handle to it may exist.
 ///
-/// When the last handle is dropped, sled merges leaves and flushes once more, and aborts the process if that flush
-/// fails. Once any read has failed, every flush fails. To avoid the abort, this function first flushes until sled has
-/// nothing left to do. If one of these flushes fails, it leaks the database instead of dropping it.
+/// When the last handle is dropped, sled merges leaves and flushes once more. If that flush fails, sled aborts the
+/// process. The flush always fails if any earlier read has failed. To avoid the abort, this function first flushes
+/// until sled has nothing left to do. If one of these flushes fails, the function leaks the database instead of
+/// dropping it.
 pub(super) fn close_database(database: Database) -> io::Result<()> {
     let settled = flush_until_settled(&database);
     if settled.is_err() {

@@ -44,7 +44,7 @@ impl FileImport {
     /// Writes a block.
     ///
     /// # Errors
-    /// If the disk fails, or if a store has no file with the block's name.
+    /// If the disk fails, or if the block's name is not a valid name for a file of a store.
     pub fn write(&mut self, block: FileBlock) -> Result<(), StorageError> {
         self.write_block(block).map_err(|error| failed(&self.dir, error))
     }
@@ -73,7 +73,7 @@ impl FileImport {
         Ok(())
     }
 
-    /// Makes the store durable and opens it. Its files are still in the page cache.
+    /// Makes the store durable and opens it. The store's files stay in the page cache.
     ///
     /// # Errors
     /// If the disk fails, or if files are missing.

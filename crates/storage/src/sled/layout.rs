@@ -12,7 +12,7 @@ pub(super) const MANIFEST: &str = "CHECKPOINT";
 pub(super) const SEGMENTS: &str = "rows";
 pub(super) const DATABASE: &str = "sled";
 
-// Within `DATABASE`.
+// The following names are relative to the directory `DATABASE`.
 pub(super) const SETTINGS: &str = "durability_cookie";
 pub(super) const METADATA: &str = "metadata";
 pub(super) const SLABS_DIR: &str = "slabs";

@@ -5,12 +5,12 @@
 //! that point. It then silently opens an older state, or combines old metadata with newer leaves. So after every flush
 //! the writer records the sequence number of the last flushed commit, and the name and length of each metadata file.
 //! When the store is opened, all frames up to these lengths must have valid checksums, and the recovered store must
-//! contain that commit. Data written after the manifest is not checked: it is the torn tail of a crash, which sled
-//! truncates.
+//! contain that commit. Data that was written after the manifest is not checked, because a crash may have torn it. sled
+//! truncates such a torn tail.
 //!
 //! sled's metadata directory contains one `snapshot_<id>` and the logs after it: `log_<id+1>` and so on. A log is a
-//! sequence of frames: 6 bytes length, 2 bytes of the length's CRC-32, the payload, and a CRC-32 of everything before.
-//! A background thread merges full logs into a new snapshot.
+//! sequence of frames. A frame consists of a 6-byte length, 2 bytes of the length's CRC-32, the payload, and a CRC-32
+//! of all preceding bytes of the frame. A background thread merges full logs into a new snapshot.
 //!
 //! ```text
 //! quorate checkpoint 1
@@ -211,8 +211,8 @@ impl MetadataFiles {
         Ok(Some(files))
     }
 
-    /// Reads the snapshot, then the logs in order. The error is [`io::ErrorKind::NotFound`] if a file was merged into a
-    /// newer snapshot since they were listed.
+    /// Reads the snapshot, then the logs in order. Fails with [`io::ErrorKind::NotFound`] if a file was merged into a
+    /// newer snapshot after the files were listed.
     fn read(&self, database_dir: &Path) -> io::Result<Vec<MetadataFile>> {
         let missing = || invalid_data("its metadata snapshot is missing".to_owned());
         let snapshot = self.snapshot.ok_or_else(missing)?;
@@ -329,9 +329,9 @@ pub(super) fn remove_torn_settings(database_dir: &Path) -> io::Result<()> {
 /// Prepares sled's metadata directory for recovery. Must be called before every open.
 ///
 /// This works around a bug in sled that loses all data. During recovery, sled removes the old logs and then creates a
-/// new log. If it is killed between these two steps, the next recovery writes its new snapshot under the name of the
-/// old snapshot. It then deletes the file with the old name, which is the new snapshot, so the following open finds no
-/// data. Creating an empty log makes sled choose a different name for the new snapshot.
+/// new log. If the process is killed between these two steps, the next recovery writes its new snapshot under the name
+/// of the old snapshot. That recovery then deletes the old snapshot by name, and so actually deletes the new snapshot.
+/// The following open finds no data. Creating an empty log makes sled choose a different name for the new snapshot.
 pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     let files = MetadataFiles::list(database_dir)?;
     if let (Some(snapshot), true) = (files.snapshot, files.logs.is_empty()) {
@@ -402,10 +402,10 @@ fn sync_together(files: &[PathBuf]) -> io::Result<()> {
 
 /// Syncs a file and drops it from the page cache.
 ///
-/// The file is synced twice. If a write-back failed after the earlier process had exited, the first sync reports that
-/// failure. The lost pages belong to a flush that never completed, so they count as a torn write. Once they have been
-/// evicted, reads return the data on the disk, and the manifest and the checksums decide whether anything is missing.
-/// The second sync only confirms that the disk works again.
+/// The file is synced twice. If a write-back failed after the previous process had exited, the first sync reports that
+/// failure. The lost pages belong to a flush that never completed, so they count as a torn write. Once these pages have
+/// been evicted, reads return the data on the disk, and the manifest and the checksums decide whether anything is
+/// missing. The second sync only confirms that the disk works again.
 fn sync_file(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     let drop_cache = || rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
@@ -414,7 +414,7 @@ fn sync_file(path: &Path) -> io::Result<()> {
         drop_cache().map_err(|_| error)?;
         file.sync_all()?;
     }
-    // Ignore the error: not every file system supports eviction, and it is optional if no pages were lost.
+    // Ignore the error. Not every file system supports eviction, and eviction is necessary only if pages were lost.
     drop_cache().ok();
     Ok(())
 }

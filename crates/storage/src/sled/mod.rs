@@ -25,8 +25,8 @@
 //!   `import` builds another store from the copy.
 //! - *Detection of damage.* After each flush `manifest` records what the files must contain.
 //!
-//! **Invariant:** when the store is opened, it contains every commit up to some sequence number, and that number is at
-//! least the one in the manifest.
+//! **Invariant:** when the store is opened, it contains every commit up to some sequence number. That number is at
+//! least as high as the sequence number in the manifest.
 
 mod database;
 mod error;
@@ -81,10 +81,10 @@ pub use self::options::SledOptions;
 /// A scan copies about this many bytes of pairs, then visits them without a lock.
 const SCAN_CHUNK_BYTES: usize = 256 * 1024;
 
-/// Maximum number of pairs in such a chunk.
+/// Maximum number of pairs that a scan copies at a time.
 const SCAN_CHUNK_PAIRS: usize = 4096;
 
-/// Chunks that a scan reads ahead of `visit`.
+/// The number of chunks that a scan reads ahead of `visit`.
 const SCAN_CHUNKS_AHEAD: usize = 2;
 
 /// A scan reads every 16th key a second time with `get`, so that sled evicts leaves from its cache. sled reports an
@@ -130,7 +130,8 @@ impl SledBackend {
         let database = open_database(&database_dir, &options)?;
         fail::fail_point!("open_after_database");
         let recover = || {
-            // Check the sequence number before `SegmentWriter::open` truncates segments to their cataloged lengths.
+            // Check the sequence number before calling `SegmentWriter::open`, which truncates the segments to the
+            // lengths in the catalog. With an outdated catalog, it would cut off valid data.
             let seq = check_seq(stored_seq(&database)?, manifest.as_ref())?;
             let segment_writer =
                 SegmentWriter::open(dir.join(SEGMENTS), options.segment_bytes, &database)?;
@@ -223,8 +224,8 @@ impl SledBackend {
             let mut pairs = Vec::new();
             let mut bytes = 0;
             let mut next = None;
-            // Give sled no upper bound. With a bound, once no key is left below it, sled's iterator would read all
-            // remaining leaves before it ends.
+            // Give sled no upper bound. If sled's iterator has an upper bound and no key is left below that bound, it
+            // reads all remaining leaves before it ends.
             for pair in database.range(start..) {
                 let (key, value) = pair?;
                 if &*key >= end {

@@ -1,8 +1,8 @@
 //! Recent commits that are not in sled yet. Reads check this map first.
 //!
 //! Each entry has the sequence number of the commit that wrote it. After the writer has applied a group of commits to
-//! sled, it removes their entries from the overlay. It keeps the entry of any key that a later commit has written
-//! again, so a read never falls back to an older value in sled.
+//! sled, it removes their entries from the overlay. If a later commit has written the same key again, the writer keeps
+//! that key's entry, so a read never falls back to an older value in sled.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,8 +26,8 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// Adds those writes of commit `seq` that will be stored in sled. `seq` must be larger than that of any earlier
-    /// commit.
+    /// Adds the writes of commit `seq`, except for append-only pairs, which are not stored in sled. `seq` must be
+    /// larger than that of any earlier commit.
     pub(super) fn commit(&mut self, seq: u64, batch: &Batch) {
         for (key, value) in batch.writes.iter().filter(|(key, _)| !segments::is_append_only(key)) {
             let pending = Entry { seq, value: value.clone() };

@@ -21,10 +21,11 @@ use super::handles::HandlePool;
 /// The number of records that one step reads and, if necessary, moves. Moving them locks readers out for about 2 ms.
 const WINDOW_RECORDS: usize = 512;
 
-/// Maximum number of bytes in such a window.
+/// Maximum number of bytes that one step reads and moves.
 pub(super) const WINDOW_BYTES: usize = 512 * 1024;
 
-/// The sweep advances by one record per this many removals, because a leaf must lose many records before it is sparse.
+/// The sweep advances by one record for every `REMOVALS_PER_RECORD` removals. It can advance this slowly because a leaf
+/// must lose many records before it is sparse.
 const REMOVALS_PER_RECORD: usize = 8;
 
 /// Leaves are packed if they hold fewer records than this on average. A leaf that was just split holds twice this

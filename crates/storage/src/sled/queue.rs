@@ -25,8 +25,8 @@ use crate::{Batch, StorageError};
 /// (`limits::MAINTENANCE_BACKLOG_BYTES_MAX`), background work assumes that the writer has fallen behind.
 const GROUP_BYTES_WAKE: usize = 512 * 1024;
 
-/// Maximum size of a group of commits, unless a single commit is larger. This is far less than the backlog at which
-/// callers pause, so that paused callers resume while the writer still has work.
+/// Maximum size of a group of commits, unless a single commit is larger. The size is far less than the backlog at which
+/// callers pause. As a result, paused callers resume while the writer still has work.
 const GROUP_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// How long the writer waits for more commits after the first one.
@@ -139,7 +139,7 @@ struct State {
     reclaim_seq: u64,
     /// The number of completed `reclaim` calls.
     reclaims_done: u64,
-    /// Exports that have not started, each with its last commit.
+    /// Exports that have not started, each with the last commit that it must contain.
     exports: VecDeque<(u64, ExportRequest)>,
     stop: bool,
     failure: Option<(String, io::ErrorKind, String)>,
@@ -240,7 +240,8 @@ impl Queue {
         Ok(())
     }
 
-    /// For the writer, while it lacks disk space: takes all queued commits. Exports that have not started fail.
+    /// For the writer, while it lacks disk space: takes all queued commits. Also fails the exports that have not
+    /// started.
     pub(super) fn take_all(&self) -> VecDeque<Commit> {
         let mut state = self.state.lock();
         state.exports.clear();
@@ -266,7 +267,7 @@ impl Queue {
         check(&state)?;
         state.last_seq += 1;
         let seq = state.last_seq;
-        // Update the overlay while the queue is locked, so that both have the same order.
+        // Update the overlay while the queue is locked, so that both see the commits in the same order.
         self.overlay.write().commit(seq, &batch);
         self.backlog_bytes.fetch_add(size.bytes, Ordering::Relaxed);
         self.database_bytes.fetch_add(size.database_bytes, Ordering::Relaxed);
@@ -513,7 +514,7 @@ mod tests {
     }
 
     /// Regression: a group of commits was as large as the gap between the backlog sizes at which callers pause and
-    /// resume. That delayed commands twice as long.
+    /// resume. That doubled the time for which commands were delayed.
     #[test]
     fn group_is_a_small_part_of_the_backlog() {
         let queue = Queue::new(0, Volume::unlimited());

@@ -34,7 +34,7 @@ const DEFAULT_COLLECTION: u64 = 1;
 /// Holes consist of whole blocks of this size, which is the usual block size of file systems.
 const BLOCK_BYTES: u64 = 4096;
 
-/// sled moves leaves away from the end of a slab until this many tenths of its slots are in use.
+/// sled moves leaves from the end of a slab into free slots, until this many tenths of the slab's slots are in use.
 const FILLED_TENTHS: u64 = 9;
 
 /// Identifies a slot: the number of its slab, and the number of the slot within that slab.
@@ -82,7 +82,7 @@ impl SlotMap {
         Some((*slot, self.slabs[slot.0].1))
     }
 
-    /// An upper bound of the total size of the unchanged leaves that the next flush moves into free slots.
+    /// An upper bound of the bytes of unchanged leaves that the next flush will move into free slots.
     pub(super) fn moved_bytes(&self) -> u64 {
         let moved = self.slabs.iter().enumerate().map(|(number, (_, slot_bytes))| {
             let count_from = |slot| self.used.range((number, slot)..(number + 1, 0)).count() as u64;
@@ -111,8 +111,8 @@ impl SlotMap {
                     }
                     let flags =
                         FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-                    // Go through the C library, because the power-loss tests intercept the call there. rustix would
-                    // bypass it.
+                    // Call `fallocate` through the C library, because the power-loss tests intercept the call there.
+                    // rustix would bypass the C library.
                     fallocate(&file, flags, from.cast_signed(), bytes.cast_signed())?;
                 }
                 begin = end + slot_bytes;
@@ -189,7 +189,8 @@ fn read_leaves(database_dir: &Path) -> io::Result<HashMap<u64, Leaf<Vec<u8>>>> {
     Ok(leaves)
 }
 
-/// Calls `visit` for each update in `metadata`, with the id of a leaf and, unless it was removed, its new location.
+/// Calls `visit` for each update in `metadata`. `visit` gets the id of a leaf, and the leaf's new location unless the
+/// leaf was removed.
 ///
 /// Each payload is compressed separately, and one decoder reads them in sequence. An update has four fields of 8 bytes
 /// (LE): the object id, the collection id, the location, and the length of the leaf's lower key bound. The lower bound

@@ -149,7 +149,7 @@ fn merge_that_does_not_fit_is_postponed() {
     disk.assert_never_exceeded();
 }
 
-/// Regression: such a commit made the store fail, and fail again after each restart.
+/// Regression: a commit that did not fit on the disk made the store fail, and fail again after each restart.
 #[test]
 fn commit_that_does_not_fit_waits_for_space() {
     for prefix in [b'k', b'r'] {
@@ -224,7 +224,7 @@ fn scattered_removals_do_not_accumulate_leaves() {
     for number in (0..PAIRS).step_by(128) {
         store.commit(removals(b'r', number..number + 1)).unwrap();
         store.wait_applied().unwrap();
-        // sled has kept each leaf that it has read since it was last opened.
+        // Every leaf that sled has read since it was last opened is still in memory.
         let leaves = store.shared.handles.with(|database| Ok(leaf_reads(database))).unwrap();
         assert!(leaves <= 32, "{leaves} leaves after removing {number}");
     }

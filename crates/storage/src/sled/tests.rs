@@ -22,7 +22,8 @@ fn kills() -> usize {
     std::env::var("QUORATE_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(12)
 }
 
-/// Options for frequent flushes and reopens, so that a kill is likely to hit one. Each flush punches holes.
+/// Options for frequent flushes and reopens, so that the process is likely to be killed during one of them. Each flush
+/// punches holes.
 pub(super) fn eager() -> SledOptions {
     SledOptions {
         flush_writes_max: 700,
@@ -137,7 +138,7 @@ fn scan_reads_no_leaf_after_its_end() {
     assert!(leaves <= 4, "a scan of 10 records looked at {leaves} leaves");
 }
 
-/// Not a test: the process that `kill_leaves_an_exact_prefix` kills.
+/// This is not a real test, but the child process that `kill_leaves_an_exact_prefix` kills.
 #[test]
 fn crash_child() {
     let Some(dir) = std::env::var_os("QUORATE_CRASH_DIR") else { return };
@@ -246,8 +247,8 @@ fn damaged_file_is_detected_or_harmless() {
     assert!(found > 10, "only {found} damaged files were detected");
 }
 
-/// Closing sled merges leaves, and aborts the process if an earlier read has failed, such as the read of the last
-/// sequence number during open.
+/// When sled is closed, it flushes once more. If an earlier read has failed, that flush fails and sled aborts the
+/// process. One read that can fail is that of the last sequence number, when the store is opened.
 #[test]
 fn damage_found_during_open_does_not_abort() {
     let original = tempfile::tempdir().unwrap();
@@ -351,7 +352,7 @@ fn mix_pages(mixed: &mut Vec<u8>, new: &[u8], mut take_new: impl FnMut() -> bool
     }
 }
 
-/// Regression: deletions filled up a full disk, and the member could not start again.
+/// Regression: deletions used up the last space of a nearly full disk, and the member could not start again.
 #[test]
 fn removals_return_disk_space() {
     let mut random = fastrand::Rng::with_seed(seed());
@@ -414,7 +415,8 @@ fn free_slots_do_not_count_towards_the_size() {
     is_size_of(KEYS / 3, SledBackend::open(dir.path(), lazy()).unwrap().size_bytes());
 }
 
-/// A reader may have looked up the slot of a leaf before the flush that frees it.
+/// A flush may free a slot that a reader has just looked up. No hole may be punched in that slot until the reader is
+/// done.
 #[test]
 fn readers_never_see_a_hole() {
     const KEYS: u64 = 4_000;
@@ -476,8 +478,8 @@ fn on_drain_fires_when_the_backlog_shrinks() {
     assert!(store.size_bytes() > 0);
 }
 
-/// Regression: sled was killed during recovery, at the moment when it has no log. The next open then removed the only
-/// snapshot, and the open after that found the store almost empty. See `manifest::prepare`.
+/// Regression: the process was killed during sled's recovery, at the moment when sled has no metadata log. The next
+/// open then removed the only snapshot, and the open after that found the store almost empty. See `manifest::prepare`.
 #[test]
 fn open_after_a_kill_between_two_logs_keeps_all_data() {
     let dir = tempfile::tempdir().unwrap();

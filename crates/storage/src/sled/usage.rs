@@ -1,4 +1,4 @@
-//! How much of sled's files is in use.
+//! Tracks how much of the space in sled's files is in use.
 //!
 //! A flush writes changed leaves to other slots (fixed-size places in sled's files), and the old slots become free. So
 //! the files can grow to twice the size of the data although nothing was added. This free space must not count towards

@@ -1,4 +1,5 @@
-//! The writer thread, the only one that writes to sled: merges queued commits, applies them, flushes, and reopens sled.
+//! The writer thread, which is the only thread that writes to sled. It merges queued commits, applies them, flushes,
+//! and reopens sled.
 //!
 //! There is only one writer, for two reasons: concurrent batches can deadlock in sled, and no other thread may flush. A
 //! flush ends one of sled's epochs, and sled recovers only complete epochs. Because the writer flushes only between
@@ -54,8 +55,8 @@ const REOPEN_PAUSE_FACTOR: u32 = 50;
 /// has been written.
 const REOPEN_FACTOR_EXPORTING: usize = 6;
 
-/// The number of flushes that it takes for a removal to shrink the files. The constant below is the maximum number of
-/// flushes in `reclaim`.
+/// The number of flushes that it takes for a removal to shrink the files. `RECLAIM_FLUSHES_MAX` is the maximum number
+/// of flushes in `reclaim`.
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 
@@ -270,7 +271,8 @@ impl Writer {
     }
 
     /// Removes `keys` from sled. A removal may have to read a leaf from disk. Returns the approximate size of the pairs
-    /// that remain in such leaves: like new pairs, they are written by the next flush and stay in memory.
+    /// that remain in such leaves. These pairs cost as much as new pairs: the next flush writes them, and they stay in
+    /// memory.
     fn remove<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> io::Result<usize> {
         let mut keys = keys.peekable();
         if keys.peek().is_none() {
@@ -280,8 +282,8 @@ impl Writer {
         let reads_before = pack::leaf_reads(database);
         let mut count = 0;
         let mut bytes = 0;
-        // Remove the keys one at a time. If a batch removed a leaf's last entry, sled would keep the empty leaf
-        // forever.
+        // Remove the keys one at a time instead of in a sled batch. If a batch removed a leaf's last entry, sled would
+        // keep the empty leaf forever.
         for key in keys {
             let value_bytes = database.remove(key)?.map_or(0, |value| value.len());
             bytes += key.len() + value_bytes + LEAF_ENTRY_OVERHEAD_BYTES;
@@ -353,7 +355,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether sled uses too much memory. The limit is higher for a while after a reopen.
+    /// Whether sled uses so much memory that it has to be reopened. The limit is higher for a while after a reopen.
     fn reopen_due(&self) -> bool {
         let bytes = self.since_open_bytes;
         if self.exports.is_active() {

@@ -82,7 +82,8 @@ fn exports_are_unaffected_by_later_commits() {
 #[test]
 fn export_fails_if_the_store_is_reopened_or_closed() {
     let mut source = Source::new(eager());
-    // Add leaves that never change: otherwise the export could copy all of its slots to memory, and would not fail.
+    // Add leaves that never change. Otherwise all slots of the export would be freed and copied to memory, and the
+    // export would no longer need sled's files and would not fail.
     let mut unchanged = Batch::default();
     (0..2000).for_each(|n| unchanged.put(format!("p{n:04}"), n.to_string().repeat(20)));
     source.store.commit(unchanged).unwrap();

@@ -1,4 +1,4 @@
-//! Append-only keys as numbers.
+//! Represents append-only keys as numbers, called ids.
 
 use std::cmp::Ordering;
 use std::io;
@@ -14,8 +14,8 @@ pub(crate) const END: &[u8] = &[APPEND_ONLY_PREFIXES[APPEND_ONLY_PREFIXES.len() 
 const PREFIX_SHIFT: u32 = u128::BITS - 2;
 /// Selects the bits of an id below the prefix code.
 const REST_MASK: u128 = (1 << PREFIX_SHIFT) - 1;
-/// The two-bit code of each prefix. Ids are stored in files, so the codes must not change. To compare two codes in key
-/// order, add one to each, modulo 4.
+/// The two-bit code of each prefix. Ids are stored in files, so the codes must not change. The codes themselves are not
+/// in key order. To compare two codes in key order, first add one to each, modulo 4.
 const PREFIX_CODES: [u128; APPEND_ONLY_PREFIXES.len()] = [0b11, 0b00, 0b10];
 
 /// Whether pairs with this key are stored in segments.
@@ -59,8 +59,8 @@ impl Id {
         }
     }
 
-    /// The id of `key` if it is a valid append-only key. Otherwise returns an id at which a scan from `key` can start:
-    /// a lower bound of the ids of all keys from `key` on.
+    /// The id of `key` if it is a valid append-only key. Otherwise returns an id at which a scan from `key` can start.
+    /// No key at or after `key` has a lower id.
     pub(super) fn floor(key: &[u8]) -> Id {
         let (first, rest) = key.split_first().unwrap_or((&0, &[]));
         let Some(at) = APPEND_ONLY_PREFIXES.iter().rposition(|prefix| prefix <= first) else {

@@ -19,15 +19,15 @@ const RETURNED_BYTES_MIN: u64 = 128 * 1024;
 pub(crate) enum Urgency {
     /// There is plenty of free space.
     Normal,
-    /// Large commands may be refused.
+    /// Free space is so low that large commands may be refused.
     Short,
-    /// Commands are refused.
+    /// Free space is so low that commands are refused.
     Full,
 }
 
 /// Adjacent segments whose live pairs are to be copied to a new one.
 pub(crate) struct Merge {
-    /// Their positions in the list.
+    /// The positions of these segments in the list of all segments.
     pub(super) segments: Range<usize>,
     /// The estimated size of the new segment.
     pub(super) live_bytes: u64,

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! rows/<number>      blocks of pairs, each with a checksum; only the last file grows       (segment)
-//! rows/<number>.tmp  the same, until the first flush; removed at a start before sled needs any space
+//! rows/<number>.tmp  a segment before its first flush; deleted at startup, before sled needs any disk space
 //! !rows <number>  →  the valid length of the file, and which of its pairs are removed      (catalog, in sled)
 //! ```
 //! The catalog is in sled, so it changes atomically with everything else in a flush. Segments are made durable before

@@ -85,8 +85,8 @@ impl Segments {
     }
 }
 
-/// Logs the first damage that any read finds. Otherwise the caller of the read might report the damage only to a
-/// client.
+/// Logs the first damage that any read finds. Without this message, the damage might be reported only to the client
+/// whose read has failed.
 pub(crate) fn log_damage(error: &dyn std::error::Error) {
     tracing::error!(
         %error,

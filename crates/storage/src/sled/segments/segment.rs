@@ -22,7 +22,8 @@ const BLOCK_BYTES: usize = 64 * 1024;
 const HEAD_BYTES: usize = 8;
 const ID_BYTES: usize = 16;
 
-/// The maximum space that a removed pair takes in the catalog. The ids are sorted and compress well.
+/// The maximum space that a removed pair takes in the catalog. It is smaller than an id, because the ids are sorted and
+/// compress well.
 pub(crate) const TOMBSTONE_BYTES: u64 = 4;
 
 /// The name of the file of segment `number`.
@@ -113,7 +114,7 @@ pub(super) struct Segment {
     pub(super) is_durable: bool,
     /// Whether the catalog entry is current.
     pub(super) is_cataloged: bool,
-    /// Whether the file has its final name, which it gets before it is added to the catalog.
+    /// Whether the file has its final name. The file is renamed just before the segment is added to the catalog.
     pub(super) is_named: bool,
     /// Whether a merge has found damage in this segment or in the neighbour that it was being merged with. Such a
     /// segment is not merged again.
@@ -130,7 +131,8 @@ pub(super) struct CatalogEntry {
 }
 
 impl Segment {
-    /// Creates an empty file. At least one block must be written before readers see it.
+    /// Creates a segment with an empty file. At least one block must be written before the segment is made visible to
+    /// readers.
     pub(super) fn new(path: &Path, number: u64) -> io::Result<Segment> {
         let file = File::options().read(true).write(true).create_new(true).open(path)?;
         Ok(Segment {
@@ -148,7 +150,7 @@ impl Segment {
         })
     }
 
-    /// Opens a segment as described by its catalog entry, and truncates anything written after that.
+    /// Opens a segment, and truncates its file to the length that its catalog entry records.
     pub(super) fn open(path: &Path, number: u64, entry: CatalogEntry) -> io::Result<Segment> {
         let damaged = |what| {
             let text = format!("{} {what}", path.display());

@@ -20,8 +20,8 @@ use crate::sled::database::Database;
 /// A file is synced after this many bytes. A larger sync would stall the write-ahead log on the same disk.
 const SYNC_EVERY_BYTES: usize = 512 * 1024;
 
-/// The approximate maximum number of segments. A larger store gets larger segments instead of more, because each
-/// segment takes a file descriptor.
+/// The approximate maximum number of segments. A larger store gets larger segments instead of more segments, because
+/// each segment takes a file descriptor.
 const SEGMENTS_TARGET: u64 = 64;
 
 /// Number of pairs that are marked as removed before the lock is released for a moment.
@@ -171,7 +171,7 @@ impl SegmentWriter {
         Ok(written + self.append(prefix)?)
     }
 
-    /// Writes the pending block to the last segment with this prefix, or to a new one if that is full.
+    /// Writes the pending block to the last segment with this prefix. If that segment is full, starts a new segment.
     fn append(&mut self, prefix: u8) -> io::Result<usize> {
         if self.builder.is_empty() {
             return Ok(0);
@@ -292,8 +292,9 @@ impl SegmentWriter {
             .collect();
         let mut buffer = Vec::new();
         if !claim(merge.file_bytes) {
-            // Try the estimated size before computing the exact size. The estimate is based on the number of pairs, not
-            // on their sizes, so it only serves to avoid reading segments that are unlikely to fit.
+            // Claim the estimated size first, because computing the exact size requires reading the segments. The
+            // estimate is rough: it is based on the number of pairs, not on their sizes. Its only purpose is to avoid
+            // the read if the merged segment is unlikely to fit.
             if !claim(merge.live_bytes) {
                 return Ok(None);
             }

@@ -6,8 +6,8 @@
 //! only if there is space for it.
 //!
 //! While a commit waits for space, later commits are still accepted. If they remove the pairs that the waiting commit
-//! adds, all these commits are applied together and the pairs are never written. So a client can delete data that was
-//! accepted although it does not fit on the disk.
+//! adds, all these commits are applied together and the pairs are never written. So if data was accepted but does not
+//! fit on the disk, a client can still delete it.
 
 use super::Writer;
 use crate::StorageError;
@@ -15,11 +15,11 @@ use crate::sled::estimate::Estimate;
 use crate::sled::queue::Commit;
 use crate::sled::segments::Urgency;
 
-/// A flush is due once its commits need more than the free space divided by this.
+/// A flush is due once its commits need more than 1/`FLUSH_PART` of the free space.
 const FLUSH_PART: u64 = 4;
 
-/// The store's size divided by this is added to the volume's reserve of free space. That is enough to rewrite one
-/// segment or sled's metadata.
+/// The volume's reserve of free space is increased by 1/`UPKEEP_PART` of the store's size. That is enough to rewrite
+/// one segment or sled's metadata.
 const UPKEEP_PART: u64 = 64;
 
 /// Segments are rewritten more eagerly if the free space beyond the reserve is less than this. The largest command
@@ -89,7 +89,8 @@ impl Writer {
     fn wait_for_room(&mut self, commits: &mut Vec<Commit>) -> Result<usize, StorageError> {
         let first = self.estimate.with_net(&commits[..1]);
         let _pause = self.shared.volume.pause(self.needed_bytes(&first));
-        // Take the queued commits, too. This fails pending exports, because an export has to end exactly at its commit.
+        // Take the queued commits, too. This makes pending exports fail, because an export has to end exactly at its
+        // last commit, but the taken commits may be applied all at once.
         commits.extend(self.shared.queue.take_all());
         let mut all = self.estimate.with_net(commits);
         loop {
