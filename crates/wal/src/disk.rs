@@ -1,6 +1,6 @@
 //! The file system interface of the log, and its implementation for real directories.
 //!
-//! Tests replace it with a disk that loses, tears and fails writes, see [`super::sim`].
+//! Tests replace the real implementation with a disk that loses, tears and fails writes; see [`super::sim`].
 
 use std::fs::{self, File};
 use std::io;

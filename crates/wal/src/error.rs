@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-/// A failure of the log. Each one stops the member.
+/// A failure of the log. Every such failure stops the member.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WalError {
     /// An operating system call failed. After a failed write or flush the log must not be used any more: the kernel may
@@ -35,7 +35,7 @@ pub enum WalError {
         /// Description of the damage.
         what: &'static str,
     },
-    /// A segment is missing between others.
+    /// A segment is missing in the middle of the sequence.
     #[error(
         "log: segment {sequence} is missing before {file}. Put it back, or remove this member from \
          the cluster, delete its data directory and add it again"

@@ -21,9 +21,9 @@ fn format_of_newest(disk: &SimDisk) -> u8 {
     disk.files()[&Segment::name(newest(disk))][8]
 }
 
-/// Builds a value that is filled with forged records for the next segments, as a client that knows the cluster and
-/// member ids could. Each forged record claims that the log has durable records that it does not actually contain. The
-/// records are written at all eight alignments, so that one alignment matches the log's.
+/// Builds a value that is filled with forged records for the next segments. Any client that knows the cluster and
+/// member ids could build such a value. Each forged record claims that the log has durable records that the log does
+/// not actually contain. The records are written at all eight alignments, so that one alignment matches the log's.
 fn forgeries(bytes: usize, next_lsn: u64, newest: u64) -> Vec<u8> {
     let mut out = vec![0; 4];
     for number in 0.. {
@@ -98,7 +98,7 @@ fn lost_newest_segment_is_refused() {
     // A log that has lost all segments is not mistaken for a new one either.
     all.iter().for_each(|name| disk.delete(name));
     assert!(matches!(open(&disk), Err(WalError::NewestMissing { .. })));
-    // The marker may be lost together with the newest segment.
+    // The loss is also detected if the marker is lost together with the newest segment.
     let disk = whole.durable_copy();
     disk.delete(&all[3]);
     disk.delete("0000000000000004.newest");
@@ -132,7 +132,7 @@ fn format_changes_with_next_record() {
     assert_eq!((newest(&disk), format_of_newest(&disk)), (3, 2));
 }
 
-/// On a full disk, a segment in the old format is used up first.
+/// On a full disk, the format changes only after the current segment, which has the old format, is full.
 #[test]
 fn format_change_on_full_disk() {
     let disk = SimDisk::new();
@@ -179,7 +179,7 @@ fn newer_content_is_refused() {
     }
 }
 
-/// The operations that the cluster simulation uses.
+/// Tests the operations of the simulated disk that the cluster simulation uses.
 #[test]
 fn sim_disk_copies_and_deletes_files() {
     let disk = SimDisk::new();

@@ -137,7 +137,7 @@ fn fuzz_log_words() {
     let samples = [0, SALT].map(|salt| sample(salt).encode_to_vec());
     for salt in [0, SALT] {
         let (name, bytes) = file(&sample(salt)).unwrap();
-        // The replay counts the checkpoint's purge and vote as well as the records.
+        // The count includes the checkpoint's purge and vote, which are replayed in addition to the records.
         assert_eq!(open(&name, bytes).unwrap().1, 12);
     }
     fuzz("log_words", "--lib fuzz_log_words", &samples, |input, _| {
@@ -154,8 +154,8 @@ fn fuzz_log_words() {
     });
 }
 
-/// The header of a record that would follow the sample, valid except for its checksum. Real clients cannot know the
-/// salt. Here the salt is correct, to show that recovery is fast even then.
+/// The header of a record that would follow the sample. Only the record's checksum is invalid. A real client cannot
+/// know the salt, but this header uses the correct salt, to show that recovery is fast even then.
 fn fake_head(payload_bytes: usize, lsn: u64, salt: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let kind = Kind::Entry.to_byte();
@@ -189,7 +189,7 @@ fn fake_long_records_are_skipped_quickly() {
     }
 }
 
-/// Recovery detects a long valid record after a damaged one at any offset.
+/// If a damaged record is followed by a long valid record, recovery finds the valid record, whatever its offset.
 #[test]
 fn long_record_after_damage_is_found() {
     for padding in 0..600 {

@@ -1,12 +1,12 @@
 //! The write-ahead log. A write is acknowledged once it is durable here.
 //!
-//! The log stores numbered entries with opaque payloads, and Raft's vote, committed position and purged position. It
-//! does not depend on openraft, protobuf or etcd.
+//! The log stores numbered entries with opaque payloads. It also stores Raft's vote, committed position and purged
+//! position. It does not depend on openraft, protobuf or etcd.
 //!
 //! ```text
 //!  submit() ──► queue ──► writer thread ──► segment 000…7.wal   one write and one flush per batch
 //!                 ▲            │  └────────► callbacks, newest first
-//!                 └────────────┘ takes everything that is queued; no timer
+//!                 └────────────┘ the writer takes everything that is queued, without waiting for a timer
 //!
 //!  000…5.wal [header: checkpoint │ record │ record │ …       ]  purged: becomes a spare file
 //!  000…6.wal [header: checkpoint │ record │ record │ …       ]
@@ -506,7 +506,7 @@ impl Wal {
         self.shared.queue.lock().failed.clone()
     }
 
-    /// From now on, nothing waits for disk space. If there is none, the log stops with [`WalError::Closed`].
+    /// Stops all waiting for disk space. From now on, a full disk stops the log with [`WalError::Closed`].
     pub fn begin_close(&self) {
         self.pool.begin_close();
     }
@@ -558,7 +558,7 @@ impl Wal {
         first.map_or(0, |first| end.saturating_sub(first))
     }
 
-    /// The smallest index such that the entries from there on take at most about `bytes` bytes.
+    /// The index of the oldest entry to keep, so that the kept entries take at most about `bytes` bytes.
     pub fn index_keeping(&self, bytes: u64) -> u64 {
         let end = *self.shared.position.lock();
         let segment_index = self.shared.segment_index.lock();

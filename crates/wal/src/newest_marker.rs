@@ -1,9 +1,9 @@
 //! The marker of the newest segment. Without it, a log that has lost its newest file would look like a shorter log, and
 //! the member would forget its vote and entries that it acknowledged.
 //!
-//! The marker is an empty file whose name contains the number of the newest segment: `000…7.newest`. It exists from
-//! format 2 on. For each new segment, the marker is renamed once the segment's own name is durable. That rename is made
-//! durable before the segment's first record is written.
+//! The marker is an empty file whose name contains the number of the newest segment: `000…7.newest`. The marker exists
+//! from format 2 on. For each new segment, the marker is renamed once the segment's own name is durable. That rename is
+//! made durable before the segment's first record is written.
 //!
 //! **Invariant:** the marker never names a segment that does not exist. After a crash it may name the second newest
 //! segment. In that case the newest segment has no records.

@@ -36,7 +36,7 @@ const SMALL_FILE_BYTES: u64 = 1024 * 1024;
 const SUFFIX_READY: &str = ".spare";
 const SUFFIX_UNFINISHED: &str = ".tmp";
 
-/// A file that can become a segment. Its content is durable, and either stale or zero.
+/// A file that can become a segment. Its content is durable, and consists of either stale records or zeros.
 pub(super) struct SpareFile {
     pub(super) name: String,
     pub(super) file: Arc<dyn DiskFile>,
@@ -282,7 +282,7 @@ impl SegmentPool {
         !state.spares.iter().any(enough)
     }
 
-    /// Waits while the disk is completely full: on some file systems, even overwriting a file takes space.
+    /// Waits while the disk is completely full, because on some file systems even overwriting a file takes space.
     /// `written_bytes` counts the bytes written since the last check. Returns false if no check is due yet. Fails only
     /// if the log is closed.
     pub(super) fn wait_for_space(&self, written_bytes: u64) -> Result<bool, WalError> {
@@ -359,9 +359,9 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Renames or removes the oldest unused segment; returns false if there is none. If the directory flush after the
-    /// previous rename or removal failed, that rename or removal is not repeated, because the old name no longer
-    /// exists.
+    /// Renames or removes the oldest unused segment. Returns false if there is no unused segment. If the previous call
+    /// succeeded but the directory flush after it failed, this call does nothing and returns true. The rename or
+    /// removal cannot be repeated, because the old name no longer exists.
     fn release_oldest(&self) -> io::Result<bool> {
         let mut state = self.state.lock();
         if state.disposed.is_some() {
@@ -372,8 +372,8 @@ impl SegmentPool {
         state.next_number += 1;
         let keep = state.spares.len() < SPARES_MAX && segment.bytes == self.segment_bytes;
         drop(state);
-        // Reuse the file only if the queue and this function hold the only two references. Any other reference means
-        // that a reader still needs the old entries.
+        // Reuse the file only if there are just two references to it, one in the queue and one in this function. A
+        // third reference means that a reader still needs the old entries.
         let disposed = if keep && Arc::strong_count(&segment) == 2 {
             let name = format!("{number}{SUFFIX_READY}");
             fail::fail_point!("spare_before_reuse");
@@ -463,8 +463,8 @@ impl SegmentPool {
     }
 
     /// Creates a zero-filled file. It writes the zeroes instead of only allocating space, so that later flushes never
-    /// have to convert unwritten extents. Fails if the state or other programs take the space in the meantime. The next
-    /// attempt then fails before it writes anything.
+    /// have to convert unwritten extents. Fails if the state or other programs take the free space while the file is
+    /// written. The next attempt then sees the lack of space, and fails before it writes anything.
     fn zero_filled(
         &self,
         name: &str,

@@ -3,8 +3,8 @@
 //! Beyond the end of the log, recovery looks at every offset where a record could begin. A client can fill a segment
 //! with values that look like headers of long records. Reading each such record to its end would delay startup by
 //! hours. This module avoids the reads by using the linearity of a CRC: the checksum of the range `a..b` can be
-//! computed from the checksums of the prefixes that end at `a` and at `b`. One prefix checksum is stored for every 4
-//! KiB.
+//! computed from the checksums of the prefixes that end at `a` and at `b`. One prefix checksum is stored for every
+//! `STEP_BYTES` (4 KiB).
 
 use super::error::WalError;
 use super::record::RecordHeader;
@@ -72,7 +72,8 @@ impl<'a> RangeChecksums<'a> {
 /// Advances a checksum over a run of zero bytes, without the initial and final inversion of CRC-32C. This operation is
 /// linear: its result is the XOR of the results for each set bit of the checksum.
 struct ZeroShift {
-    /// The result for each single bit after 1, 2, 4, 8, … zero bytes.
+    /// Precomputed results. `powers[p][b]` is the result of advancing a checksum in which only bit `b` is set over 2^p
+    /// zero bytes.
     powers: Vec<[u32; 32]>,
 }
 

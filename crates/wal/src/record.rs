@@ -12,8 +12,8 @@
 //! content. To ensure this, both the checksum and the `mark` field of each record depend on the segment's
 //! [`SegmentKey`].
 //!
-//! A later release may add kinds of records without a new format. A release that finds a valid record of an unknown
-//! kind must refuse the log instead of treating the record as a torn write.
+//! A later release may add kinds of records without raising the format version. A release that finds a valid record of
+//! an unknown kind must refuse the log instead of treating the record as a torn write.
 
 /// Size of a record's header in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
@@ -50,7 +50,7 @@ impl Kind {
         }
     }
 
-    /// `None` for a kind that a later release has added.
+    /// Decodes a kind. Returns `None` for a kind that a later release has added.
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Entry),
@@ -172,7 +172,8 @@ pub(super) fn encode(
     crc
 }
 
-/// Returns the checksum of the record `bytes` if it is valid after a record with the checksum `previous`.
+/// Verifies the record in `bytes`, given the checksum `previous` of the preceding record. Returns the record's checksum
+/// if the record is valid.
 pub(super) fn verify(bytes: &[u8], key: SegmentKey, previous: u32) -> Option<u32> {
     let (body, crc) = bytes.split_at(bytes.len() - CRC_BYTES);
     let crc = u32::from_le_bytes(crc.try_into().expect("a checksum has four bytes"));

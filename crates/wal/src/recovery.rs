@@ -1,10 +1,10 @@
-//! Opens a log: replays valid records, truncates a torn tail, and refuses damage to durable records.
+//! Opens a log. Replays the valid records, truncates a torn tail, and refuses the log if durable records are damaged.
 //!
 //! Records are acknowledged only after a flush, and a batch is written only after the previous batch was flushed. So a
-//! crash can tear only the last batch. Each record contains its *durable LSN*: the number of the last record that was
-//! durable at the time of writing. Recovery uses it to distinguish damage from a torn write. If a later record's
-//! durable LSN covers an unreadable record, data was lost. Otherwise the unreadable record is assumed to belong to a
-//! batch that was never acknowledged.
+//! crash can tear only the last batch. Each record contains a *durable LSN*: the log sequence number of the last record
+//! that was durable when this record was written. Recovery uses the durable LSN to distinguish damage from a torn
+//! write. If a later record's durable LSN covers an unreadable record, data was lost. Otherwise the unreadable record
+//! is assumed to belong to a batch that was never acknowledged.
 //!
 //! A refused log is left unchanged, because it may have been written by a later release.
 
@@ -29,7 +29,7 @@ const TRUNCATED_BYTES_MIN: u64 = 64 * 1024;
 /// The block size in which `rewrite` copies records.
 const REWRITE_BYTES: usize = 1 << 20;
 
-/// After the end of the log, a record longer than this is verified with [`RangeChecksums`] instead of being read.
+/// Beyond the end of the log, a record longer than this is verified with [`RangeChecksums`] instead of being read.
 const READ_WHOLE_BYTES_MAX: usize = 4096;
 
 /// Receives each replayed record.
@@ -114,7 +114,7 @@ struct Replay<'a, 'b> {
     unconfirmed_from: u64,
     /// Entries below this index were in segments that no longer exist. They must have been purged.
     removed_next: u64,
-    /// The last segment that the newest-segment marker is known to have named; 0 if there is none.
+    /// The lowest segment number that the marker of the newest segment may name; 0 if no marker is required.
     marked_min: u64,
     first: Arc<Segment>,
 }
@@ -221,7 +221,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         (self.visit)(Record { kind, index, payload })
     }
 
-    /// Checks the transition to the next segment. A segment was complete and durable before the next one was created.
+    /// Checks that the next segment continues exactly where this segment ends. A crash cannot cause a mismatch, because
+    /// a segment is complete and durable before the next segment is created.
     fn finish_segment(
         &mut self,
         segment: &Segment,
@@ -244,8 +245,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         Ok(())
     }
 
-    /// Records that the newest-segment marker must have reached `segment`. The marker is made durable before a
-    /// segment's first record is written.
+    /// Records that the marker of the newest segment must name `segment` or a later segment. The requirement is safe
+    /// because the marker is made durable before a segment's first record is written.
     fn expect_marker(&mut self, segment: &Segment) {
         if segment.format >= FORMAT_SALTED {
             self.marked_min = segment.sequence;
@@ -333,7 +334,7 @@ fn truncate_tail(segment: &Segment, offset: u64, next_lsn: u64) -> Result<(), Wa
     Ok(())
 }
 
-/// Searches for records after the end of the log.
+/// Searches for valid records beyond the point where replay has stopped.
 struct TailScan<'a> {
     segment: &'a Segment,
     scanner: Scanner<'a>,

@@ -252,7 +252,7 @@ pub(super) struct Cursor {
     /// Checksum of the last record, or of the segment's header.
     pub(super) crc: u32,
     pub(super) next_lsn: u64,
-    /// Bytes of log in all earlier segments.
+    /// The total size of the log in all earlier segments, in bytes.
     pub(super) position_base: u64,
     pub(super) checkpoint: Checkpoint,
 }
@@ -280,12 +280,12 @@ pub(super) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// For reading long ranges.
+    /// Creates a scanner for reading long ranges.
     pub(super) fn new(segment: &'a Segment) -> Self {
         Self::with_chunk(segment, CHUNK_BYTES)
     }
 
-    /// Reads `chunk_bytes` at a time.
+    /// Creates a scanner that reads `chunk_bytes` at a time.
     pub(super) fn with_chunk(segment: &'a Segment, chunk_bytes: usize) -> Self {
         Self { segment, buffer: Vec::new(), buffer_at: 0, chunk_bytes }
     }
@@ -323,7 +323,7 @@ impl<'a> Scanner<'a> {
         Ok(head.filter(|head| offset + head.record_bytes() as u64 <= self.segment.bytes))
     }
 
-    /// The record at `offset`, if it is valid after a record with the checksum `previous`.
+    /// The record at `offset`, if it is valid. `previous` is the checksum of the preceding record.
     pub(super) fn record(
         &mut self,
         offset: u64,

@@ -1,9 +1,9 @@
 //! Finds retained entries: the list of segments and a sparse index into them.
 //!
-//! An index point holds the offset of one entry. The entries up to the next point follow that entry in the same
-//! segment. There is a point for the first entry of each segment, for the first entry after a truncation, and about
-//! every 64 KiB. A truncation removes the points of the truncated entries, so a reader that starts from a point never
-//! finds an entry that was overwritten later.
+//! An index point holds the offset of one entry. All entries between that entry and the next point are stored after it
+//! in the same segment. There is a point for the first entry of each segment, for the first entry after a truncation,
+//! and about every 64 KiB. A truncation removes the points of the truncated entries, so a reader that starts from a
+//! point never finds an entry that was overwritten later.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct IndexPoint {
 pub(super) struct SegmentIndex {
     pub(super) segments: VecDeque<Arc<Segment>>,
     points: VecDeque<IndexPoint>,
-    /// The index of the next appended entry, unless the log is empty.
+    /// The index that the next appended entry must have. An empty log accepts any index.
     pub(super) next_index: u64,
     /// The index after the last purged entry.
     pub(super) purged_next: u64,
@@ -36,7 +36,7 @@ pub(super) struct SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Adds an entry. `Err` contains the index that was expected.
+    /// Adds an entry. If the entry has the wrong index, returns `Err` with the index that was expected.
     pub(super) fn append(&mut self, entry: IndexPoint) -> Result<(), u64> {
         if let Some(last) = self.points.back() {
             if entry.index != self.next_index {

@@ -10,7 +10,7 @@
 //!
 //! A disk can also be reset to an older copy, and files can be changed or removed from outside.
 //!
-//! This module is not limited to tests because the integration tests run whole clusters on it.
+//! The integration tests run whole clusters on this disk, so the module cannot be `#[cfg(test)]`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -97,7 +97,7 @@ struct State {
 }
 
 impl State {
-    /// Counts an operation. Returns `Err` if the power is off, and `Ok(true)` if it goes off during this one.
+    /// Counts an operation. Returns `Err` if the power is off, and `Ok(true)` if the power fails during this operation.
     fn operation(&mut self) -> io::Result<bool> {
         if self.crashed {
             return Err(io::Error::other("simulated power loss"));
@@ -200,7 +200,7 @@ impl SimDisk {
         self.0.lock().bytes_max = bytes_max;
     }
 
-    /// The disk after a crash. The old handle fails from now on.
+    /// Returns the disk as it is after a crash. All operations on the old handle fail from now on.
     pub fn after_crash(&self, loss: Loss, random: &mut fastrand::Rng) -> Self {
         let mut old = self.0.lock();
         old.crashed = true;
@@ -224,7 +224,7 @@ impl SimDisk {
         state.names.iter().map(|(n, file)| (n.clone(), content(file).unwrap_or_default())).collect()
     }
 
-    /// Changes a file from outside, durably, like bit rot or an operator.
+    /// Changes a file durably and from outside the process, as bit rot or an operator would.
     pub fn tamper(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.0.lock();
         let Some(file) = state.names.get(name).copied() else { return };

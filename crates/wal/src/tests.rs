@@ -176,7 +176,7 @@ fn check(disk: &SimDisk, script: &[Vec<Op>], acknowledged: usize, format: u32, c
     let read: BTreeMap<u64, Vec<u8>> = read.into_iter().map(|(i, e)| (i, e.to_vec())).collect();
     let from_first = found.entries.range(found.first..).next().is_none_or(|e| *e.0 == found.first);
     assert!(!from_first || read == found.entries, "{context}: reads differ from the replay");
-    // Records that existed only in the page cache must be durable now.
+    // Records that existed only in the page cache must have been made durable by the open.
     commit(&wal, vec![entry(found.next, 100), Op::vote(Bytes::from_static(b"after"))]).unwrap();
     let disk = disk.after_crash(Loss::Everything, &mut fastrand::Rng::with_seed(0));
     drop(wal);
@@ -424,8 +424,8 @@ impl WalObserver for Flushes {
     }
 }
 
-/// Regression: the reported write time included only writes made during the flush, although all writes happen before
-/// the flush.
+/// Regression: the reported write time included only writes made during the flush. But all writes happen before the
+/// flush, so they were not counted.
 #[test]
 fn write_time_includes_all_writes() {
     let flushes = Arc::new(Flushes::default());
@@ -437,7 +437,7 @@ fn write_time_includes_all_writes() {
     let flushes = flushes.0.lock();
     let [.., small, large] = &flushes[..] else { panic!("each commit flushes") };
     assert!(small.bytes < 1000 && large.bytes > 32 * 1024 * 1024);
-    // No machine can copy that much memory in less time.
+    // No machine can copy 32 MiB in less than 100 µs.
     assert!(large.write_time > Duration::from_micros(100), "{:?}", large.write_time);
 }
 
@@ -561,8 +561,8 @@ fn promised_space_is_not_free() {
     assert!(wal.space_low());
 }
 
-/// While the state waits for disk space, it gets the space of the spare file, and deletions can still be written to the
-/// log.
+/// While the state waits for disk space, the log gives up its spare file for the state. Deletions can still be written
+/// to the log.
 #[test]
 fn log_continues_in_small_files_while_the_state_waits() {
     const MIB: u64 = 1 << 20;
@@ -587,7 +587,8 @@ fn log_continues_in_small_files_while_the_state_waits() {
     assert_eq!(open(&disk).unwrap().1.next, 5);
 }
 
-/// Regression: other programs filled the disk while there was a spare file, and the log went on until a write failed.
+/// Regression: other programs filled the disk while the log had a spare file. The log did not notice, and kept writing
+/// until a write failed.
 #[test]
 fn writes_wait_while_others_fill_the_disk() {
     let disk = &SimDisk::new();
@@ -615,7 +616,7 @@ fn writes_wait_while_others_fill_the_disk() {
 /// had been renamed already. No new segment could be created.
 #[test]
 fn failed_directory_flush_is_retried() {
-    // The second entry is larger than a segment, so its file is removed instead of reused.
+    // In the second case, the entry is larger than a segment, so its file is removed instead of reused.
     for (bytes, fails_after) in [(3000, 1), (12_000, 5)] {
         let disk = SimDisk::new();
         let (wal, ..) = open(&disk).unwrap();

@@ -26,7 +26,7 @@ impl WorkerSignal {
         }
     }
 
-    /// For threads that wait with a timeout.
+    /// The condition variable, for threads that wait with a timeout.
     pub(super) fn condvar(&self) -> &Condvar {
         &self.condvar
     }
@@ -36,7 +36,7 @@ impl WorkerSignal {
         self.condvar.wait(guard);
     }
 
-    /// Waits in a task. Returns at once if it was notified before.
+    /// Waits in a task. Returns immediately if a notification is already pending.
     pub(super) async fn notified(&self) {
         match &self.task {
             Some(task) => task.notified().await,

@@ -1,8 +1,8 @@
 //! The writer thread: takes everything that is queued, writes it, flushes once and runs the callbacks.
 //!
 //! There is no timer. The next batch accumulates while a flush is running, so batches grow with the load and a lone
-//! write never waits. Callbacks run newest first. openraft's callbacks only advance a watermark, so the newest callback
-//! wakes openraft and the older callbacks have no effect.
+//! write never waits. Callbacks run newest first. openraft's callbacks only advance a watermark, so in this order only
+//! the newest callback wakes openraft, and the older callbacks have no effect.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
@@ -44,7 +44,7 @@ pub(super) struct Writer {
     durable_lsn: u64,
     /// Something was written since the last flush.
     dirty: bool,
-    /// A purge or truncation was written since the last flush, so segments may be unused.
+    /// Whether a purge or truncation was written since the last flush. If so, some segments may have become unused.
     purged: bool,
     /// The time that writes took since the last flush.
     write_time: Duration,
@@ -342,7 +342,7 @@ pub(super) fn salts(workers: &Workers) -> Rng {
     match workers {
         // Seed from `RandomState`, whose keys are random numbers from the operating system.
         Workers::Threads => Rng::with_seed(RandomState::new().hash_one("salts")),
-        // Reproducible in tests.
+        // In tests, the salts are reproducible.
         Workers::OneThread | Workers::Tasks(_) => Rng::new(),
     }
 }
