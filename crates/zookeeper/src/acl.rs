@@ -12,10 +12,11 @@ use sha1::{Digest as _, Sha1};
 use crate::Code;
 use crate::jute::Jute;
 
-/// The maximum number of entries in an ACL, because every access to the node searches them. A longer ACL is invalid.
+/// The maximum number of entries in an ACL. The limit is needed because every access to a node searches its ACL. A
+/// longer ACL is invalid.
 const ACL_LEN_MAX: usize = 1000;
-/// If a client has more identities than this and the ACL has more entries than this, a permission check looks the
-/// entries up in a sorted set of the identities. Otherwise it compares each identity with every entry.
+/// If the client has more than this many identities and the ACL has more than this many entries, a permission check
+/// looks up each entry in a sorted set of the identities. Otherwise it compares each identity with every entry.
 const IDS_COMPARED_MAX: usize = 8;
 
 /// The permissions in an ACL's entry.
@@ -77,11 +78,12 @@ impl Id {
         self.scheme == "world" && self.id == "anyone"
     }
 
-    /// Whether it is valid in an ACL.
+    /// Whether this identity is valid in an ACL entry.
     fn is_valid(&self) -> bool {
         match self.scheme.as_str() {
             "world" => self.id == "anyone",
-            // A user and a hash, separated by the only colon. ZooKeeper parses the id with Java's `split`.
+            // A valid id is a user and a hash, separated by a single colon. The check mirrors how ZooKeeper parses the
+            // id with Java's `split`.
             "digest" => self.id.matches(':').count() == 1 && !self.id.ends_with(':'),
             "ip" => network(&self.id).is_some(),
             "sasl" => is_principal(&self.id),
@@ -119,8 +121,8 @@ fn network(text: &str) -> Option<(IpAddr, u32)> {
     (bits <= bits_max).then_some((address, bits))
 }
 
-/// Like [`network`], but for a text that is known to be valid. Skips the leading zeros of the prefix length, because
-/// there may be a million of them and this function runs on every access to a node.
+/// Like [`network`], but for a text that is known to be valid. Skips the leading zeros of the prefix length instead of
+/// parsing them. There may be a million of these zeros, and this function runs on every access to a node.
 fn valid_network(text: &str) -> Option<(IpAddr, u32)> {
     match text.split_once('/') {
         Some((address, bits)) if bits.len() > 3 => {
@@ -162,7 +164,7 @@ impl Jute<'_> for Id {
 pub struct Acl {
     /// Bits of [`permission`].
     pub permissions: i32,
-    /// The identity that has them.
+    /// The identity that has these permissions.
     pub id: Id,
 }
 
@@ -217,14 +219,14 @@ fn compare_all<'a>(
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) entries: u64,
-    /// The length of their encoding.
+    /// The encoded length of the entries.
     pub(crate) bytes: u64,
 }
 
 impl Size {
     /// The size of one entry for each of `ids`.
     pub(crate) fn of<'a>(ids: impl Iterator<Item = &'a Id>) -> Size {
-        /// The permissions, and the lengths of both strings.
+        /// The encoded size of an entry's permissions and of the length prefixes of its two strings.
         const FIXED_BYTES: usize = 12;
         ids.fold(Size::default(), |size, id| Size {
             entries: size.entries + 1,
@@ -234,7 +236,7 @@ impl Size {
 
     /// The approximate memory of the entries.
     pub(crate) fn memory_bytes(self) -> u64 {
-        /// An entry, and the overhead of allocating its two strings.
+        /// The size of an entry, plus the overhead of allocating its two strings.
         const ENTRY_BYTES: u64 = 80;
         self.bytes + self.entries * ENTRY_BYTES
     }

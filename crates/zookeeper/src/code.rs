@@ -18,7 +18,7 @@ pub enum Code {
     BadArguments = -8,
     /// The node does not exist.
     NoNode = -101,
-    /// The ACL does not permit it.
+    /// The ACL does not permit the operation.
     NoAuth = -102,
     /// The node's version is not the expected one.
     BadVersion = -103,

@@ -17,7 +17,8 @@ const LOG: &[u8] = b"ZKLG";
 
 /// The `ephemeralOwner` value that marks a container node in a snapshot.
 const CONTAINER_OWNER: i64 = i64::MIN;
-/// The first byte of a TTL node's `ephemeralOwner`. The next two bytes are 0, and the rest is the TTL in milliseconds.
+/// The first byte of a TTL node's `ephemeralOwner`. The next two bytes are 0, and the remaining five bytes are the TTL
+/// in milliseconds.
 const TTL_OWNER: i64 = 0xff;
 const TTL_BITS: u32 = 40;
 
@@ -26,7 +27,7 @@ const TTL_BITS: u32 = 40;
 pub enum IdleKind {
     /// Deleted once its last child is deleted.
     Container,
-    /// Deleted once it has no children and was last modified this many milliseconds ago.
+    /// Deleted once it has no children and has not been modified for this many milliseconds.
     Ttl(i64),
 }
 

@@ -8,8 +8,8 @@ pub const PASSWORD_BYTES: usize = 16;
 /// Proves that a client owns its session.
 pub type Password = [u8; PASSWORD_BYTES];
 
-/// The length of the frame that follows these four bytes. `None` if it is negative or above `bytes_max`, which is
-/// ZooKeeper's `jute.maxbuffer`. In that case, the connection is closed.
+/// Decodes the four-byte length prefix of a frame. Returns `None` if the length is negative or above `bytes_max`, which
+/// is ZooKeeper's `jute.maxbuffer`. In that case, the connection is closed.
 pub fn frame_len(head: [u8; 4], bytes_max: usize) -> Option<usize> {
     usize::try_from(i32::from_be_bytes(head)).ok().filter(|len| *len <= bytes_max)
 }
@@ -32,7 +32,7 @@ pub struct ConnectRequest {
     pub timeout_ms: i32,
     /// The session to continue; 0 for a new one.
     pub session: i64,
-    /// The password of that session; `None` if it does not have the length of a password.
+    /// The password of that session; `None` if the bytes that the client sent have the wrong length for a password.
     pub password: Option<Password>,
     /// Whether the client accepts a read-only server. `None` from clients before 3.4, whose request and response lack
     /// this field.

@@ -1,4 +1,5 @@
-//! jute, ZooKeeper's serialization: big-endian numbers, a length before text and bytes, a count before lists.
+//! jute, ZooKeeper's serialization format. Numbers are big-endian. Text and bytes are prefixed with their length, and
+//! lists with their number of items.
 //!
 //! Commands in the log use jute as well, so only one decoder has to be trusted. The decoder reads any input without
 //! panicking, and allocates no more than a small multiple of the input's length.
@@ -82,7 +83,8 @@ impl<'a> Jute<'a> for Option<&'a [u8]> {
     }
 }
 
-/// Text. Null is read as empty text, and malformed text as a single replacement character, which is not a valid path.
+/// Text. Null is read as empty text. Malformed text is read as a single replacement character, so that it is never a
+/// valid path.
 impl<'a> Jute<'a> for &'a str {
     fn read(from: &mut &'a [u8]) -> Option<Self> {
         let bytes = Option::<&[u8]>::read(from)?.unwrap_or_default();

@@ -44,8 +44,9 @@
 //! | [`DeleteIdle`](Command::DeleteIdle) | by the leader for [`Tree::due_nodes`], every minute | `Done` |
 //!
 //! Conditions are checked again when a command is applied, so a duplicate or late proposal is harmless. Commands are
-//! decoded from the log with [`Command::decode`]. The server creates the [`Caller`] of a connection, never the client:
-//! session 0 skips the session check, and the identity `super` skips the ACL check.
+//! decoded from the log with [`Command::decode`]. The [`Caller`] of a connection must be created by the server and
+//! never taken from the client, because session 0 skips the session check, and the identity `super` skips the ACL
+//! check.
 //!
 //! # Sessions
 //!
@@ -55,26 +56,29 @@
 //! with each leader's term.
 //!
 //! When a session ends, its ephemeral nodes are deleted in the same log entry, all with the same zxid. If the session
-//! has more than 4,000 ephemeral nodes, the rest are deleted in further steps, because applying an entry must not take
-//! long. Until its last node is deleted, the session is *closing*: its requests are refused, and `due_sessions` returns
-//! it. The end of the session is reported with [`Notice::SessionEnded`], and only then is `closeSession` answered.
+//! has more than 4,000 ephemeral nodes, the remaining nodes are deleted in further steps, because applying an entry
+//! must not take long. Until its last node is deleted, the session is *closing*. The requests of a closing session are
+//! refused, and `due_sessions` returns the session. The end of the session is reported with [`Notice::SessionEnded`],
+//! and only then is `closeSession` answered.
 //!
 //! # Order
 //!
-//! - The notices of a log entry (the changes that it made) are reported to the [`Watches`] before its replies are sent.
-//! - A reply to a read is sent after the notices up to its zxid were reported.
+//! - The notices of a log entry (the changes that it made) are reported to the [`Watches`] before the entry's replies
+//!   are sent.
+//! - A reply to a read is sent only after all notices up to the reply's zxid have been reported.
 //! - A connection has at most one [`Write`](Command::Write) command in flight. A read waits for the writes before it. A
 //!   read between two writes may be included in the same command as the writes, which saves a second command.
-//! - `last_zxid_seen` is compared with [`Tree::zxid`] after the command that creates or moves the session was applied.
-//!   By then, the first command of the term has certainly been applied, too, and has raised the zxid.
+//! - The client's `last_zxid_seen` is compared with [`Tree::zxid`] after the command that creates or moves the session
+//!   has been applied. By then, `StartTerm` has certainly been applied, too, and has raised the tree's zxid.
 //!
 //! # Differences from ZooKeeper
 //!
 //! - Sequence numbers continue past 2^31 - 1; in ZooKeeper, they stop there.
-//! - A quota counts the earlier operations of the same `multi`, and descendants that have a quota of their own.
+//! - A quota check takes the earlier operations of the same `multi` into account. A quota also counts descendants that
+//!   have a quota of their own.
 //! - `setWatches` reports no events for nodes that the client may not read.
 //! - An ACL has at most 1,000 entries.
-//! - The tree has a limit, [`Rules::bytes_max`]. Writes beyond it fail with [`Code::QuotaExceeded`].
+//! - The tree has a size limit, [`Rules::bytes_max`]. Writes that exceed it fail with [`Code::QuotaExceeded`].
 //! - `getChildren` lists names in order.
 
 mod acl;

@@ -1,8 +1,8 @@
 //! The names of a node's children, each with the index of the child's node.
 //!
 //! Names are stored in order in pages of about a kilobyte, which avoids an allocation per name. Pages are immutable: an
-//! insertion or removal replaces a page. A listing therefore only has to copy the page pointers, about one per forty
-//! names. The copy is a consistent snapshot, and can be encoded after the tree is unlocked.
+//! insertion or removal replaces a page. A listing therefore only has to copy the page pointers, which is about one
+//! pointer per forty names. The copy is a consistent snapshot, and can be encoded after the tree is unlocked.
 //!
 //! ```text
 //! page:  index u32 │ length u32 │ name │ index │ length │ name …
@@ -20,7 +20,7 @@ const HEAD_BYTES: usize = 8;
 /// One name in a page.
 #[derive(Debug, Clone, Copy)]
 struct Entry<'p> {
-    /// Where it begins in its page.
+    /// The offset of the entry in its page.
     at: usize,
     index: u32,
     name: &'p [u8],
@@ -231,7 +231,7 @@ mod tests {
         let mut map = BTreeMap::new();
         for round in 0..30_000 {
             let number = random.u32(..3000);
-            // Some are longer than a page.
+            // Some names are longer than a page.
             let name = format!(
                 "{number}{}",
                 "x".repeat(if number.is_multiple_of(500) { 1500 } else { 0 })

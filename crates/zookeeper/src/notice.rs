@@ -11,7 +11,7 @@ use crate::response::{EventKind, encode_notification};
 pub enum Notice {
     /// A node was created, changed or deleted.
     Changed(Change),
-    /// A session has a new connection. The old one is closed without replies to its pending requests.
+    /// A session has a new connection. The old connection is closed without replies to its pending requests.
     SessionMoved {
         /// The session.
         session: i64,
@@ -31,7 +31,7 @@ pub enum Notice {
 /// A change of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Created, deleted, or its data was set.
+    /// Whether the node was created, was deleted, or had its data set.
     pub kind: EventKind,
     /// The node.
     pub path: Arc<str>,
@@ -49,7 +49,7 @@ impl Change {
         Event { kind: self.kind, path: &self.path, zxid: self.zxid, acl: &self.acl }
     }
 
-    /// The event for watches of the parent's children. It follows [`Change::event`].
+    /// The event for watches of the parent's children. It is sent after [`Change::event`].
     pub fn parent_event(&self) -> Option<Event<'_>> {
         (self.kind != EventKind::DataChanged).then(|| Event {
             kind: EventKind::ChildrenChanged,
@@ -65,17 +65,17 @@ impl Change {
 pub struct Event<'a> {
     /// What happened.
     pub kind: EventKind,
-    /// The watched path, or one below a recursive watch.
+    /// The watched path or, for a recursive watch, a path below it.
     pub path: &'a str,
     /// The zxid of the change; -1 if the change happened before the client reconnected.
     pub zxid: i64,
-    /// The ACL that decides which clients may receive it; empty if permissions were already checked.
+    /// The ACL that decides which clients may receive the event; empty if permissions were already checked.
     pub acl: &'a [Acl],
 }
 
 impl Event<'_> {
-    /// Whether a client with the identities `ids` may receive the event. A one-shot watch is removed even if the client
-    /// may not.
+    /// Whether a client with the identities `ids` may receive the event. A one-shot watch is removed even if its client
+    /// may not receive the event.
     pub fn is_visible_to(&self, ids: &[Id]) -> bool {
         self.acl.is_empty() || acl::permits(self.acl, permission::READ, ids)
     }

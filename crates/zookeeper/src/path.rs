@@ -8,7 +8,7 @@ const SYSTEM_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookee
 fn is_forbidden(character: char) -> bool {
     matches!(character,
         '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..='\u{ffff}')
-        // Java represents such a character as a pair of UTF-16 surrogates, and ZooKeeper forbids surrogates.
+        // ZooKeeper forbids UTF-16 surrogates, and Java represents every character above U+FFFF as a pair of them.
         || character > '\u{ffff}'
 }
 
@@ -23,7 +23,8 @@ pub(crate) fn validate(path: &str) -> Result<(), Code> {
     }
 }
 
-/// Splits a path at its last slash, which `create` does before any other check. The parent of `/a` is "".
+/// Splits a path at its last slash. The parent of `/a` is "". Fails only if the path has no slash or contains a NUL;
+/// `create` validates the whole path later.
 pub(crate) fn split(path: &str) -> Result<(&str, &str), Code> {
     let parts = path.rsplit_once('/').filter(|_| !path.contains('\0'));
     parts.ok_or(Code::BadArguments)

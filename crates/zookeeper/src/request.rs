@@ -37,7 +37,8 @@ pub mod op {
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
     pub const CLOSE_SESSION: i32 = -11;
-    /// A Quorate extension. ZooKeeper's numbers end at 107, and ClickHouse Keeper's begin at 500.
+    /// A Quorate extension. The number avoids ZooKeeper's opcodes, which end at 107, and those of ClickHouse Keeper,
+    /// which begin at 500.
     pub const RAISE_COUNTERS: i32 = 20_001;
     /// Marks a failed operation among the results of a `multi`. Also marks the end of a list of operations.
     pub const ERROR: i32 = -1;
@@ -75,11 +76,11 @@ pub struct Create<'a> {
     pub acl: Vec<Acl>,
     /// One of [`flag`].
     pub flags: i32,
-    /// How long a TTL node lives without being modified; -1 for all others.
+    /// How long a TTL node lives without being modified; -1 for all other kinds of nodes.
     pub ttl_ms: i64,
 }
 
-/// A request that changes the tree, or can be part of a `multi`. An expected version of -1 matches any.
+/// A request that changes the tree, or can be part of a `multi`. An expected version of -1 matches any version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of ZooKeeper's records")]
 pub enum Write<'a> {
@@ -89,9 +90,9 @@ pub enum Write<'a> {
     Delete { path: &'a str, version: i32 },
     /// Replaces the data.
     SetData { path: &'a str, data: Option<&'a [u8]>, version: i32 },
-    /// Replaces the ACL, if it has this `aversion`.
+    /// Replaces the ACL, if the node's `aversion` matches `version`.
     SetAcl { path: &'a str, acl: Vec<Acl>, version: i32 },
-    /// Fails unless the node has this version. Only in a `multi`.
+    /// Fails unless the node has this version. Allowed only in a `multi`.
     Check { path: &'a str, version: i32 },
     /// Raises the version of a node to at least `version`, and the number of the next sequential child to at least
     /// `creates`. Used when copying the data of a ZooKeeper ensemble. Not allowed in a `multi`.
@@ -311,7 +312,7 @@ pub enum Read<'a> {
     GetAllChildrenNumber { path: &'a str },
     /// This session's ephemeral nodes whose paths begin with `prefix`.
     GetEphemerals { prefix: &'a str },
-    /// Several of `GetData` and `GetChildren`, each with its own result.
+    /// Several `GetData` and `GetChildren` operations, each with its own result.
     Multi(Vec<Read<'a>>),
 }
 
@@ -418,7 +419,7 @@ pub enum Request<'a> {
     Sasl { token: &'a [u8] },
     /// Restores the watches after a reconnect.
     SetWatches(SetWatches<'a>),
-    /// Adds a persistent watch; `mode` is 0, or 1 for a recursive one.
+    /// Adds a persistent watch. `mode` is 1 for a recursive watch, and 0 otherwise.
     AddWatch { path: &'a str, mode: i32 },
     /// Fails if there is no such watch.
     CheckWatches { path: &'a str, kind: i32 },
@@ -443,8 +444,8 @@ impl<'a> Request<'a> {
     /// Decodes a frame without its length. Returns `None` if it is too short for a header, in which case the connection
     /// is closed.
     ///
-    /// The error is the code to send to the client: [`Code::Unimplemented`], after which the connection is closed, or
-    /// [`Code::MarshallingError`].
+    /// If only the header can be decoded, the error is the code to send to the client. It is either
+    /// [`Code::MarshallingError`] or [`Code::Unimplemented`]. After `Unimplemented`, the connection is closed.
     pub fn decode(frame: &'a [u8]) -> Option<(RequestHeader, Result<Request<'a>, Code>)> {
         let from = &mut &*frame;
         let header = RequestHeader { xid: Jute::read(from)?, op: Jute::read(from)? };

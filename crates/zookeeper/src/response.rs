@@ -14,7 +14,7 @@ use crate::request::{MultiHeader, op};
 pub const NOTIFICATION_XID: i32 = -1;
 /// The xid of heartbeats.
 pub const PING_XID: i32 = -2;
-/// The state in all notifications that a server sends.
+/// The connection state that a server sends in every notification.
 const SYNC_CONNECTED: i32 = 3;
 
 /// The metadata of a node.
@@ -34,7 +34,7 @@ pub struct Stat {
     pub cversion: i32,
     /// How often its ACL was set.
     pub aversion: i32,
-    /// The session of an ephemeral node; 0 for all others.
+    /// The session that owns an ephemeral node; 0 for all other nodes.
     pub ephemeral_owner: i64,
     /// The length of its data.
     pub data_length: i32,
@@ -98,7 +98,7 @@ pub enum Response<'t> {
     Children { names: Children, stat: Option<Stat> },
     /// `sync`.
     Path(String),
-    /// `getAllChildrenNumber`; 0 for `addWatch`.
+    /// The number for `getAllChildrenNumber`. Also the response to `addWatch`, for which the number is 0.
     Number(i32),
     /// `getEphemerals`.
     Paths(Vec<String>),
@@ -145,7 +145,7 @@ impl Response<'_> {
         }
     }
 
-    /// The operation code that precedes it in the results of a `multi`.
+    /// The opcode that precedes this response in the results of a `multi`.
     fn op(&self) -> i32 {
         match self {
             Response::Created { stat: None, .. } => op::CREATE,

@@ -1,8 +1,8 @@
 //! The watches of a set of connections, such as those of one worker thread.
 //!
-//! The table of watches is not replicated, and a watch ends when its connection closes. A watch stores the zxid of the
-//! state that it was set on, and ignores changes up to that zxid. So a request can read the tree first and set its
-//! watch afterwards, even if notices of earlier changes are still queued.
+//! The table of watches is not replicated, and a watch ends when its connection closes. A watch stores the zxid that
+//! the tree had when the client's request read it, and ignores changes up to that zxid. So a request can read the tree
+//! first and set its watch afterwards, even if notices of earlier changes are still queued.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -35,7 +35,7 @@ impl Watch {
     /// The watch that `addWatch` sets.
     ///
     /// # Errors
-    /// When the mode does not exist.
+    /// If `mode` is not a valid mode.
     pub fn from_mode(mode: i32) -> Result<Watch, Code> {
         match mode {
             0 => Ok(Watch::Persistent),
@@ -197,8 +197,8 @@ impl Watches {
         self.add(connection, path, watch, zxid);
     }
 
-    /// Restores the watches of a client that reconnected. If a watch has missed an event, that event is returned. All
-    /// other watches are set again.
+    /// Restores the watches of a client that reconnected. A watch that has missed an event is not set again; the event
+    /// is returned instead. All other watches are set again.
     pub fn restore<'a>(
         &mut self,
         connection: u64,
@@ -220,7 +220,7 @@ impl Watches {
             let missed = match tree.read(caller, &Read::Exists { path, watch: false }) {
                 Ok(Response::Stat(stat)) => watch.missed(Some(&stat), request.relative_zxid),
                 Err(Code::NoNode) => watch.missed(None, request.relative_zxid),
-                // Report no event: the client must not learn what happened to this node.
+                // Report no event, because the client may not read this node and must not learn what happened to it.
                 _ => None,
             };
             match missed {
@@ -265,7 +265,8 @@ impl Watches {
         }
     }
 
-    /// The connections with watches of the event's own path.
+    /// Returns the connections whose watches at the event's own path fire for the event. Also removes the one-shot
+    /// watches that fired.
     fn take_watchers(&mut self, event: &Event<'_>) -> Vec<u64> {
         let mut connections = Vec::new();
         self.remove_where(event.path, ALL, |it| {

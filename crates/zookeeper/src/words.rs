@@ -16,7 +16,7 @@ const WORDS: [&str; 18] = [
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
 
-/// The four-letter word with which a connection begins, if it is one.
+/// Returns the four-letter word that matches the `first` bytes of a connection, if there is such a word.
 pub fn word(first: [u8; 4]) -> Option<&'static str> {
     WORDS.into_iter().find(|word| word.as_bytes() == first)
 }
@@ -29,11 +29,11 @@ pub fn refuse(word: &str) -> String {
 /// Latencies of requests in milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Latency {
-    /// The lowest.
+    /// The lowest latency.
     pub min_ms: u64,
-    /// The highest.
+    /// The highest latency.
     pub max_ms: u64,
-    /// The sum of all.
+    /// The sum of all latencies.
     pub sum_ms: u64,
     /// How many requests there were.
     pub count: u64,
@@ -94,7 +94,7 @@ pub struct Status<'a> {
     pub files: (u64, u64),
     /// Milliseconds since the start.
     pub uptime_ms: u64,
-    /// Only on the leader.
+    /// The state of the other members; `None` unless this member is the leader.
     pub followers: Option<Followers>,
 }
 

@@ -33,9 +33,9 @@ impl Default for Shared {
 pub(super) struct Acls {
     lists: Slab<Shared>,
     numbers: BTreeMap<AclList, u32>,
-    /// Lists that were added or lost their last node in this entry.
+    /// The lists that the current log entry has added, or that have lost their last node in this entry.
     changed: Vec<u32>,
-    /// The length of the longest list since the tree was loaded.
+    /// The length of the longest list that has existed since the tree was loaded.
     len_max: usize,
     /// The total size of the lists that are in use.
     size: Size,

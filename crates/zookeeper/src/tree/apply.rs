@@ -12,12 +12,14 @@ use crate::request::Write;
 use crate::response::{Reply, Response};
 
 /// The maximum number of ephemeral nodes that one command deletes. A command deletes fewer nodes if their paths are
-/// very long. A session with more nodes stays in the closing state until further commands have deleted the rest.
+/// very long. A session with more nodes stays in the closing state until further commands have deleted its remaining
+/// nodes.
 pub(super) const EPHEMERALS_AT_ONCE: usize = 4000;
-/// The maximum size of the data and ACLs that the reads in one command return. Once it is exceeded, the rest of the
-/// command is not executed.
+/// The maximum size of the data and ACLs that the reads in one command return. Once it is exceeded, the remaining
+/// requests of the command are not executed.
 const DATA_READ_MAX: usize = 1024 * 1024;
-/// The memory that an ACL entry takes besides its strings. It is a constant, so that all members apply the same limit.
+/// The memory that an ACL entry takes besides its strings. A fixed number is used, so that all members apply the same
+/// limit.
 const ACL_ENTRY_BYTES: usize = 100;
 /// The number of low bits of a zxid that hold a counter. The high bits hold the Unix time at which the leader's term
 /// began. The counter is wide enough for a million changes per millisecond.
@@ -42,8 +44,8 @@ pub struct Grant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// The session has ended, or the password is wrong. A connecting client gets the default
-    /// [`ConnectResponse`](crate::ConnectResponse). A client that was already connected is disconnected without a
-    /// reply.
+    /// [`ConnectResponse`](crate::ConnectResponse), which refuses the session. A client that was already connected is
+    /// disconnected without a reply.
     Expired,
     /// The session has moved to another connection. This connection is closed without a reply.
     Moved,
@@ -120,7 +122,7 @@ impl Tree {
         let mut touched = 0;
         for write in writes {
             // Enforce `TOUCHED_BYTES_MAX` only if the command has `bytes_max`. Commands from release 0.3.0 lack that
-            // field and must be applied as in that release, which does not stop early here.
+            // field. They must be applied as in that release, which does not stop early here.
             let has_touched_enough =
                 touched > TOUCHED_BYTES_MAX && caller.rules.bytes_max.is_some();
             if data_read > DATA_READ_MAX || has_touched_enough {

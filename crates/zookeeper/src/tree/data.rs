@@ -27,7 +27,7 @@ pub struct Tree {
     pub(super) path_bytes: i64,
     /// The total length of all names.
     pub(super) name_bytes: u64,
-    /// The time of the entry on the cluster's clock.
+    /// The time of the current log entry on the cluster's clock.
     pub(super) clock_ms: u64,
     pub(super) keeps_removed: bool,
     pub(super) pending: Pending,
@@ -42,7 +42,7 @@ pub(super) struct Pending {
     pub(super) counters: Vec<u32>,
     pub(super) sessions: Vec<i64>,
     pub(super) renewed: Vec<i64>,
-    /// Deleted objects that have a record.
+    /// The deleted objects that have a record in the storage, each with the tombstone to write for it.
     pub(super) deleted: Vec<(Stored, Tombstone)>,
     pub(super) notices: Vec<Notice>,
 }
@@ -62,7 +62,7 @@ impl Pending {
 }
 
 impl Tree {
-    /// The Unix time of the entry.
+    /// The Unix time of the current log entry.
     pub(super) fn now_ms(&self) -> i64 {
         self.unix_ms(self.clock_ms)
     }

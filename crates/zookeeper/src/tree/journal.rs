@@ -31,8 +31,8 @@ impl Tree {
     }
 
     fn write_nodes(&mut self, mut nodes: Vec<(u32, Edge)>, records: &mut Writer) {
-        // An index can occur several times, even for different nodes, because indexes are reused. Write only its last
-        // occurrence.
+        // Write only the last occurrence of each index. An index can occur several times, even for different nodes,
+        // because indexes are reused.
         nodes.sort_by_key(|(index, _)| *index);
         let mut nodes = nodes.into_iter().peekable();
         while let Some((index, edge)) = nodes.next() {

@@ -1,7 +1,8 @@
-//! Lookup, and the basic changes of the tree: add, delete and change a node, and roll back a failed `multi`.
+//! Looks up nodes, and makes the basic changes to the tree: adding, deleting and changing a node, and rolling back a
+//! failed `multi`.
 //!
 //! Derived data is updated here: the names in the parent, the usage of subtrees, the ephemeral nodes of sessions, the
-//! reference counts of ACLs, and the index of idle nodes.
+//! reference counts of ACLs, and the index of idle nodes. An idle node is a container or TTL node without children.
 
 use super::data::Tree;
 use super::node::{Counters, Directory, Edge, Node, ROOT};
@@ -87,7 +88,7 @@ impl Tree {
         }
     }
 
-    /// Gives a node a directory, before it gets its first child.
+    /// Gives a node a directory, which it needs before it can get its first child.
     pub(super) fn open_directory(&mut self, at: Located, path: &str) {
         if self.directory(at.index).is_none() {
             let name = path.rsplit('/').next().unwrap_or_default();

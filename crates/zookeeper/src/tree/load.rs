@@ -29,7 +29,7 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// A tree with only the nodes that always exist, and no derived data yet.
+    /// A tree that has only the nodes that always exist, and no derived data yet.
     fn underived(facts: Facts) -> Tree {
         let mut tree = Tree {
             facts,
@@ -58,7 +58,7 @@ impl Tree {
         tree
     }
 
-    /// The directory of a node, which may have no record yet.
+    /// Returns the directory of a node, creating it if necessary. The node's own record may not have been loaded yet.
     fn make_directory(&mut self, index: u32) -> &mut Directory {
         if self.nodes.get(index).is_none() {
             self.nodes.insert(index, PackedNode::default());
@@ -141,8 +141,8 @@ pub struct Loader {
 
 impl Loader {
     /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has used up a slot, so
-    /// `next_slot` bounds these numbers. The bound has a margin for nodes and ACLs that were created and deleted by the
-    /// same log entry, which use no slot.
+    /// `next_slot` bounds these numbers. The exceptions are nodes and ACLs that were created and deleted by the same
+    /// log entry. They use no slot, so the bound has a margin for them.
     fn is_number(&self, index: u32) -> bool {
         let numbers = self.tree.facts.next_slot + u64::from(SYSTEM_NODES + CREATED_AT_ONCE_MAX);
         u64::from(index) < numbers

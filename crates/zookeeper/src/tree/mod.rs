@@ -5,10 +5,10 @@
 //! ```
 //! Commands change the tree in memory. `finish` then writes each changed object once.
 //!
-//! - `data`: the data of the tree. `node`, `packed`, `slab`, `acls`, `sessions`: its parts.
+//! - `data`: the data of the tree. `node`, `packed`, `slab`, `acls`, `sessions`: the parts of that data.
 //! - `apply`: commands. `write`: requests that change nodes. `link`: lookup and basic changes. `undo`: the undo log of
 //!   a `multi`. `quota`: limits of subtrees. `size`: the limit of the whole tree.
-//! - `journal`: writes the changes of an entry. `record`: the format of records. `load`: rebuilds a tree from them.
+//! - `journal`: writes the changes of an entry. `record`: the format of records. `load`: rebuilds a tree from records.
 //! - `read`: requests that read. `view`: statistics, and the commands that the leader has to propose.
 
 mod acls;

@@ -51,7 +51,7 @@ impl Owner {
     }
 }
 
-/// A znode, unpacked from the tree.
+/// A znode, decoded from the packed form in which the tree keeps it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Node<'t> {
     pub(super) czxid: i64,
@@ -63,7 +63,7 @@ pub(super) struct Node<'t> {
     pub(super) aversion: i32,
     /// The number of its ACL.
     pub(super) acl: u32,
-    /// `None` before the node is written for the first time.
+    /// The location of the node's record in the storage; `None` until the node is written for the first time.
     pub(super) record: Option<Stored>,
     pub(super) owner: Owner,
     pub(super) directory: Option<&'t Directory>,
@@ -90,7 +90,7 @@ impl Node<'_> {
         }
         match self.owner.ttl_ms() {
             Some(ttl_ms) => Some(self.mtime_ms.saturating_add(ttl_ms + 1)),
-            // Keep a container that never had a child: it may be about to get one.
+            // Keep a container that has never had a child, because a client may be about to create the first child.
             None => (self.counters().creates > 0).then_some(0),
         }
     }

@@ -1,7 +1,7 @@
-//! Znodes as they are kept in memory: packed, because there may be millions.
+//! The in-memory form of znodes. It is tightly packed, because there may be millions of nodes.
 //!
-//! A node's fields and data share one allocation, and use the same encoding as its stored record. A node has a
-//! [`Directory`] only if it has a TTL or has ever had children.
+//! A node's fields and data share one allocation, and use the same encoding as the node's stored record. A node has a
+//! [`Directory`], which holds the names of its children, only if it has a TTL or has ever had children.
 
 use super::node::{Directory, Node};
 use super::record::{put_fields, put_stored, take_fields, take_stored};

@@ -12,8 +12,8 @@ const PREFIX: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// The maximum length of the text in `zookeeper_limits`, because every write in the limited subtree parses that text. A
-/// longer text is ignored, as if it were malformed.
+/// The maximum length of the text in `zookeeper_limits`. The length is limited because every write in a subtree with a
+/// quota parses that text. A longer text is ignored, as if it were malformed.
 const LIMITS_BYTES_MAX: usize = 1024;
 
 /// The value of `key` in the text of a quota, such as `count=5,bytes=-1=;countHardLimit=9`.
@@ -58,7 +58,7 @@ impl Tree {
             return Ok(());
         };
         let text = self.node(limits).data.unwrap_or_default();
-        // Enforce `LIMITS_BYTES_MAX` only from feature level 3 on, which is when commands have `bytes_max`.
+        // Enforce `LIMITS_BYTES_MAX` only from feature level 3 on. Only commands of these levels have `bytes_max`.
         if text.len() > LIMITS_BYTES_MAX && rules.bytes_max.is_some() {
             return Ok(());
         }

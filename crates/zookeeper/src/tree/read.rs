@@ -16,7 +16,7 @@ const MULTI_BYTES_MAX: usize = 64 << 20;
 /// number.
 const LISTING_BYTES_MAX: usize = 1 << 30;
 
-/// All of `paths`; `None` if they exceed [`MULTI_BYTES_MAX`].
+/// Collects `paths`. Returns `None` if their total size exceeds [`MULTI_BYTES_MAX`].
 fn limited(paths: impl Iterator<Item = String>) -> Option<Vec<String>> {
     let mut bytes = 0;
     let within = |path: String| {
@@ -34,11 +34,12 @@ impl Tree {
 
     /// Answers a request that reads.
     ///
-    /// The response borrows node data from the tree, so that the data can be encoded without a copy. A list of children
-    /// is a snapshot, so the caller should convert it to an owned response and encode it after unlocking the tree.
+    /// The response borrows node data from the tree, so that the data can be encoded without a copy. A list of
+    /// children, however, is a snapshot that does not need the tree. The caller should convert such a response to an
+    /// owned response, and encode it after unlocking the tree.
     ///
     /// # Errors
-    /// The code for the reply.
+    /// Returns the error code to send in the reply.
     pub fn read(&self, caller: &Caller, read: &Read<'_>) -> Result<Response<'_>, Code> {
         match read {
             Read::Exists { path, .. } => {

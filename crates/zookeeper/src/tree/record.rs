@@ -19,7 +19,7 @@ pub(super) struct Facts {
     pub(super) zxid: i64,
     /// Unix time minus the cluster's clock.
     pub(super) clock_offset_ms: i64,
-    /// When the leader's term began, on the cluster's clock. All session timeouts restarted then.
+    /// When the leader's term began, on the cluster's clock. All session timeouts were restarted at that time.
     pub(super) term_ms: u64,
     /// A checksum of all records that were written.
     pub(super) sum: u32,
@@ -57,7 +57,7 @@ impl Facts {
     }
 }
 
-/// The last record of a deleted object.
+/// The record that marks an object as deleted. It is the last record of that object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Tombstone {
     Node(u32, Edge),
@@ -113,7 +113,7 @@ pub(super) fn put_fields(out: &mut Vec<u8>, node: &Node<'_>) {
     out.push(node.data.is_some().into());
 }
 
-/// The inverse of [`put_fields`]. The rest is the data.
+/// The inverse of [`put_fields`]. Takes all bytes after the fields as the node's data.
 pub(super) fn take_fields<'r>(from: &mut &'r [u8]) -> Option<Node<'r>> {
     let acl = take_small(from)?;
     let owner = Owner(take_signed(from)?);
@@ -144,7 +144,7 @@ pub(super) fn take_fields<'r>(from: &mut &'r [u8]) -> Option<Node<'r>> {
 
 /// Writes the slot and length of an object's record.
 pub(super) fn put_stored(out: &mut Vec<u8>, record: Option<Stored>) {
-    // Slots begin with 1, so 0 stands for no record.
+    // Slots are numbered from 1, so the slot 0 means that there is no record.
     let (slot, len) = record.unwrap_or_default();
     put_number(out, slot.main);
     put_number(out, len.into());

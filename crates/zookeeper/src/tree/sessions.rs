@@ -22,7 +22,7 @@ pub(super) struct Session {
     pub(super) renewed_ms: u64,
     /// The slot of the shared record that stores `renewed_ms`; 0 if the session's own record stores it.
     pub(super) renewal: u64,
-    /// Whether it has ended and still has ephemeral nodes.
+    /// Whether the session has ended but still has ephemeral nodes.
     pub(super) is_closing: bool,
     pub(super) ephemerals: BTreeSet<Edge>,
     pub(super) record: Option<Stored>,
@@ -81,7 +81,8 @@ impl Sessions {
         Some(session)
     }
 
-    /// Changes a session. `change` must not modify `Session::renewal`: shared records are reference-counted.
+    /// Changes a session. `change` must not modify `Session::renewal`, because this function does not update the
+    /// reference counts of shared records.
     pub(super) fn change<R>(
         &mut self,
         id: i64,
@@ -98,7 +99,8 @@ impl Sessions {
         Some(changed)
     }
 
-    /// When a session expires unless it is renewed. All timeouts restarted at `term_ms`.
+    /// When a session expires unless it is renewed. `term_ms` is the start of the leader's term, at which all timeouts
+    /// were restarted.
     pub(super) fn end_ms(session: &Session, term_ms: u64) -> u64 {
         if session.is_closing {
             return 0;
@@ -116,7 +118,7 @@ impl Sessions {
         past.filter(is_due).take(count_max).collect()
     }
 
-    /// Notes that the last renewals of `ids` are in a shared record.
+    /// Notes that the shared `record` stores the latest renewal of the sessions `ids`.
     pub(super) fn set_renewal(&mut self, ids: &[i64], record: Stored) {
         let slot = record.0.main;
         // Start with an extra reference, so that the record is not dropped before all its sessions are counted.
@@ -130,7 +132,7 @@ impl Sessions {
         self.leave_renewal(slot);
     }
 
-    /// Notes a session's own record, which includes its last renewal.
+    /// Notes that a session's own record has been written. That record includes the session's latest renewal.
     pub(super) fn set_record(&mut self, id: i64, record: Stored) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         session.record = Some(record);

@@ -15,23 +15,25 @@ use crate::acl::{self, Acl, Id};
 use crate::command::{Caller, Command};
 use crate::request::{Write, flag};
 
-/// The size that a node counts for in addition to its name and data. With a present-day zxid and timestamp, every node
-/// record has at least this much overhead.
+/// The fixed size that is counted for each node, in addition to its name and data. With a present-day zxid and
+/// timestamp, every node record has at least this much overhead.
 const NODE_BYTES: u64 = 26;
 /// The size of a session.
 const SESSION_BYTES: u64 = 40;
 
 /// The reserve above the limit is a sixteenth of the limit, but at least this much.
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
-/// The maximum size of a node that may use the reserve, including its name and, if that is new, its ACL.
+/// The maximum size of a node that may use the reserve. The size includes the node's name. It also includes the node's
+/// ACL if no other node has the same ACL.
 const LOCK_BYTES_MAX: u64 = 1024;
-/// A session with more ephemeral nodes than this cannot use the reserve, so that other clients can still use it.
+/// A session with more ephemeral nodes than this cannot use the reserve, so that some of the reserve remains for other
+/// clients.
 const SESSION_LOCKS_MAX: usize = 256;
-/// Clients can create ephemeral nodes up to this total even if the reserve is used up, which can happen after the limit
-/// was lowered.
+/// As long as the tree has no more ephemeral nodes than this, clients can create them even if the reserve is used up.
+/// The reserve can be used up with so few ephemeral nodes if the limit was lowered.
 const GUARANTEED_LOCKS: usize = 1024;
-/// The maximum number of bytes that `setData` may add to a node from the reserve. Elections need this, because they
-/// increment an epoch that is stored as text.
+/// The maximum number of bytes that `setData` may add to a node from the reserve. Elections need this allowance,
+/// because they store an epoch as text, and incrementing the epoch can make that text longer.
 const COUNTER_GROWTH_BYTES: u64 = 8;
 
 /// Once a command has rewritten or freed this much data of existing nodes, its remaining requests are not executed.
@@ -104,8 +106,8 @@ impl Tree {
         growth > 0 && self.size_bytes() + growth > max
     }
 
-    /// The length of the existing node data that `write` has to store again although the request does not contain that
-    /// data.
+    /// The length of the node data that `write` has to store again. This is existing data that the request itself does
+    /// not contain.
     pub(super) fn rewritten_bytes(&self, write: &Write<'_>) -> u64 {
         let (Write::SetAcl { path, .. } | Write::RaiseCounters { path, .. }) = write else {
             return 0;

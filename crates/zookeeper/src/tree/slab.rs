@@ -1,4 +1,4 @@
-//! A slab: stores values under small numbers.
+//! A slab: a collection that identifies each value by a small number.
 //!
 //! A new value gets the lowest free number. This choice depends only on which numbers are taken, so all members choose
 //! the same number, even after a restart. The slab grows by pages, and an empty page takes no memory.
@@ -11,7 +11,7 @@ const PAGE_LEN: u32 = u64::BITS;
 struct Page<T> {
     /// A bit for each number that is taken.
     taken: u64,
-    /// A value for each number; empty if none is taken.
+    /// A value for each number of the page; empty if no number of the page is taken.
     values: Box<[T]>,
 }
 

@@ -34,7 +34,7 @@ pub struct SessionInfo {
     pub epoch: i32,
     /// When it expires on the cluster's clock, unless it is renewed.
     pub end_ms: u64,
-    /// Whether it has ended and still has ephemeral nodes.
+    /// Whether the session has ended but still has ephemeral nodes.
     pub is_closing: bool,
     /// How many ephemeral nodes it has.
     pub ephemerals: usize,
@@ -99,14 +99,14 @@ impl Tree {
         self.sessions.get(*session).map_or(0, |it| it.ephemerals.len().min(EPHEMERALS_AT_ONCE))
     }
 
-    /// The length of the longest ACL, for estimates: every access to a node searches its ACL.
+    /// The length of the longest ACL. Cost estimates need it, because every access to a node searches the node's ACL.
     pub fn acl_len_max(&self) -> usize {
         self.acls.len_max()
     }
 
     /// Paths of up to `count_max` container and TTL nodes for which the leader has to propose
-    /// [`DeleteIdle`](crate::Command::DeleteIdle) at `clock_ms` on the cluster's clock; fewer if their paths are very
-    /// long. ZooKeeper checks once a minute.
+    /// [`DeleteIdle`](crate::Command::DeleteIdle) at `clock_ms` on the cluster's clock. Returns fewer paths if they are
+    /// very long. ZooKeeper checks for such nodes once a minute.
     pub fn due_nodes(&self, clock_ms: u64, count_max: usize) -> Vec<String> {
         let now_ms = self.unix_ms(clock_ms);
         let due = self.idle.iter().take_while(|(from_ms, _)| *from_ms <= now_ms);

@@ -162,7 +162,8 @@ impl Tree {
         let (parent_path, _) = path::split_deletable(path)?;
         let parent = self.locate(parent_path).ok_or(Code::NoNode)?;
         self.check(caller, parent.index, permission::DELETE)?;
-        // This lookup also refuses `//a`: its parent is the root, but no node has this path.
+        // This lookup also refuses the path `//a`. The check above accepts it, because its parent is the root, but no
+        // node has this path.
         let at = self.locate(path).ok_or(Code::NoNode)?;
         next_version(self.node(at.index).version, version)?;
         if self.node(at.index).children() > 0 {
@@ -286,7 +287,7 @@ impl Tree {
         Ok(Response::Checked)
     }
 
-    /// Executes all operations or none. Each one sees the effects of those before it.
+    /// Executes all operations or none of them. Each operation sees the effects of the earlier operations.
     fn multi(&mut self, caller: &Caller, writes: &[Write<'_>]) -> Response<'static> {
         let mark = self.pending.mark();
         self.undo = Some(Vec::new());
@@ -314,7 +315,7 @@ impl Tree {
                 first_excess.get_or_insert((at, Code::QuotaExceeded));
             }
         }
-        // Check the final size, because later operations may have freed what an earlier one added.
+        // Check the final size, because later operations may have freed the space that an earlier operation used.
         let size_max = caller.rules.bytes_max.unwrap_or(u64::MAX).max(size_at_start);
         if let Some((at, code)) = failure.or(first_excess.filter(|_| self.size_bytes() > size_max))
         {

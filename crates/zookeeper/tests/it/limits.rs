@@ -143,7 +143,7 @@ fn bound_includes_the_identities_that_replace_auth() {
     let acl = (1..=100).map(|permissions| Acl { permissions, id: Id::new("auth", "") });
     let write = set_acl("/", acl.collect());
     assert!(write.copied_ids_bytes(&caller.ids) > 100_000);
-    // `Member::entry` compares the bound with the records.
+    // This needs no assertion, because `Member::entry` checks that the written records stay within the bound.
     member.write(&caller, write).unwrap();
     assert!(member.records.values().any(|record| record.len() > 100_000));
 }

@@ -287,7 +287,8 @@ fn random_requests_do_what_a_simple_tree_does_also_after_restarts() {
             continue;
         }
         if random.0.u32(..10) == 0 {
-            // Renewals share a record, from which a restarted member must load the same sessions.
+            // The renewals of several sessions share one record. A restarted member must load the same sessions from
+            // it.
             let heard = callers.iter().filter(|_| random.0.bool()).map(|it| it.session);
             let mut commands = vec![Command::RenewSessions(heard.collect())];
             if random.0.u32(..4) == 0 {
@@ -347,7 +348,7 @@ fn random_requests_do_what_a_simple_tree_does_also_after_restarts() {
     }
     assert!(model.nodes.len() > 30, "{} nodes", model.nodes.len());
     assert!(!model.nodes.keys().any(|path| is_system(path)));
-    // Without outdated records, both storages are equal.
+    // Once all outdated records are removed, both members' storages must be equal.
     other.is_pinned = false;
     other.remove_some(usize::MAX);
     assert_eq!(other.records, member.records);

@@ -148,7 +148,7 @@ impl Local {
 /// Translates zxids and session ids of the real server to those of the tree.
 struct Translation {
     zxid_offset: i64,
-    /// Sessions of the real server and of the tree.
+    /// Pairs of session ids: the id on the real server, and the corresponding id in the tree.
     sessions: Vec<(i64, i64)>,
 }
 
@@ -281,7 +281,7 @@ impl Random {
             12 => Request::Read(Read::GetChildren { path, watch, has_stat: self.0.bool() }),
             13 => Request::Read(Read::GetAcl { path }),
             14 => Request::Read(Read::GetEphemerals { prefix: path }),
-            // Skip the empty path, which no client sends: ZooKeeper counts the root as a node below it.
+            // Skip the empty path, which no client sends. For that path, ZooKeeper counts the root as a descendant.
             15 if !path.is_empty() => Request::Read(Read::GetAllChildrenNumber { path }),
             16 => {
                 let reads = paths.iter().map(|path| {
@@ -337,7 +337,7 @@ impl Comparison {
         Comparison { local, clients, translation: Translation { zxid_offset, sessions } }
     }
 
-    /// Sends a request of client `at` to both.
+    /// Sends a request of client `at` to both the tree and the real server.
     fn step(&mut self, at: usize, mut own: Request<'_>) {
         if let Request::SetWatches(watches) = &mut own {
             // Drop the paths that the client may not read: ZooKeeper reports their events without checking permissions.

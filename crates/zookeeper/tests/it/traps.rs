@@ -16,7 +16,7 @@ use crate::member::{Member, anonymous, create, create_with, delete, open_acl, se
 
 use EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
 
-/// Reports the last entry to `watches`: connection, event and path.
+/// Reports the changes of the last entry to `watches`. Returns the connection, kind and path of each resulting event.
 fn report(member: &Member, watches: &mut Watches) -> Vec<(u64, EventKind, String)> {
     let mut reported = Vec::new();
     for notice in &member.notices {
@@ -252,7 +252,7 @@ fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
     assert_eq!(created(next(&mut member, "/q/")), "/q/0000000001");
     member.write(&caller, create("/q/n-0000000003")).unwrap();
     assert_eq!(next(&mut member, "/q/n-"), Err(Code::NodeExists));
-    // The counter stays until another child is created.
+    // A failed `create` does not advance the sequence counter, so the same request fails again.
     assert_eq!(next(&mut member, "/q/n-"), Err(Code::NodeExists));
     assert_eq!(created(next(&mut member, "/q/m-")), "/q/m-0000000003");
     let mut member = member.restarted();
@@ -262,7 +262,7 @@ fn t11_sequence_numbers_count_all_children_that_were_ever_created() {
     assert_eq!(member.write(&caller, raise(0, (1 << 31) - 1)), Ok(Response::Empty));
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-2147483647");
     assert_eq!(created(next(&mut member, "/q/n-")), "/q/n-2147483648");
-    // Counters are only raised.
+    // Counters are never lowered.
     assert_eq!(member.write(&caller, raise(1_000_000, 5)), Ok(Response::Empty));
     assert_eq!(member.write(&caller, raise(7, 0)), Ok(Response::Empty));
     let mut member = member.restarted();
@@ -302,7 +302,7 @@ fn t4_a_read_between_writes_sees_only_those_before_it() {
         let Ok(Response::Data { data, .. }) = &reply.result else { panic!("{reply:?}") };
         assert_eq!(data.as_deref(), Some(&expected[..]));
     }
-    // Once the replies exceed a megabyte, the rest of the command is not executed.
+    // Once the replies exceed a megabyte, the remaining requests of the command are not executed.
     let large = vec![b'x'; 600_000];
     let writes = [set("/a", &large), read(), read(), read(), set("/a", b"")];
     assert_eq!(member.write_all(&caller, &writes).len(), 3);
@@ -540,7 +540,7 @@ fn t22_system_nodes_stay() {
     let config = Read::GetData { path: "/zookeeper/config", watch: false };
     let data = member.tree.read(&caller, &config);
     assert!(matches!(data, Ok(Response::Data { data: Some(data), .. }) if data.is_empty()));
-    // They may be changed, and are the same after a restart.
+    // The system nodes may be changed, and the changes survive a restart.
     member.write_all(&caller, &[set("/", b"root"), set("/zookeeper", b"x")]);
     assert_eq!(member.restarted().stat("/").unwrap().version, 1);
     assert_eq!(member.restarted().stat("/zookeeper").unwrap().version, 1);
@@ -732,7 +732,8 @@ fn a_tree_is_unused_until_its_first_command() {
     assert!(!tree.is_unused() && journal.added.is_empty() && notices.is_empty());
 }
 
-/// Regression: the high index of the remaining node was mistaken for damage, and the member could not restart.
+/// Regression: after an entry had created and deleted many nodes, the high index of the one remaining node was mistaken
+/// for damage, and the member could not restart.
 #[test]
 fn nodes_may_be_created_and_deleted_by_one_entry() {
     let mut member = Member::default();
