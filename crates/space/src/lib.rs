@@ -30,14 +30,15 @@ use std::sync::Arc;
 pub use volume::{Claim, Pause, Promise, Volume, Writer};
 
 /// When space runs low, commands that store at most this many bytes are still admitted for a while after larger
-/// commands are refused. So a client that fills the disk with data does not keep other clients from taking locks.
+/// commands are refused. This way, a client that fills the disk with data does not keep other clients from taking
+/// locks.
 pub const SMALL_COMMAND_BYTES: u64 = 4096;
 
 /// The maximum overhead that the log and the storage each add to a command: headers, keys and positions.
 const COMMAND_OVERHEAD_BYTES: u64 = 128;
 
-/// The disk space that the storage needs for `bytes` of key-value pairs. The storage rounds the size of a leaf up by at
-/// most 50%.
+/// The disk space that the storage needs for `bytes` of key-value pairs. It is more than `bytes`, because the storage
+/// rounds up the size of each leaf, by at most 50%.
 pub fn stored_bytes(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 2)
 }
@@ -47,11 +48,11 @@ pub fn stored_bytes(bytes: u64) -> u64 {
 pub struct DiskAccount {
     /// The file system of the state.
     pub state: Arc<Volume>,
-    /// The file system of the log; usually the same.
+    /// The file system of the log. It is usually the same as the file system of the state.
     pub log: Arc<Volume>,
 }
 
-/// The space for a command. Must be held until the command is applied.
+/// The disk space that is reserved for a command. The reservation must be held until the command is applied.
 #[derive(Debug)]
 #[must_use = "dropping it returns the space"]
 pub struct DiskReservation {
@@ -88,7 +89,8 @@ impl DiskAccount {
         Some(DiskReservation { _state: state, _log: Some(self.log.admit(logged, is_small)?) })
     }
 
-    /// How many bytes of pairs fit without using the reserve: the inverse of [`stored_bytes`]. Makes no system call.
+    /// How many bytes of key-value pairs fit on the disk without using the reserve. Applies the inverse of
+    /// [`stored_bytes`] to the available space. Makes no system call.
     pub fn room_bytes(&self) -> u64 {
         self.state.available_bytes().saturating_sub(self.state.reserve_bytes()) / 3 * 2
     }
@@ -125,7 +127,8 @@ mod tests {
         (Volume::new(16 * MIB, move || Ok(measured.load(Relaxed))), free)
     }
 
-    /// Regression: only the reserve was checked, so one large write filled the disks of all members.
+    /// Regression: admission checked only that the reserve was free, and ignored the size of the command. So one large
+    /// write filled the disks of all members.
     #[test]
     fn commands_are_admitted_by_their_size_together() {
         let account = DiskAccount::on(volume(41).0);

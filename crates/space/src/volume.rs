@@ -41,7 +41,7 @@ pub enum Writer {
     Optional,
     /// The storage, which may use promised space because it writes the promised data.
     Storage,
-    /// The log, when entries are waiting for a file to be written to.
+    /// The log, when it needs a new file for entries that are waiting to be written.
     Log,
 }
 
@@ -88,7 +88,8 @@ impl Volume {
     }
 
     fn record(&self, measure: &Measure) -> u64 {
-        // If the measurement fails, keep the last result. If that result is too high, the writes themselves will fail.
+        // If the measurement fails, keep the previous result. If that result overstates the free space, the writes
+        // themselves will fail.
         if let Ok(free_bytes) = measure() {
             self.free_bytes.store(free_bytes, SeqCst);
         }
@@ -108,12 +109,13 @@ impl Volume {
         self.free_bytes().saturating_sub(taken)
     }
 
-    /// The bytes that are kept free for deletions and for the work that returns their space.
+    /// The bytes that are kept free for deletions, and for the background work that frees the space of deleted data.
     pub fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes + self.upkeep_bytes.load(SeqCst)
     }
 
-    /// Sets the part of the reserve that grows with the state: a large state needs more room to shrink.
+    /// Sets the part of the reserve that grows with the state. A large state needs more temporary space in order to
+    /// shrink.
     pub fn set_upkeep_bytes(&self, bytes: u64) {
         self.upkeep_bytes.store(bytes, SeqCst);
     }
@@ -154,8 +156,8 @@ impl Volume {
         (self.available_bytes() >= floor).then_some(promise)
     }
 
-    /// Whether a command was refused for low space since the last call. A shortage can end within one flush, too soon
-    /// for a periodic check to notice.
+    /// Whether a command was refused for low space since the last call. The flag is needed because a shortage can begin
+    /// and end within one flush, so a periodic check of the free space would miss it.
     pub fn take_refusal(&self) -> bool {
         self.has_refused.swap(false, SeqCst)
     }

@@ -1,4 +1,4 @@
-//! Spawns every thread and task, so that a panic in any of them terminates the process.
+//! Every thread and task is spawned through this crate, so that a panic in any of them terminates the process.
 //!
 //! A member that has lost a background task could return wrong results or hang. Exiting is safer: the other members
 //! keep serving, and the supervisor restarts this member.
@@ -71,7 +71,8 @@ pub fn spawn_dedicated(name: &'static str, future: impl Future<Output = ()> + Se
     drop(spawn_thread(name, move || runtime.block_on(future)));
 }
 
-/// Sleeps with microsecond precision. Blocks the thread, so it is only for futures of [`spawn_dedicated`].
+/// Sleeps with microsecond precision. It blocks the thread, so use it only in futures that run with
+/// [`spawn_dedicated`].
 pub async fn sleep_blocking(pause: Duration) {
     if Scope::current().is_some() {
         tokio::time::sleep(pause).await;

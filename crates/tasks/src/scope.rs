@@ -2,7 +2,7 @@
 //!
 //! The simulation runs each member in its own scope. A task belongs to the scope in which it was spawned. While a task
 //! is polled or dropped, its scope is the thread's current scope, so everything that the task spawns belongs to the
-//! same scope. Real members run without a scope, and pay only for one read of a thread-local variable.
+//! same scope. Real members run without a scope. For them, the only overhead is one read of a thread-local variable.
 //!
 //! **Invariant:** after [`Scope::kill`] no task of the scope is polled again, and none can start.
 
@@ -149,7 +149,7 @@ impl Scope {
         }
     }
 
-    /// Aborts all tasks; false if the scope was dead already.
+    /// Aborts all tasks. Returns false if the scope was already dead.
     pub fn kill(&self) -> bool {
         let mut tasks = self.inner.tasks.lock();
         tasks.running.values().for_each(AbortHandle::abort);

@@ -20,7 +20,7 @@ pub struct Closed;
 #[derive(Debug)]
 struct Shared<T> {
     value: RwLock<T>,
-    /// Incremented, under the lock of the value, by each change that receivers are notified of.
+    /// Incremented by each change that receivers are notified of. The increment happens while the value is locked.
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
@@ -125,12 +125,12 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The current value. An unseen change stays unseen.
+    /// Returns the current value without marking it as seen.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.shared.value.read()
     }
 
-    /// The current value, which is marked as seen.
+    /// Returns the current value and marks it as seen.
     pub fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let value = self.shared.value.read();
         self.seen = self.shared.version.load(Ordering::Acquire);

@@ -43,7 +43,8 @@ impl Purpose {
         Certificate::read(certificate).is_none_or(|read| read.allows(self.oid()))
     }
 
-    /// The error for a certificate whose extended key usages are `presented`.
+    /// The error for a certificate that lacks this purpose. `presented` lists the extended key usages that it does
+    /// have.
     fn missing_usage_error(self, presented: impl IntoIterator<Item = Vec<usize>>) -> Error {
         let name = |usage: Vec<usize>| match usage {
             usage if usage == arcs(Purpose::Client.oid()) => ExtendedKeyPurpose::ClientAuth,
@@ -204,7 +205,7 @@ fn verify_by_webpki(
     Ok(())
 }
 
-/// Searches for a chain to a trusted certificate, starting at a certificate that webpki rejects.
+/// Searches for a chain that leads from a certificate that webpki rejects to a trusted certificate.
 struct ChainSearch<'a> {
     usable: &'a [&'a Authority],
     intermediates: Vec<Certificate>,
@@ -272,7 +273,7 @@ impl ExtendedKeyUsageValidator for RequiredUsage {
 }
 
 impl From<Refusal> for Error {
-    /// Selects the TLS alert, which tells the peer no more than necessary.
+    /// Selects the TLS alert for a refusal. The alert tells the peer no more than necessary.
     fn from(refusal: Refusal) -> Error {
         match refusal {
             Refusal::Itself(Unusable::Expired) => CertificateError::Expired.into(),

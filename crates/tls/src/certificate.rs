@@ -1,7 +1,7 @@
 //! Decodes certificates and revocation lists.
 //!
-//! Malformed data results in `None`, never in a guess, because it may come from an attacker. The checks in this file
-//! cover single certificates and signatures; `authorities` verifies chains.
+//! The data may come from an attacker, so malformed data always results in `None`, never in a guess. The checks in this
+//! file cover single certificates and signatures; `authorities` verifies chains.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -65,8 +65,8 @@ impl CertificateInfo {
         })
     }
 
-    /// Whether the certificate is valid for `host`. As in Go, a wildcard matches exactly one label, even in a top-level
-    /// domain, and the common name is ignored.
+    /// Whether the certificate is valid for `host`. As in Go, the common name is ignored, and a wildcard matches
+    /// exactly one label. A wildcard is accepted even directly below a top-level domain, as in `*.com`.
     pub fn is_valid_for(&self, host: &ServerName<'_>) -> bool {
         let host = match host {
             ServerName::IpAddress(address) => return self.addresses.contains(&(*address).into()),
@@ -95,7 +95,7 @@ pub(crate) struct Certificate {
     validity: RangeInclusive<u64>,
     constraints: Option<BasicConstraints>,
     may_sign_certificates: bool,
-    /// The extended key usages; `None` means any.
+    /// The extended key usages; `None` if the certificate may be used for any purpose.
     pub(crate) purposes: Option<Vec<ObjectIdentifier>>,
     /// Whether there is a critical extension that is not supported here.
     has_unknown: bool,
@@ -195,7 +195,7 @@ impl Certificate {
         if self.has_unknown { Err(Unusable::Extension) } else { Ok(()) }
     }
 
-    /// Whether the path length constraint allows this number of intermediates between this certificate and the leaf.
+    /// Whether the path length constraint allows `authorities` intermediate CAs between this certificate and the leaf.
     pub(crate) fn allows_below(&self, authorities: usize) -> bool {
         let most = self.constraints.as_ref().and_then(|it| it.path_len_constraint);
         most.is_none_or(|most| authorities <= usize::from(most))
@@ -230,7 +230,7 @@ impl Signed {
     }
 }
 
-/// The public key of a certificate, including those of X.509 version 1.
+/// The public key of a certificate. Also works for X.509 version 1 certificates.
 pub(crate) fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Option<SubjectPublicKeyInfoDer<'static>> {

@@ -1,4 +1,5 @@
-//! Private keys in PKCS #8, PKCS #1 or SEC 1, on all curves that Go supports, with or without their public key.
+//! Loads private keys in PKCS #8, PKCS #1 or SEC 1 format. All curves that Go supports are accepted, and a key need not
+//! include its public key.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub enum KeyError {
 /// The first private key in a PEM file.
 ///
 /// # Errors
-/// If there is none, or it is encrypted.
+/// If the file has no private key, or the key is encrypted.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, KeyError> {
     let has = |word: &[u8]| pem.windows(word.len()).any(|part| part == word);
     if has(b"BEGIN ENCRYPTED PRIVATE KEY") || has(b"Proc-Type: 4,ENCRYPTED") {

@@ -23,7 +23,7 @@ pub struct P521Key(Arc<SigningKey>);
 pub struct P521PublicKey(VerifyingKey);
 
 impl std::fmt::Debug for P521Key {
-    /// Omits the key.
+    /// Omits the private key from the output.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("P521Key").finish_non_exhaustive()
     }

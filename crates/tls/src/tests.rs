@@ -1,4 +1,4 @@
-//! Certificates that differ from a valid one in a single aspect, and handshakes in memory.
+//! Tests certificates that each differ from a valid certificate in a single aspect, and runs handshakes in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,7 +183,7 @@ fn purpose_and_validity_are_checked() {
     }
 }
 
-/// Members connect to each other, so each certificate is used for both purposes.
+/// Members connect to each other, so a member's certificate must be valid both for a client and for a server.
 #[test]
 fn missing_purpose_is_named() {
     let (trusted, issuer) = authority(|_| {});
@@ -209,7 +209,7 @@ fn certificates_of_version_1_are_accepted() {
     let expired = edited(&expired, issuer.key(), as_version_1);
     verify(&trusted, &expired, &[]).unwrap_err();
 
-    // With an intermediate CA. Many CAs with the same name must not take long to verify.
+    // The same with an intermediate CA. Verification must stay fast even if many CAs have the same name.
     let key = KeyPair::generate().unwrap();
     let mut parameters = parameters("between");
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
