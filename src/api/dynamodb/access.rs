@@ -1,13 +1,13 @@
 //! Access rules for unsigned requests and for web pages.
 //!
-//! If authentication is enabled, each request needs a valid signature, which a web page can create only if the user
+//! If authentication is enabled, each request needs a valid signature. A web page can sign requests only if the user
 //! gives it a secret key. So, as at AWS, pages of any origin can use the API, unless `--cors` lists the allowed
 //! origins.
 //!
-//! If authentication is disabled, protected mode refuses clients on other machines. That does not stop web pages: a
+//! If authentication is disabled, protected mode refuses clients on other machines. That does not stop web pages. A
 //! browser on this machine sends requests on behalf of any page that it shows, including pages whose host name resolves
-//! to this machine. All such requests have the header `Origin`, and they are refused unless `--cors` lists the page's
-//! origin.
+//! to this machine. All requests from web pages have the header `Origin`, and they are refused unless `--cors` lists
+//! the page's origin.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -125,7 +125,7 @@ mod tests {
             rules(Some(Arc::from([Url::parse("https://page.example:443").unwrap()])), true);
         assert!(secure.check(&head(near, Some("https://page.example")), false).is_ok());
         assert!(secure.check(&head(near, Some("http://page.example")), false).is_err());
-        // With authentication, signatures protect the tables.
+        // With authentication, any origin is allowed, because signatures protect the tables.
         let any = Ok(Some(HeaderValue::from_static("*")));
         assert_eq!(closed.check(&head(far, Some(page)), true), any);
         assert_eq!(open.check(&head(far, Some("http://other.example")), true), Ok(None));

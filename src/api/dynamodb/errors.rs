@@ -34,7 +34,7 @@ pub(super) fn from_member(error: &MemberError) -> Error {
         MemberError::Request(RequestError::RequestTooLarge) => {
             (ErrorKind::Validation, "the request was not executed")
         }
-        // For example because of the CORRUPT alarm.
+        // The request was refused, for example because the CORRUPT alarm is active.
         MemberError::Request(_) => (ErrorKind::InternalServer, "the request was not executed"),
         _ => (ErrorKind::InternalServer, "it is unknown whether the request was executed"),
     };

@@ -3,14 +3,16 @@
 //! ```text
 //! request ──▶ access: may this client call? ──▶ body ──▶ signature: which user? ──▶ parameters ──▶ member ──▶ response
 //! ```
-//! The signature covers the body. Before a large body is received, the access key and the date are checked.
+//! The signature covers the body, so it can be verified only once the body has arrived. If the body is large, the
+//! access key and the date are checked before the body is received.
 //!
 //! SDKs retry after server errors and, with a longer backoff, after throttling errors. A throttling error means that
-//! the request was certainly not executed. After either kind of error, a retried update that increments a number takes
-//! effect only once, because all attempts of a call have the same id; see `quorate_dynamodb`. Responses are not
-//! compressed, because SDKs do not request compression.
+//! the request was certainly not executed. Retries are idempotent after either kind of error, because all attempts of a
+//! call have the same id; see `quorate_dynamodb`. For example, a retried update increments a number only once.
+//! Responses are not compressed, because SDKs do not request compression.
 //!
-//! - `access`: clients on other machines, and web pages. `body`: receiving requests. `errors`: AWS's errors.
+//! - `access`: rules for clients on other machines and for web pages. `body`: receiving requests. `errors`: AWS's
+//!   errors.
 //! - `signing_keys`: verifying signatures.
 
 use std::net::SocketAddr;
@@ -48,13 +50,14 @@ const REQUEST_ID_LEN: usize = 52;
 /// The prefixes of `X-Amz-Target`, one for the tables API and one for the streams API. No operation name occurs in both
 /// APIs.
 const TARGET_PREFIXES: [&str; 2] = ["DynamoDB_20120810.", "DynamoDBStreams_20120810."];
-/// The headers with the id of a call. The AWS SDKs for PHP and Android use the second.
+/// The headers that can hold the id of a call. The AWS SDKs for PHP and Android use the second header.
 const INVOCATION_HEADERS: [&str; 2] = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
-/// The headers with the number of an attempt. Older SDKs use the second; the SDKs for PHP and Android use the third.
+/// The headers that can hold the attempt number. Older SDKs use the second header, and the SDKs for PHP and Android use
+/// the third.
 const ATTEMPT_HEADERS: [&str; 3] = ["amz-sdk-request", "amz-sdk-retry", "aws-sdk-retry"];
-/// The region in ARNs if the request has none.
+/// The region to use in ARNs if the request does not specify a region.
 const REGION: &str = "us-east-1";
-/// The content types of requests; the AWS SDKs send the first.
+/// The accepted content types of requests. The AWS SDKs send the first type.
 const JSON_TYPES: [&str; 2] = ["application/x-amz-json-1.0", "application/json"];
 /// The maximum size of a body that is received before any part of its signature is checked.
 const UNVERIFIED_BYTES_MAX: u64 = 64 * 1024;
@@ -174,7 +177,7 @@ impl DynamoDbApi {
         let (client, secret) = match self.member.is_auth_enabled() {
             true => self.signer(head).await.map(|(client, secret)| (client, Some(secret)))?,
             false => {
-                // Check again: authentication may have been disabled since the request began.
+                // Check the access rules again, because authentication may have been disabled since the first check.
                 self.access.check(head, false)?;
                 (self.client.clone(), None)
             }
@@ -201,8 +204,8 @@ impl DynamoDbApi {
         let key = self.member.access_key(&self.client, signature.access_key()).await;
         let key = key.map_err(|error| from_member(&error))?;
         let key = key.ok_or_else(Error::unknown_access_key)?;
-        // Identify the caller by its access key, which survives a password change and is deleted together with its
-        // user.
+        // Identify the caller by its access key. An access key stays valid after a password change, and is deleted
+        // together with its user.
         let id = signature.access_key().as_bytes().try_into();
         let credential = Credential::AccessKey(id.map_err(|_| Error::unknown_access_key())?);
         let caller = Caller::User { name: key.user.into(), credential };

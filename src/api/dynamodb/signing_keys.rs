@@ -19,7 +19,7 @@ struct Derived {
     key: SigningKey,
 }
 
-/// Signing keys that have verified a signature, by access key id.
+/// The signing keys with which a signature has been verified successfully, by access key id.
 #[derive(Default)]
 pub(super) struct SigningKeys(Mutex<HashMap<String, Derived>>);
 

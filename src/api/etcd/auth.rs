@@ -55,8 +55,8 @@ impl Api {
             return Ok(api);
         }
         if method.is_bidi() {
-            // Each request is authenticated separately. The identity that opened the stream determines only the request
-            // size limit.
+            // On a bidirectional stream, each request is authenticated separately. The identity that opened the stream
+            // determines only the request size limit.
             let client = api.current_client().await.unwrap_or(api.client.clone());
             return Ok(Api { client, ..api });
         }

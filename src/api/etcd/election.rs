@@ -1,7 +1,7 @@
 //! The Election service. The candidates of an election form a queue. The first candidate is the leader, and the value
-//! of its key identifies it.
+//! of its key tells clients who the leader is.
 //!
-//! `LeaderKey.rev`, the create revision of the leader's key, is its fencing token; see `lock`.
+//! `LeaderKey.rev`, the create revision of the leader's key, is the leader's fencing token; see `lock`.
 
 use bytes::Bytes;
 use prost::Message;
@@ -25,7 +25,7 @@ const NO_LEADER: &str = "election: no leader";
 
 /// The result of reading the leader of an election.
 pub(super) struct CurrentLeader {
-    /// The store's revision when it was read.
+    /// The store's revision at the time of the read.
     pub(super) revision: i64,
     /// The leader's key; `None` if there are no candidates.
     pub(super) leader: Option<KeyValue>,

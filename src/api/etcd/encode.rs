@@ -35,7 +35,7 @@ pub(crate) fn response(
             put_int(frame.buffer(), 3, lease.ttl_seconds);
         }
         Response::Repeated(first) => return repeated(header, first, bytes_max),
-        // The response consists of a header only, or is encoded by the handler.
+        // These responses either consist of only a header, or are encoded by their handler.
         Response::Compact
         | Response::Rollback(_)
         | Response::Cluster
@@ -211,7 +211,7 @@ fn put_txn(out: &mut BytesMut, result: &TxnResult) {
         let mut encoded = BytesMut::with_capacity(SMALL_FIELDS_BYTES);
         put_header(&mut encoded, &header);
         let header_bytes = encoded.len();
-        // The pairs of a range can be large, so they are copied only once.
+        // The pairs of a range can be large, so copy them directly to `out` instead of going through `encoded`.
         let pairs: &[u8] = match &operation.result {
             OpResult::Range(range) => {
                 put_range_end(&mut encoded, range);

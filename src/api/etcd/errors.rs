@@ -26,7 +26,7 @@ impl From<Error> for Status {
             | Error::Stopped => Code::Unavailable,
             Error::TimeoutNoLeader => Code::DeadlineExceeded,
             Error::Members(ChangeRefusal::NotFound) => Code::NotFound,
-            // etcd declares this error with another code, but sends it as Unknown.
+            // etcd's `rpctypes` declares this error with another code, but the etcd server sends it as Unknown.
             Error::Members(ChangeRefusal::NotEnoughStarted) => Code::Unknown,
             Error::NotLeader
             | Error::BadLeaderTransferee
@@ -34,7 +34,8 @@ impl From<Error> for Status {
             // Keep etcd's code and text here: clientv3 tries the next endpoint only if both match.
             | Error::NotSupportedForLearner
             | Error::Members(_) => Code::FailedPrecondition,
-            // etcd declares these errors with other codes or with none, but sends them as Unknown.
+            // etcd's `rpctypes` declares these errors with other codes or without a code, but the etcd server sends
+            // them as Unknown.
             Error::TooManyRequests | Error::TimeoutLeaderTransfer | Error::Password(_) => {
                 Code::Unknown
             }

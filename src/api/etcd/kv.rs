@@ -88,7 +88,7 @@ impl Api {
         else {
             return Ok(());
         };
-        // Skip the comparison while authentication is disabled, in which case the version is 0.
+        // Skip the comparison while authentication is disabled, in which case `permissions_version` is 0.
         let own = self.member.permissions_version();
         match own == 0 || own == *revision {
             true => Ok(()),
@@ -96,7 +96,7 @@ impl Api {
         }
     }
 
-    /// RangeStream: a Range whose response is sent in parts. Merging them gives the response of Range.
+    /// RangeStream: a Range whose response is sent in parts. Merging the parts gives the response of Range.
     pub(super) async fn range_stream(
         &self,
         call: &Call,
@@ -153,7 +153,7 @@ impl Api {
             let (mut result, _) =
                 self.member.range_local(&self.client, &request, part, &mut memory).await?;
             sent += i64::try_from(result.len).unwrap_or(i64::MAX);
-            // Reuse the count of the first part, which covers all keys.
+            // Reuse the count of the first part, which counts all keys of the range.
             result.count = *total.get_or_insert(result.count);
             let last = request.count_only || !result.more || limit == Some(sent);
             responses.send_reserved(&encode::range_part(last.then_some(&header), &result), memory);
@@ -198,7 +198,7 @@ impl Api {
     }
 }
 
-/// As in etcd: the number of keys per part doubles while parts are small, and is halved if they are too large.
+/// As in etcd, the number of keys per part doubles while parts are small, and is halved if a part is too large.
 fn next_part_keys(keys: i64, bytes: usize, bytes_max: usize) -> i64 {
     if bytes < bytes_max / 2 {
         keys * 2

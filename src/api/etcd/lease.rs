@@ -91,8 +91,8 @@ struct KeepAliveStream {
 
 /// A response that is not sent yet.
 struct PendingResponse {
-    /// As in etcd, the header's revision is read before the renewal, so it never exceeds the revision at which the
-    /// lease later expires.
+    /// The response header. As in etcd, its revision is read before the renewal. The revision therefore never exceeds
+    /// the revision at which the lease later expires.
     header: ResponseHeader,
     id: i64,
     keep_alive: KeepAlive,
@@ -115,7 +115,7 @@ impl KeepAliveStream {
         interrupted: impl Future<Output = Status>,
     ) {
         let mut interrupted = pin!(interrupted);
-        // The final status, once no more requests are read.
+        // The final status of the stream. It is set when the stream stops reading requests.
         let mut end = None;
         let status = loop {
             if let Err(status) = self.send_ready() {
@@ -232,7 +232,7 @@ async fn next_request<B: RequestBody>(
     if reads { requests.next().await } else { match requests.pause().await {} }
 }
 
-/// Waits for the next pending response. Never completes if there is none.
+/// Waits for the next pending response. Never completes if `pending` is empty.
 async fn front(pending: &mut VecDeque<PendingResponse>) -> Result<i64, Error> {
     match pending.front_mut().map(|first| &mut first.keep_alive) {
         Some(KeepAlive::Renewed(ttl_seconds)) => Ok(*ttl_seconds),

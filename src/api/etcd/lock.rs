@@ -6,16 +6,16 @@
 //! # The fencing token
 //!
 //! A holder can lose its lease without noticing, for example while its process is suspended, and then act as if it
-//! still held the lock. The protected resource can detect this by a fencing token: the **create revision of the lock's
-//! key**, which increases with every holder of a name. Read it with a Range on the key that Lock returned
-//! (`kvs[0].create_revision`), send it with every request to the resource, and let the resource refuse any token below
-//! the highest one it has seen.
+//! still held the lock. The protected resource can detect such a stale holder with a fencing token. The token is the
+//! **create revision of the lock's key**, which increases with every new holder of the lock. Read the token with a
+//! Range on the key that Lock returned (`kvs[0].create_revision`), and send it with every request to the resource. The
+//! resource should refuse any token below the highest token that it has seen.
 //!
 //! If the resource is a set of keys in this cluster, a single Txn is enough: compare the create revision of the lock's
 //! key with the token, and write only if they are equal.
 //!
 //! The revision in the header of Lock's response also increases from holder to holder. But it is the revision at which
-//! the lock was acquired, not the key's create revision, so a Txn cannot compare it with anything.
+//! the lock was acquired, not the key's create revision. It matches no field of the key, so a Txn cannot check it.
 
 use bytes::Bytes;
 

@@ -68,7 +68,7 @@ struct HealthListResponse {
 /// An entry of the map in [`HealthListResponse`].
 #[derive(Clone, PartialEq, Message)]
 struct NamedHealth {
-    // As in Go: an empty map key is encoded too.
+    // The name of the service. As in Go, this map key is encoded even if it is empty.
     #[prost(string, optional, tag = "1")]
     service: Option<String>,
     #[prost(message, optional, tag = "2")]
@@ -203,12 +203,12 @@ impl Api {
         tracing::info!(bytes = remaining_bytes, "sending database snapshot to client");
         let mut next = tasks::spawn("snapshot-part", file.next());
         while let Some((part, rest)) = next.await.map_err(|_| Status::canceled())?? {
-            // Prepares the next part while this one is sent.
+            // Prepare the next part while the current part is being sent.
             next = tasks::spawn("snapshot-part", rest.next());
             if part.is_empty() {
                 continue;
             }
-            // As in etcd: the checksum after the file is not counted.
+            // As in etcd, `remaining_bytes` does not count the checksum that follows the file.
             remaining_bytes = remaining_bytes.saturating_sub(part.len() as u64);
             let version = release::STORAGE_VERSION.to_owned();
             let blob = part;

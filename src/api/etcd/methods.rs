@@ -1,7 +1,7 @@
 //! The table of RPCs, and the handler of each. Names, kinds, metrics, required permissions and the paths of the JSON
 //! gateway are derived from the table.
 //!
-//! To add an RPC, add a row and a branch in `Api::handle_unary` or `Api::handle_stream`.
+//! To add an RPC, add a row to the table, and a branch to `Api::handle_unary` or `Api::handle_stream`.
 
 use bytes::Bytes;
 
@@ -115,7 +115,7 @@ pub(super) enum AuthLevel {
     User,
     /// The role root.
     Root,
-    /// Depends on the request, and is checked where the request is executed.
+    /// The permission depends on the request, and is checked where the request is executed.
     PerRequest,
 }
 
@@ -174,7 +174,7 @@ macro_rules! auth_change {
 }
 
 impl Api {
-    /// Handles a unary call. Returns the response message with its prefix.
+    /// Handles a unary call. Returns the response message with its gRPC length prefix.
     ///
     /// The futures of rarely used methods are boxed, so that they do not enlarge the future of every call.
     pub(super) async fn handle_unary(

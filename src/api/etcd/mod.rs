@@ -6,8 +6,9 @@
 //! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat.
 //! - `history`: Quorate's service for changes and rollbacks.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
-//!   `observe` belongs to `election`, `downgrade` to `maintenance`; `wait_queue` is shared by `lock` and `election`.
-//!   For `quoratectl`: `tables` (DynamoDB access keys and tables) and `rate_limits`. For other tools: `reflection`.
+//!   `observe` is part of `election`, and `downgrade` is part of `maintenance`. `lock` and `election` share
+//!   `wait_queue`.
+//! - `tables` (DynamoDB access keys and tables), `rate_limits`: RPCs for `quoratectl`. `reflection`: gRPC reflection.
 //! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
@@ -58,7 +59,7 @@ pub struct Api {
     metrics: Arc<Metrics>,
     deadlines: Arc<Deadlines>,
     message_bytes_max: usize,
-    /// The connection, which is charged for the calls.
+    /// The memory account of the connection, to which its calls are charged.
     memory: Consumer,
 }
 

@@ -107,7 +107,7 @@ impl Observer {
         stream.create(request, self.api.member.revisions()).is_ok().then_some(stream)
     }
 
-    /// Sends `leader`, unless it is the one sent last.
+    /// Sends `leader`, unless the same key with the same mod revision was sent last.
     async fn send_leader(&mut self, revision: i64, leader: KeyValue) -> Result<(), Disconnected> {
         let now = (leader.key.clone(), leader.mod_revision);
         if now == self.last_sent {

@@ -29,8 +29,8 @@ const CALL_BYTES: usize = 2 * 1024;
 impl Api {
     /// Handles one gRPC call.
     ///
-    /// Each call is a task, and its future is moved several times, so the size of the future is a large part of the
-    /// cost of a small call.
+    /// Each call runs as a task, and its future is moved several times. Each move copies the future, so the size of the
+    /// future accounts for a large part of the cost of a small call.
     pub fn call<B: RequestBody>(
         self: Arc<Self>,
         request: Request<B>,
@@ -186,8 +186,8 @@ impl Api {
     /// Waits while the state is locked because an expensive entry is being applied. The wait is asynchronous, so this
     /// thread's other clients are not blocked.
     pub(super) async fn wait_apply_idle(&self, method: Method) {
-        // These methods need not wait, because they never lock the state synchronously. Waiting would also delay
-        // writes: a write that waited here could end up queued behind the next expensive entry.
+        // These methods need not wait, because they never lock the state synchronously. Waiting would even be harmful
+        // for writes: a write that waited here could end up queued behind the next expensive entry.
         let needs_no_lock = matches!(
             method,
             Method::Status
@@ -246,7 +246,8 @@ impl Api {
         Ok(Reply::Unary(response))
     }
 
-    /// The maximum size of a request message. `CallTables` has the limit of the DynamoDB port.
+    /// The maximum size of a request message. `CallTables` also accepts requests as large as those on the DynamoDB
+    /// port.
     fn request_bytes_max(&self, method: Method) -> usize {
         let port_bytes_max = match method {
             Method::CallTables => limits::DYNAMODB_REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES,
@@ -258,7 +259,7 @@ impl Api {
 
 /// The response to a successful call.
 enum Reply {
-    /// One message with its prefix.
+    /// One message with its gRPC length prefix.
     Unary(Bytes),
     /// A stream of messages.
     Stream(ResponseQueue),

@@ -4,9 +4,9 @@
 //! lock or is the leader. The layout is the same as etcd's, so the lock and election recipes in etcd's client libraries
 //! share the queue with the Lock and Election services.
 //!
-//! A waiter watches only its predecessor, the key created just before its own. When the predecessor is deleted, the
-//! waiter reads the queue again, because other entries may still be ahead of it. Deleting an entry therefore wakes a
-//! single waiter, regardless of the queue's length.
+//! A waiter watches only its predecessor, the key created just before its own key. Deleting an entry therefore wakes a
+//! single waiter, regardless of the queue's length. That waiter then reads the queue again, because other entries may
+//! still be ahead of it.
 //!
 //! ```text
 //!   name/a  (rev 5, first) ◀── name/c (rev 6) ◀── name/b (rev 9)      each watches its predecessor
@@ -38,8 +38,8 @@ use crate::watch::{Keys, WatchRequest};
 /// The TTL in seconds of the lease that Lock and Election grant if the client has none, as in etcd.
 const LOCK_LEASE_TTL_SECONDS: i64 = 60;
 
-/// The number of attempts to delete the key of a waiting client that has disconnected. After that, the key expires with
-/// its lease.
+/// The number of attempts to delete the key of a waiting client that has disconnected. If all attempts fail, the key
+/// expires with its lease.
 const LOCK_CLEANUP_ATTEMPTS_MAX: u32 = 20;
 
 /// The delay between these attempts.
@@ -77,12 +77,12 @@ impl WaitQueue {
     }
 }
 
-/// An entry of a queue. Dropping it deletes its key if the current call created the key, or if
-/// [`QueueEntry::delete_on_drop`] was called. [`QueueEntry::keep`] prevents that.
+/// An entry of a queue. Dropping the entry deletes its key if the current call created the key, or if
+/// [`QueueEntry::delete_on_drop`] was called. [`QueueEntry::keep`] prevents the deletion.
 pub(super) struct QueueEntry {
     api: Api,
     pub(super) key: Bytes,
-    /// The fencing token: it increases with every entry in the cluster.
+    /// The fencing token. Every entry has a higher create revision than all entries that were created before it.
     pub(super) create_revision: i64,
     deletes_on_drop: bool,
     follows_new_key: bool,
@@ -97,7 +97,8 @@ impl QueueEntry {
     }
 
     /// Makes a waiting Lock call continue if its key is deleted and then recreated by another call with the same lease.
-    /// etcd does not fail such a call either. Unlike in etcd, the call then waits until the new entry is first.
+    /// etcd does not fail such a call either. But unlike in etcd, the call then waits until the new entry is first in
+    /// the queue.
     pub(super) fn follows_new_key(&mut self) {
         self.follows_new_key = true;
     }
@@ -143,7 +144,7 @@ pub(super) struct Joined {
 }
 
 impl Api {
-    /// Returns `lease`, or a new lease if it is 0.
+    /// Returns `lease`. If `lease` is 0, grants a new lease and returns its id.
     pub(super) async fn lease_or_new(&self, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
@@ -221,8 +222,8 @@ impl Api {
                     return permitted.map(|()| revision).map_err(to_client_status);
                 }
                 QueuePosition::First(_) => {
-                    // As in etcd, a linearizable read confirms the position: this member may lag, and the entry may
-                    // already be deleted.
+                    // As in etcd, confirm the position with a linearizable read. This member may lag behind, and the
+                    // entry may already have been deleted.
                     self.member
                         .read_barrier(self.client.worker())
                         .await
@@ -230,8 +231,8 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Enable deletion on drop only here, where the entry is known not to be first. An entry that an
-                    // earlier call created may hold the lock, and must then outlive this call.
+                    // Enable deletion on drop only here, where the entry is known not to be first. If an earlier call
+                    // created the entry and the entry is first, it holds the lock and must outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;

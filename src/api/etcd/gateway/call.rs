@@ -91,8 +91,8 @@ impl Gateway {
                 }
                 Err(_) => {
                     body.discard(DISCARDED_BYTES_MAX).await;
-                    // Make the call without a message. The API refuses it for the same reason as `admit` did, before it
-                    // would read the message.
+                    // Make the call without a message. The API refuses the call for the same reason as `admit` did, and
+                    // so never tries to read the message.
                     CallBody::One(None)
                 }
             }
@@ -108,7 +108,7 @@ impl Gateway {
                 Ok(lines) => Ok(succeeded(Body::Lines(Box::pin(lines)))),
                 Err(status) => Ok(failed(&status, errors::line(&status))),
             },
-            // As in etcd: errors of streams have their own format, even before the first message.
+            // As in etcd, a streaming call uses the error format of streams, even if it fails before its first message.
             _ if method.answers_stream => Ok(failed(&status, errors::line(&status))),
             _ => Err(status),
         }

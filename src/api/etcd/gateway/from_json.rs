@@ -207,7 +207,7 @@ impl<'j> Reader<'j> {
         }
     }
 
-    /// Skips a value. Its strings still have to be valid.
+    /// Skips a value. The strings in the value are still validated.
     fn skip(&mut self) -> Result<(), String> {
         let mut depth = 0_usize;
         loop {
@@ -328,8 +328,8 @@ fn word_bytes(bytes: &[u8]) -> usize {
     bytes.iter().position(|byte| !is_part(byte)).unwrap_or(bytes.len())
 }
 
-/// The number at the start of a string. As in Go, any text can follow it, but the string must not start or end with
-/// whitespace.
+/// The number at the start of a string. As in Go, any text can follow the number, but the string must not start or end
+/// with whitespace.
 fn first_number(text: &str) -> &[u8] {
     let bytes = if text.trim().len() == text.len() { text.as_bytes() } else { b"" };
     &bytes[..word_bytes(bytes)]
@@ -402,7 +402,7 @@ fn integer(word: &[u8]) -> Option<(bool, u64)> {
     if digits.is_empty() {
         return Some((false, 0));
     }
-    // A positive exponent is the number of zeros to append; a negative one gives the number of digits to remove.
+    // A positive exponent is the number of zeros to append. A negative exponent gives the number of digits to remove.
     let exponent: i32 = exponent.parse().ok()?;
     let longer = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
     let size = if longer >= 0 {

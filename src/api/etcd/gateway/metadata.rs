@@ -42,12 +42,12 @@ pub(super) fn metadata(fields: &HeaderMap) -> Result<HeaderMap, Status> {
     Ok(metadata)
 }
 
-/// Whether gRPC uses `name` itself.
+/// Whether the header `name` is reserved for gRPC's own use.
 fn is_reserved(name: &str) -> bool {
     name.starts_with("grpc-") || ["content-type", "user-agent", "te"].contains(&name)
 }
 
-/// Converts a timeout of any length to the eight digits that gRPC allows.
+/// Converts a timeout with any number of digits to a timeout with at most eight digits, which is gRPC's limit.
 fn timeout(requested: &str) -> Option<HeaderValue> {
     const UNITS: [(char, i64); 6] =
         [('n', 1000), ('u', 1000), ('m', 1000), ('S', 60), ('M', 60), ('H', i64::MAX)];

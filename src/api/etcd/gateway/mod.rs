@@ -7,14 +7,14 @@
 //!     to_json: message → JSON     stream: one line of JSON per message
 //! ```
 //!
-//! There is no code per message: the descriptor tables in [`crate::pb::describe`] drive the conversion. Paths, names,
-//! headers, codes and texts are those of etcd 3.7, which uses grpc-gateway.
+//! No message type has conversion code of its own. The descriptor tables in [`crate::pb::describe`] drive the
+//! conversion. Paths, names, headers, codes and texts are those of etcd 3.7, which uses grpc-gateway.
 //!
 //! - `call`: executes a request. `metadata`: headers that are passed to gRPC. `errors`: error responses.
 //! - `websocket`: the gateway for browsers.
 //!
-//! **Invariant:** the gateway permits nothing that gRPC would refuse, and a client's certificate does not authenticate
-//! its calls.
+//! **Invariant:** the gateway permits nothing that gRPC would refuse, and a client certificate does not authenticate
+//! calls through the gateway.
 
 use http::{Request, Response};
 use http_body_util::BodyExt;

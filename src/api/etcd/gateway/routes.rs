@@ -6,7 +6,7 @@ use crate::api::etcd::methods;
 use crate::api::grpc::percent_decode;
 use crate::pb::describe::{self, Method};
 
-/// The part of `path` after the version. `None` if it does not belong to the gateway.
+/// The part of `path` after the version prefix. `None` if the path does not belong to the gateway.
 pub(super) fn route(path: &str) -> Option<&str> {
     // As in etcd: the prefix of release 3.3 is still accepted.
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))

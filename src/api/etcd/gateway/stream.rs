@@ -37,7 +37,7 @@ pub(super) struct JsonRequests {
     pub(super) message: &'static Message,
     /// The maximum size of a JSON value. A larger value ends the stream of requests.
     pub(super) bytes_max: usize,
-    /// The charge for `values`.
+    /// Accounts for the memory of `values`.
     pub(super) memory: Charge,
 }
 
@@ -62,7 +62,7 @@ impl HttpBody for CallBody {
 }
 
 impl JsonRequests {
-    /// The next message with its prefix. `None` after the last one.
+    /// The next message with its gRPC length prefix. `None` after the last message.
     ///
     /// As in etcd, an invalid value ends the stream of requests as if the body had ended.
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
@@ -114,7 +114,7 @@ impl Lines {
     /// Converts the responses in `body`. Waits for the first one.
     ///
     /// # Errors
-    /// The call failed before its first response.
+    /// If the call fails before its first response.
     pub(super) async fn start(
         body: Body,
         message: &'static Message,

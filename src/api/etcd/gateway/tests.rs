@@ -62,7 +62,8 @@ fn omits_default_values() {
     assert_eq!(json_of(method("/etcdserverpb.Lease/LeaseGrant").unwrap().answer, &grant), "{}");
 }
 
-/// Repeated numeric fields would be packed, which `to_json` does not support.
+/// No response may have a repeated numeric field, because it would use protobuf's packed encoding, which `to_json` does
+/// not support.
 #[test]
 fn no_response_has_repeated_numbers() {
     fn check(message: &'static Message, depth: usize) {

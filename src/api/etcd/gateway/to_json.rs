@@ -1,8 +1,8 @@
 //! Converts encoded protobuf messages directly to JSON.
 //!
 //! The mapping is ProtoJSON with etcd's options: fields are named as in the `.proto` files, and default values are
-//! omitted. Go deliberately inserts whitespace that varies between builds, so that no client can depend on it. This
-//! module writes no whitespace.
+//! omitted. Go's encoder deliberately inserts whitespace that varies between builds, so that no client can depend on
+//! the exact whitespace. This module writes no whitespace.
 //!
 //! **Invariant:** the fields of the encoded message are in the order of their numbers.
 
@@ -77,7 +77,7 @@ fn take<'w>(wire: &mut &'w [u8], wire_type: WireType) -> Result<Wire<'w>, Decode
 }
 
 fn malformed() -> DecodeError {
-    // Provoke the error by decoding empty input: prost has no public constructor for it.
+    // prost has no public constructor for this error, so provoke it by decoding empty input.
     decode_varint(&mut &[0_u8; 0][..]).expect_err("an empty input is no varint")
 }
 

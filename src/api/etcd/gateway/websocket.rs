@@ -5,7 +5,8 @@
 //! message. Because web pages cannot set headers on a WebSocket request, the token can be sent as
 //! `Sec-WebSocket-Protocol: Bearer, TOKEN`.
 //!
-//! Unlike in etcd, cookies are not accepted as tokens: browsers send them with requests from any page.
+//! Unlike in etcd, cookies are not accepted as tokens, because a browser sends its cookies with requests from any page,
+//! including a malicious page.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -170,7 +171,7 @@ async fn serve(
         () = read => {}
         () = write => {}
     }
-    // Fails if the client has disconnected.
+    // Ignore the error, which only means that the client has disconnected.
     writer.shutdown().await.ok();
 }
 
@@ -210,7 +211,8 @@ fn frame(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Passes on the client's messages until it closes the connection, violates the protocol, or disconnects.
+/// Forwards the client's messages to the call, until the client closes the connection, violates the protocol, or
+/// disconnects.
 async fn receive(
     reader: &mut (impl AsyncRead + Unpin),
     sender: mpsc::Sender<Bytes>,
@@ -224,8 +226,9 @@ async fn receive(
         while let Some(taken) = take_frame(&mut buffer, bytes_max).transpose() {
             let is_taken = match taken {
                 Ok((Opcode::Text | Opcode::Binary | Opcode::Continuation, payload, is_last)) => {
-                    // As in etcd, append a line feed to each message, which also terminates a trailing JSON number. If
-                    // the call has ended, ignore messages until the client has received the call's result.
+                    // As in etcd, append a line feed to each message. The line feed also terminates a trailing JSON
+                    // number. If the call has ended, ignore further messages until the client has received the call's
+                    // result.
                     if sender.send(payload).await.is_ok() && is_last {
                         sender.send("\n".into()).await.ok();
                     }
@@ -271,7 +274,8 @@ fn take_frame(
         127 => (rest.first_chunk().map(|length| u64::from_be_bytes(*length)), 8),
         length => (Some(u64::from(length)), 0),
     };
-    // Reject reserved bits and unmasked frames. Masking keeps proxies from mistaking the contents for HTTP.
+    // Reject reserved bits and unmasked frames. Clients must mask their frames, so that proxies cannot mistake the
+    // contents for HTTP.
     if first & 0x70 != 0 || second & 0x80 == 0 {
         return Err(ProtocolError);
     }
