@@ -35,8 +35,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let endpoints = std::env::var("QUORATE_ENDPOINTS").unwrap_or("127.0.0.1:2379".to_owned());
     let client = Client::connect([endpoints]).await?;
 
-    // The view reads the prefix and watches it from the next revision. It resumes after a lost connection, and reads
-    // again if the changes that it missed have been compacted.
+    // The view reads all keys under the prefix, and then watches them from the next revision on. It resumes after a
+    // lost connection. If the changes that it missed have been compacted, it reads all keys again.
     let mut view = client.view_text("/app/").await?;
     let mut snapshot = view.current();
     loop {

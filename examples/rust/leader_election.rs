@@ -1,4 +1,4 @@
-//! Leader election: of all running copies, only the leader writes reports. Start it in several terminals:
+//! Leader election: of all running copies, only the leader writes reports. Start the example in several terminals:
 //!
 //!     cargo run --example leader_election
 //!
@@ -60,7 +60,8 @@ async fn work(client: &Client, guard: &Guard) {
     for number in 1_u64.. {
         let report = format!("report {number}, token {}", guard.fencing_token());
         let write = Op::put("/reports/latest", report);
-        // The process may be paused at any point, so every write is fenced: it requires that this leader's key exists.
+        // The process may be paused at any point and lose the leadership meanwhile. So every write is fenced: it
+        // succeeds only if this leader's key still exists.
         match client.txn().when(guard.fence()).then(write).commit().await {
             Ok(result) if result.succeeded => println!("wrote report {number}"),
             Ok(_) => return,
