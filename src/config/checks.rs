@@ -50,7 +50,6 @@ impl Config {
         self.tls.drop_insecure_suites(warnings)?;
         self.check_clock()?;
         let bounds = [
-            ("max-request-bytes", (0, REQUEST_BYTES_MAX as u64), self.max_request_bytes as u64),
             (
                 "quorate-wal-segment-bytes",
                 (WAL_SEGMENT_BYTES_MIN, WAL_SEGMENT_BYTES_MAX),
@@ -71,7 +70,12 @@ impl Config {
             self.watch_progress_notify_interval = WATCH_PROGRESS_MIN;
             warnings.push("--watch-progress-notify-interval is raised to 100ms".to_owned());
         }
-        if self.max_request_bytes > REQUEST_BYTES_RECOMMENDED_MAX {
+        if self.max_request_bytes > REQUEST_BYTES_MAX {
+            self.max_request_bytes = REQUEST_BYTES_MAX;
+            warnings.push(format!(
+                "--max-request-bytes is lowered to the maximum, {REQUEST_BYTES_MAX}"
+            ));
+        } else if self.max_request_bytes > REQUEST_BYTES_RECOMMENDED_MAX {
             warnings.push(format!(
                 "--max-request-bytes {} exceeds the recommended {REQUEST_BYTES_RECOMMENDED_MAX}",
                 self.max_request_bytes

@@ -399,10 +399,6 @@ fn unsafe_settings_are_errors() {
         ),
         ("--listen-peer-urls=unix://s", "members cannot communicate over Unix sockets"),
         ("--quorate-wal-segment-bytes=5", "must be between 1048576 and"),
-        (
-            "--max-request-bytes=67108865",
-            "--max-request-bytes must be between 0 and 67108864 (set to 67108865)",
-        ),
     ] {
         let (code, text) = refusal(parse(line));
         assert_eq!(code, 1, "{line}");
@@ -592,4 +588,11 @@ fn log_settings_are_parsed() {
     assert_eq!(log.level, crate::logging::LogLevel::Debug);
     assert_eq!(log.format, LogFormat::Console);
     assert_eq!(log.outputs, [LogOutput::File("/tmp/x.log".into()), LogOutput::Stdout]);
+}
+
+/// Regression: Vitess's users set 128 MiB or more, and the member refused to start.
+#[test]
+fn request_limit_above_the_maximum_is_lowered() {
+    let config = config("--max-request-bytes=1073741824");
+    assert_eq!(config.max_request_bytes, crate::limits::REQUEST_BYTES_MAX);
 }
