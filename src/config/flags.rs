@@ -184,6 +184,10 @@ impl Values {
         let protection = Protection {
             of_clients: self.bool("client-cert-auth"),
             of_members: !self.text("peer-cert-file").is_empty() || self.bool("peer-auto-tls"),
+            has_client_crl: !self.text("client-crl-file").is_empty(),
+            has_peer_crl: !self.text("peer-crl-file").is_empty(),
+            needs_tls_1_3: self.text("tls-min-version") == "TLS1.3",
+            limits_cipher_suites: !self.text("cipher-suites").is_empty(),
         };
         let found = zoo_cfg::read(file, protection)?;
         self.warnings.extend(found.warnings);

@@ -56,11 +56,18 @@ const INERT: &[(&str, &str)] = &[
     ("metricsProvider.", "metrics are below /metrics of --listen-client-urls"),
     ("reconfigEnabled", "`quoratectl member` changes the members"),
     ("ssl.clientAuth", "--client-cert-auth replaces it"),
-    ("ssl.", "--cert-file, --key-file and --trusted-ca-file name certificates"),
+    ("ssl.crl", "--client-crl-file replaces it"),
+    ("ssl.quorum.crl", "--peer-crl-file replaces it"),
+    ("ssl.", "--cert-file, --key-file, --trusted-ca-file and the other TLS flags replace it"),
     ("portUnification", "each port has one protocol"),
     ("client.portUnification", "each port has one protocol"),
     ("authProvider.", "digest, ip, x509 and sasl are built in"),
-    ("superUser", "the user `super` of the JAAS file has all permissions"),
+    ("superUser", "only DigestAuthenticationProvider.superDigest bypasses ACLs"),
+    (
+        "X509AuthenticationProvider.superUser",
+        "only DigestAuthenticationProvider.superDigest bypasses ACLs",
+    ),
+    ("audit.", "--quorate-audit-log replaces it"),
     ("letAnySaslUserDoX", "ACLs name each user of the JAAS file"),
     ("serverCnxnFactory", "there is one implementation"),
     ("leaderServes", "every member serves clients"),
@@ -91,6 +98,13 @@ pub(super) struct Protection {
     pub(super) of_clients: bool,
     /// Whether members use TLS among themselves.
     pub(super) of_members: bool,
+    /// Whether revoked certificates are refused: `--client-crl-file` and `--peer-crl-file`.
+    pub(super) has_client_crl: bool,
+    pub(super) has_peer_crl: bool,
+    /// Whether `--tls-min-version` is TLS 1.3.
+    pub(super) needs_tls_1_3: bool,
+    /// Whether `--cipher-suites` is set.
+    pub(super) limits_cipher_suites: bool,
 }
 
 /// The settings of a file.
@@ -159,6 +173,8 @@ pub(super) struct File<'a> {
 pub(super) fn read(source: &File<'_>, protection: Protection) -> Result<ZooCfg, ConfigError> {
     let file = Settings::read(source.path, source.text);
     check(&file, protection)?;
+    check_tls(&file, protection)?;
+    check_identities(&file)?;
     let mut settings = Vec::new();
     let mut inert = BTreeMap::new();
     let mut unknown = Vec::new();
@@ -245,6 +261,82 @@ fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     if file.get("peerType").is_some_and(|value| value.eq_ignore_ascii_case("observer")) {
         let reason = "add this member with `quoratectl member add --learner`";
         return Err(file.refusal("peerType", reason));
+    }
+    Ok(())
+}
+
+/// Refuses a TLS setting that admits fewer clients or members than the flags do.
+fn check_tls(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
+    let has_tls_clients = file.port("secureClientPort").is_some();
+    for (prefix, is_used, has_crl) in [
+        ("ssl.", has_tls_clients, protection.has_client_crl),
+        ("ssl.quorum.", file.is_on("sslQuorum"), protection.has_peer_crl),
+    ] {
+        let name = |setting: &str| format!("{prefix}{setting}");
+        let protocols = file.get(&name("enabledProtocols"));
+        let needs_tls_1_3 = protocols.is_some_and(|it| it.eq_ignore_ascii_case("TLSv1.3"));
+        for (setting, is_ignored, reason) in [
+            (
+                "crl",
+                file.is_on(&name("crl")) && !has_crl,
+                "name the revoked certificates with --client-crl-file or --peer-crl-file",
+            ),
+            (
+                "ocsp",
+                file.is_on(&name("ocsp")),
+                "OCSP is not supported; use --client-crl-file or --peer-crl-file instead",
+            ),
+            (
+                "enabledProtocols",
+                needs_tls_1_3 && !protection.needs_tls_1_3,
+                "set --tls-min-version=TLS1.3",
+            ),
+            (
+                "ciphersuites",
+                file.get(&name("ciphersuites")).is_some()
+                    && !protection.limits_cipher_suites
+                    && !protection.needs_tls_1_3,
+                "set --cipher-suites, or --tls-min-version=TLS1.3",
+            ),
+        ] {
+            if is_used && is_ignored {
+                return Err(file.refusal(&name(setting), reason));
+            }
+        }
+    }
+    if has_tls_clients && file.is_on("ssl.clientHostnameVerification") {
+        let reason = "the addresses of clients are not compared with their certificates";
+        return Err(file.refusal("ssl.clientHostnameVerification", reason));
+    }
+    Ok(())
+}
+
+/// Refuses a setting that gives clients other identities than they get here. Their ACLs would no longer match.
+fn check_identities(file: &Settings) -> Result<(), ConfigError> {
+    const BUILT_IN: [&str; 4] = ["Digest", "IP", "SASL", "X509"];
+    for (name, (_, value)) in &file.by_name {
+        let is = |expected: &str| value.eq_ignore_ascii_case(expected);
+        let provider = value.strip_prefix("org.apache.zookeeper.server.auth.");
+        let provider = provider.and_then(|class| class.strip_suffix("AuthenticationProvider"));
+        let reason = match &name[..] {
+            "DigestAuthenticationProvider.digestAlg" if !is("SHA1") && !is("SHA-1") => {
+                "the scheme digest always uses SHA-1"
+            }
+            "DigestAuthenticationProvider.enabled" if !is("true") => {
+                "the scheme digest cannot be disabled; enforce.auth.schemes can require another one"
+            }
+            "ssl.authProvider" if !is("x509") => {
+                "certificates always give an identity of the scheme x509"
+            }
+            _ if name.starts_with("kerberos.") && is("true") => "Kerberos is not supported",
+            _ if name.starts_with("authProvider.")
+                && provider.is_none_or(|it| !BUILT_IN.contains(&it)) =>
+            {
+                "only the schemes digest, ip, sasl and x509 are supported"
+            }
+            _ => continue,
+        };
+        return Err(file.refusal(name, reason));
     }
     Ok(())
 }
@@ -338,8 +430,46 @@ mod tests {
         super::read(&File { path: Path::new("a/zoo.cfg"), text, accepts }, protection)
     }
 
-    const OPEN: Protection = Protection { of_clients: false, of_members: false };
-    const PROTECTED: Protection = Protection { of_clients: true, of_members: true };
+    const OPEN: Protection = protection(false);
+    const PROTECTED: Protection = protection(true);
+
+    const fn protection(is_on: bool) -> Protection {
+        Protection {
+            of_clients: is_on,
+            of_members: is_on,
+            has_client_crl: is_on,
+            has_peer_crl: is_on,
+            needs_tls_1_3: is_on,
+            limits_cipher_suites: is_on,
+        }
+    }
+
+    /// Regression: `ssl.crl` caused only a warning, and a revoked certificate was admitted.
+    #[test]
+    fn settings_that_admit_fewer_clients_or_change_identities_are_not_ignored() {
+        let certificates = Protection { of_clients: true, of_members: true, ..OPEN };
+        for (setting, has_flag) in [
+            ("ssl.crl=true", true),
+            ("ssl.quorum.crl=true", true),
+            ("ssl.enabledProtocols=TLSv1.3", true),
+            ("ssl.ciphersuites=TLS_AES_256_GCM_SHA384", true),
+            ("ssl.ocsp=true", false),
+            ("ssl.clientHostnameVerification=true", false),
+            ("ssl.authProvider=own", false),
+            ("authProvider.1=com.example.Provider", false),
+            ("DigestAuthenticationProvider.digestAlg=SHA-256", false),
+            ("DigestAuthenticationProvider.enabled=false", false),
+            ("kerberos.removeHostFromPrincipal=true", false),
+        ] {
+            let text = format!("secureClientPort=2281\nsslQuorum=true\n{setting}");
+            let error = read(&text, certificates).unwrap_err().to_string();
+            assert!(error.contains(setting.split('=').next().unwrap()), "{error}");
+            assert_eq!(read(&text, PROTECTED).is_ok(), has_flag, "{setting}");
+        }
+        let harmless = "ssl.crl=true\nDigestAuthenticationProvider.digestAlg=SHA1\n\
+                        authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+        assert!(read(harmless, OPEN).is_ok());
+    }
 
     #[test]
     fn a_usual_file_gives_ports_settings_and_warnings() {
@@ -353,7 +483,7 @@ mod tests {
             "zoo.cfg: dataDir has no effect: --data-dir sets the data directory",
             "zoo.cfg: initLimit, syncLimit have no effect: --election-timeout decides when members give up",
             "zoo.cfg: server.1, server.2 have no effect: --initial-cluster names the members",
-            "zoo.cfg: superUser has no effect: the user `super` of the JAAS file has all permissions",
+            "zoo.cfg: superUser has no effect: only DigestAuthenticationProvider.superDigest bypasses ACLs",
             "zoo.cfg: foo has no effect: Quorate does not know this setting",
         ];
         assert_eq!(found.warnings, expected);

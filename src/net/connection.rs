@@ -329,9 +329,8 @@ async fn serve(
         }
         Protocol::ZooKeeper => {
             let api = Arc::clone(&services.zookeeper);
-            let user = user.map(|user| user.0);
             let connection = api.connection(socket, shutdown(stopped), memory);
-            return zookeeper::serve(api, connection, from, user).await;
+            return zookeeper::serve(api, connection, from).await;
         }
     };
     let has_request = tokio::select! {

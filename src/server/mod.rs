@@ -21,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 use crate::api::etcd::METHODS;
 use crate::api::http::Port;
 use crate::api::redis::{ClientRegistry, disconnect_when_out_of_service};
+use crate::api::zookeeper::check_mechanism;
 use crate::bootstrap::import::DataImport;
 use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
@@ -110,6 +111,9 @@ pub enum ServerError {
     /// The program was linked with an unpatched Lua.
     #[error("this program was linked with a Lua that lacks Quorate's changes; build it again")]
     UnpatchedLua,
+    /// The JAAS file for ZooKeeper clients cannot be used.
+    #[error("the JAAS file of java.security.auth.login.config, {0}")]
+    Jaas(String),
     /// A runtime cannot be created.
     #[error("cannot start a runtime: {0}")]
     Runtime(#[source] std::io::Error),
@@ -123,6 +127,10 @@ impl Server {
     pub fn open(mut config: Config) -> Result<Server, ServerError> {
         if !quorate_redis::has_patched_lua() {
             return Err(ServerError::UnpatchedLua);
+        }
+        let jaas = config.zookeeper.settings.login_config.as_ref();
+        if let Some(text) = jaas.and_then(|path| std::fs::read_to_string(path).ok()) {
+            check_mechanism(&text).map_err(|error| ServerError::Jaas(error.to_string()))?;
         }
         signals::handle_signals_as_pid_1();
         raise_file_limit();

@@ -143,6 +143,7 @@ mod tests {
         let mut config = ServerConfig {
             settings: Default::default(),
             is_protected: true,
+            trusts_certificates: true,
             ports: [2181, -1],
             data_dir: Default::default(),
             started_ms: 0,

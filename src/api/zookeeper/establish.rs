@@ -21,18 +21,23 @@ use crate::member::{ConnectionStatistics, Error, Registration, Rejection};
 /// How long a client may take to send its first message, as in ZooKeeper.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The client's certificate, if `--client-cert-auth` makes it an identity. Its subject need not have a common name.
+fn trusted_certificate<'c>(api: &ZooKeeperApi, connection: &'c Connection) -> Option<&'c [u8]> {
+    connection.certificate().filter(|_| api.config.trusts_certificates)
+}
+
 /// Handles the first message. `None` if the connection is to be closed afterwards.
 pub(super) async fn open_session(
     api: &Arc<ZooKeeperApi>,
     connection: &mut Connection,
     from: SocketAddr,
-    user: Option<Arc<str>>,
 ) -> Result<Option<Session>, End> {
     let request = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, first_message(connection)).await;
     let request = match request.map_err(|_| End::Closed("the client sent no request in time"))?? {
         FirstMessage::Connect(request) => request,
         FirstMessage::Word(word) => {
-            connection.output = words::answer(api, word, from, user.is_some()).await.into_bytes();
+            let has_certificate = trusted_certificate(api, connection).is_some();
+            connection.output = words::answer(api, word, from, has_certificate).await.into_bytes();
             connection.send().await;
             return Ok(None);
         }
@@ -46,7 +51,7 @@ pub(super) async fn open_session(
         (session, Some(password)) => Command::MoveSession { session, password, timeout_ms },
         (_, None) => return refuse(connection, &request).await,
     };
-    let ids = identities(from, user.and(connection.certificate()));
+    let ids = identities(from, trusted_certificate(api, connection));
     if api.config.never_admits(&ids) {
         return Err(End::Closed("protected mode refuses clients on other machines"));
     }

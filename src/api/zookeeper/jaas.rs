@@ -24,10 +24,12 @@ const SECTION: &str = "Server";
 /// The options that define a user begin with this.
 const USER_PREFIX: &str = "user_";
 
+const KERBEROS: &str = "Kerberos is not supported; the section Server needs users for DIGEST-MD5";
+
 /// The reason why a file is invalid. It never quotes the file, because the file contains passwords.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("line {line}: {reason}")]
-pub(super) struct JaasError {
+pub(crate) struct JaasError {
     line: usize,
     reason: &'static str,
 }
@@ -47,15 +49,27 @@ pub(super) fn users(text: &str) -> Result<BTreeMap<String, String>, JaasError> {
     let mut users = None;
     while parser.next != Token::End {
         let name = parser.word("a section needs a name")?;
-        let options = parser.section()?;
-        if name == SECTION {
-            users = Some(parser.users(options)?);
+        let Section { options, has_kerberos } = parser.section()?;
+        if name == SECTION && users.insert(parser.users(options)?).is_empty() && has_kerberos {
+            return Err(parser.error(KERBEROS));
         }
         if !sections.insert(name) {
             return Err(parser.error("there are two sections with this name"));
         }
     }
     users.ok_or_else(|| parser.error("there is no section Server"))
+}
+
+/// Checks that the file `text` does not rely on Kerberos. Other errors are reported when a client logs in, because the
+/// file may be corrected while the member runs.
+pub(crate) fn check_mechanism(text: &str) -> Result<(), JaasError> {
+    users(text).err().filter(|error| error.reason == KERBEROS).map_or(Ok(()), Err)
+}
+
+struct Section {
+    /// The options of all its login modules.
+    options: Vec<(String, String)>,
+    has_kerberos: bool,
 }
 
 struct Parser<'t> {
@@ -75,13 +89,15 @@ impl Parser<'_> {
         JaasError { line: self.line, reason }
     }
 
-    /// Parses a section whose name has already been consumed. Returns the options of all its login modules.
-    fn section(&mut self) -> Result<Vec<(String, String)>, JaasError> {
+    /// Parses a section whose name has already been consumed.
+    fn section(&mut self) -> Result<Section, JaasError> {
         const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
         let mut options = Vec::new();
+        let mut has_kerberos = false;
         self.symbol('{', "a section begins with {")?;
         while self.next != Token::Symbol('}') {
-            self.word("a login module begins with its class")?;
+            let class = self.word("a login module begins with its class")?;
+            has_kerberos |= class.ends_with("Krb5LoginModule");
             let flag = self.word("a login module needs a flag such as required")?;
             if !FLAGS.contains(&&flag.to_ascii_lowercase()[..]) {
                 return Err(self.error("unknown flag of a login module"));
@@ -95,7 +111,7 @@ impl Parser<'_> {
         }
         self.next = self.token();
         self.symbol(';', "a section ends with };")?;
-        Ok(options)
+        Ok(Section { options, has_kerberos })
     }
 
     /// The users among `options`. If a user has several passwords, the last one wins.
@@ -221,6 +237,17 @@ fn has_property(value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kerberos_alone_is_refused() {
+        let kerberos = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true;";
+        let digest = "DigestLoginModule required user_ann=secret;";
+        assert!(check_mechanism(&format!("Server {{ {kerberos} }};")).is_err());
+        assert!(check_mechanism(&format!("Server {{ {kerberos} {digest} }};")).is_ok());
+        assert!(
+            check_mechanism(&format!("Client {{ {kerberos} }}; Server {{ {digest} }};")).is_ok()
+        );
+    }
 
     /// The users as `name=password`, or the error.
     fn found(text: &str) -> String {

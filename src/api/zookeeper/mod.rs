@@ -36,6 +36,7 @@ use futures_util::FutureExt;
 
 use crate::metrics::ZooKeeperClients;
 use connection::Connection;
+pub(crate) use jaas::check_mechanism;
 pub(crate) use server::ZooKeeperApi;
 use session::End;
 
@@ -48,21 +49,15 @@ impl Drop for OpenConnection<'_> {
     }
 }
 
-/// Serves a connection until it ends, or until the member is stopping and no request is in progress. `user` is the
-/// common name of the client's certificate.
-pub(crate) async fn serve(
-    api: Arc<ZooKeeperApi>,
-    mut connection: Connection,
-    from: SocketAddr,
-    user: Option<Arc<str>>,
-) {
+/// Serves a connection until it ends, or until the member is stopping and no request is in progress.
+pub(crate) async fn serve(api: Arc<ZooKeeperApi>, mut connection: Connection, from: SocketAddr) {
     let connections_max = api.config.settings.connections_max;
     let Some(_admission) = api.member.admit_zookeeper_client(from.ip(), connections_max) else {
         return;
     };
     api.metrics.connections.fetch_add(1, Relaxed);
     let _open = OpenConnection(&api.metrics);
-    let ended = match establish::open_session(&api, &mut connection, from, user).await {
+    let ended = match establish::open_session(&api, &mut connection, from).await {
         Ok(Some(mut session)) => session.run(&mut connection).await,
         Ok(None) => Ok(()),
         Err(end) => Err(end),

@@ -56,6 +56,8 @@ pub(super) struct ServerConfig {
     pub(super) settings: ZooKeeperSettings,
     /// `--quorate-zookeeper-protected-mode`.
     pub(super) is_protected: bool,
+    /// `--client-cert-auth`.
+    pub(super) trusts_certificates: bool,
     /// The plaintext port and the TLS port; -1 for a port that is not configured.
     pub(super) ports: [i32; 2],
     pub(super) data_dir: PathBuf,
@@ -72,6 +74,7 @@ impl ServerConfig {
         ServerConfig {
             settings: config.zookeeper.settings.clone(),
             is_protected: config.zookeeper.is_protected,
+            trusts_certificates: config.tls.clients.client_cert_auth,
             ports: [port(false), port(true)],
             data_dir: config.data_dir.clone(),
             started_ms: clock::unix_ms(),

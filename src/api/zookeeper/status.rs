@@ -14,8 +14,10 @@ use crate::member::{Member, Registration};
 use crate::metrics::open_files;
 use crate::release::{QUORATE_VERSION, ZOOKEEPER};
 
+/// The version in ZooKeeper's form. Monitoring agents fail without a build date, so a constant one is appended, in the
+/// older format that all of them accept.
 fn version() -> String {
-    format!("{ZOOKEEPER}-quorate-{QUORATE_VERSION}")
+    format!("{ZOOKEEPER}-quorate-{QUORATE_VERSION}, built on 01/01/2026 00:00 GMT")
 }
 
 /// Calls `show` with the state of the member and its client connections.

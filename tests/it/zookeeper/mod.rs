@@ -1,4 +1,5 @@
 //! The ZooKeeper API.
 
+mod tls;
 mod traps;
 mod znodes;

@@ -381,7 +381,9 @@ async fn words_have_what_tools_read(at: &str) {
     );
     let srvr = admin_word(at, "srvr").await;
     assert!(
-        srvr.starts_with("Zookeeper version: 3.9") && srvr.contains("\nMode: standalone\n"),
+        srvr.starts_with("Zookeeper version: 3.9")
+            && srvr.contains(", built on 01/01/2026 00:00 GMT\n")
+            && srvr.contains("\nMode: standalone\n"),
         "{srvr}"
     );
     let mntr = admin_word(at, "mntr").await;
