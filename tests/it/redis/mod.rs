@@ -3,4 +3,5 @@
 mod clients;
 mod keys;
 mod limits;
+mod rdb_files;
 mod sessions;

@@ -12,7 +12,7 @@ use crate::terminal::paint::counted;
 /// Arguments of `migrate`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct MigrateArgs {
-    /// Members of the cluster to copy, separated by commas, or the URL of a Redis or ZooKeeper server
+    /// Members of the cluster to copy, separated by commas, the URL of a Redis or ZooKeeper server, or RDB files
     #[arg(long, value_delimiter = ',', required_unless_present = "data_dir")]
     pub(super) from: Vec<String>,
     /// Log in to the source as NAME or NAME:PASSWORD

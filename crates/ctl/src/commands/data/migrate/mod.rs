@@ -12,6 +12,8 @@
 //! - [`copy`]: compares and copies keys
 //! - [`leases`]: copies leases and renews the copies
 //! - [`redis`]: copies Redis servers
+//! - [`redis_files`]: loads RDB files
+//! - [`rdb`]: the format of those files
 //! - [`resp`]: a pipelining Redis connection
 //! - [`shards`]: finds the masters of a Redis Cluster
 //! - [`streams`]: copies Redis streams
@@ -21,7 +23,9 @@
 mod args;
 mod copy;
 mod leases;
+mod rdb;
 mod redis;
+mod redis_files;
 mod resp;
 mod shards;
 mod side;
@@ -67,7 +71,8 @@ both sides are equal, start the clients with the new endpoints. The same command
 rollback. It can be interrupted and repeated at any time.
 
 With --from=redis://HOST:PORT it copies the keys of a Redis server, or of all masters of its Redis Cluster, to the \
-Redis port that --to names. It does not follow writes, and copies no users, scripts or settings.
+Redis port that --to names. It does not follow writes, and copies no users, scripts or settings. With \
+--from=dump.rdb it loads the keys of RDB files, which may be compressed with gzip.
 
 With --from=zookeeper://HOST:PORT it copies the znodes of a ZooKeeper ensemble, with their ACLs, versions and \
 sequences, to the ensemble that --to names. Ephemeral znodes belong to sessions and are left out.";
@@ -86,6 +91,9 @@ pub(crate) async fn run(
     }
     if args.from.iter().any(|url| crate::client::zookeeper::Location::has_scheme(url)) {
         return zookeeper::run(args, flags, out).await;
+    }
+    if args.from.iter().any(|source| redis_files::is_file(source)) {
+        return redis_files::run(args, flags, out).await;
     }
     migrate_keys(args, flags, out).await
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use super::args::{MigrateArgs, check_source};
+use super::rdb::FIELDS_EXPIRE;
 use super::resp::{Command, Connection, Location, Reply, command};
 use super::target::{BYTES_MAX, Target};
 use super::{shards, streams};
@@ -24,11 +25,7 @@ const ELEMENTS: &[u8] = b"1000";
 const WORDS_MAX: usize = 2000;
 
 /// Maximum number of failed keys that are listed by name.
-const FAILURES_SHOWN: usize = 20;
-
-/// The error for a hash whose fields have a time to live. Such a hash is not copied, because those fields would become
-/// permanent.
-const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
+pub(super) const FAILURES_SHOWN: usize = 20;
 
 /// The connections to both sides, and the progress of the copy.
 struct Copy {
@@ -55,7 +52,7 @@ pub(super) async fn run(
         return Err(Error::BadArgs("--from takes the URL of one Redis server".to_owned()));
     };
     let from = Location::parse(from)?;
-    let to = Location::parse(&args.to.clone().unwrap_or_else(|| default_target(flags)))?;
+    let to = target_location(args, flags)?;
     let to_itself = || {
         let text = "would be copied to itself; name the cluster's Redis port with --to";
         Error::BadArgs(format!("{} {text}", to.address))
@@ -114,12 +111,34 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// The server that `--to` names, or else the default target.
+pub(super) fn target_location(args: &MigrateArgs, flags: &GlobalFlags) -> Result<Location, Error> {
+    Location::parse(&args.to.clone().unwrap_or_else(|| default_target(flags)))
+}
+
 /// The URL of the Redis port on the host of the first endpoint.
 fn default_target(flags: &GlobalFlags) -> String {
     let endpoint = flags.endpoints.first().map(String::as_str).unwrap_or_default();
     let address = endpoint.rsplit_once("//").map_or(endpoint, |(_, address)| address);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!("redis://{host}")
+}
+
+/// Refuses to write to a database of the target at `address` that has `keys`, unless `overwrites` is set.
+pub(super) fn check_empty(
+    database: u64,
+    address: &str,
+    keys: i64,
+    overwrites: bool,
+) -> Result<(), Error> {
+    if keys == 0 || overwrites {
+        return Ok(());
+    }
+    Err(Error::General(format!(
+        "database {database} of {address} has {} already. --overwrite replaces them, and deletes \
+         those that the source does not have",
+        counted(keys, "key")
+    )))
 }
 
 /// The databases with keys.
@@ -200,14 +219,7 @@ impl Copy {
         for database in databases {
             self.select(*database).await?;
             let keys = self.to.connection.call(command(&[b"DBSIZE"])).await?.integer();
-            if keys > 0 && !overwrites {
-                let text = format!(
-                    "database {database} of {address} has {} already. --overwrite replaces them, and deletes \
-                     those that the source does not have",
-                    counted(keys, "key")
-                );
-                return Err(Error::General(text));
-            }
+            check_empty((*database).into(), address, keys, overwrites)?;
             target += keys;
             for shard in &mut self.shards {
                 source += shard.call(command(&[b"DBSIZE"])).await?.integer();

@@ -1,0 +1,60 @@
+//! `quoratectl migrate --from=dump.rdb`, with a file that Redis has saved.
+
+use std::io::Write;
+use std::process::Command;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use crate::support::program::quoratectl;
+use crate::support::redis::{Redis, address};
+use crate::support::server::{Server, program_under_test};
+
+/// Saved by Redis 7.4 after the commands in `commands.txt` beside it.
+const DUMP: &[u8] = include_bytes!("../../fixtures/redis-7.4/dump.rdb");
+
+#[tokio::test]
+async fn file_is_loaded_only_if_it_is_intact_and_the_target_is_empty() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let member = Server::start_alone_with(&program_under_test(), &flags);
+    let mut target = Redis::to(&member).await;
+    let to = format!("--to=redis://{}", address(&member).await);
+    let directory = tempfile::tempdir().unwrap();
+    let migrate = |contents: &[u8], flags: &[&str]| {
+        let path = directory.path().join("backup");
+        std::fs::write(&path, contents).unwrap();
+        let mut command = Command::new(quoratectl());
+        let output =
+            command.args(["migrate", &to, "--from"]).arg(path).args(flags).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    };
+    assert!(migrate(&DUMP[..DUMP.len() - 1], &[]).unwrap_err().contains("truncated"));
+    assert!(migrate(b"SET a 1\n", &[]).unwrap_err().contains("not an RDB file"));
+    assert_eq!(target.call("dbsize").await, ":0");
+
+    assert!(migrate(DUMP, &[]).unwrap().starts_with("Copied 14 keys"));
+    target.call("set extra 1").await;
+    assert!(migrate(DUMP, &[]).unwrap_err().contains("--overwrite"));
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(DUMP).unwrap();
+    migrate(&gzip.finish().unwrap(), &["--overwrite"]).unwrap();
+    for (command, expected) in [
+        ("mget text 12345 extra", "hello 67890 $-1"),
+        (&format!("strlen {}", "a".repeat(40)), ":50"),
+        ("pexpiretime expiring", ":4102444800000"),
+        ("lrange list 0 -1", "a 2 c"),
+        ("sort numbers", "1 2 3"),
+        ("sintercard 2 short-set set", ":2"),
+        ("hmget short-hash a b", "1 2"),
+        ("hmget hash a b", "1 2"),
+        ("zrange short-sorted 0 -1 withscores", "a 1.5 b inf"),
+        ("zrange sorted 0 -1 withscores", "a 1.5 b inf"),
+        ("xrange stream - +", "1-1 f v 2-1 f w"),
+        ("xpending stream group", ":1 1-1 1-1 consumer 1"),
+        ("select 3", "+OK"),
+        ("get other", "1"),
+    ] {
+        assert_eq!(target.call(command).await, expected, "{command}");
+    }
+}
