@@ -53,8 +53,10 @@ step_sanitizers() { tests/sanitizers.sh; }
 
 step_clients() {
     tests/interop/all.sh "$profile"
-    tests/interop/redis_libraries.sh "${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}"
-    tests/report.sh ran 1
+    local programs=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}
+    tests/interop/redis_libraries.sh "$programs"
+    tests/interop/redis_failover.sh "$programs"
+    tests/report.sh ran 2
 }
 
 step_mutants() { tests/mutants.sh; }

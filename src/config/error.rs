@@ -167,10 +167,17 @@ pub enum ConfigError {
     #[error("--{name} must be between {min} and {max} (set to {found})")]
     OutOfBounds { name: &'static str, min: u64, max: u64, found: u64 },
     #[error(
-        "--quorate-redis-urls and --quorate-redis-advertise-urls must be URLs such as \
-         redis://127.0.0.1:6379 or rediss://…, not {0:?}"
+        "--quorate-redis-urls and the other Redis addresses must be URLs such as \
+         redis://127.0.0.1:6379 or rediss://…, not {0:?}; --quorate-redis-urls also takes unix:///PATH"
     )]
     RedisUrls(String),
+    #[error("--quorate-redis-socket-mode must be octal permissions such as 770, not {0:?}")]
+    RedisSocketMode(String),
+    #[error(
+        "--quorate-redis-cluster-mode and --quorate-redis-sentinel-urls need a TCP port in \
+         --quorate-redis-urls, to which they send clients"
+    )]
+    RedisPortMissing,
     #[error(
         "--quorate-zookeeper-urls must be URLs such as zookeeper://127.0.0.1:2181, or zookeepers://… for TLS, \
          not {0:?}"

@@ -18,7 +18,7 @@ use super::propose::{Proposer, ProposerOptions};
 use super::quota::Quota;
 use super::rate_limiter::RateLimiter;
 use super::read_rounds::ReadRounds;
-use super::redis::{LocalRedisState, PubSub, RedisClock};
+use super::redis::{LocalRedisState, PubSub, RedisClock, TrackingTable};
 use super::wall_clock::{self, WallClock};
 use super::worker::WorkerMessage;
 use super::zookeeper::LocalZooKeeperState;
@@ -115,6 +115,7 @@ impl MemberBuilder {
             feed: Arc::clone(&self.feed),
             memory: Arc::clone(&self.memory),
             pubsub: Arc::clone(&self.redis.pubsub),
+            tracking: Arc::clone(&self.redis.tracking),
             zookeeper: Arc::clone(&self.zookeeper),
             workers: self.workers.clone(),
             warning_apply_duration: self.options.warning_apply_duration,
@@ -206,6 +207,7 @@ struct MemberObserver {
     feed: Arc<Feed>,
     memory: Arc<ProcessMemory>,
     pubsub: Arc<PubSub>,
+    tracking: Arc<TrackingTable>,
     zookeeper: Arc<LocalZooKeeperState>,
     workers: Vec<Arc<Worker>>,
     warning_apply_duration: Duration,
@@ -258,6 +260,7 @@ impl Observer for MemberObserver {
     }
 
     fn redis_notices(&self, notices: Vec<quorate_redis::Notice>) {
+        notices.iter().for_each(|notice| self.tracking.deliver(notice));
         self.pubsub.deliver(notices);
     }
 
@@ -293,6 +296,7 @@ impl Observer for MemberObserver {
         self.resync_watchers(revision);
         // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
         self.pubsub.wake_all();
+        self.tracking.invalidate_all();
         // Disconnect subscribers, because they have missed any messages that the skipped entries would have published
         // (from scripts, transactions and keyspace events).
         self.pubsub.disconnect_subscribers();

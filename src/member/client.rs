@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_redis::Tracker;
 use sha2::{Digest, Sha256};
 
 use super::Worker;
@@ -22,6 +23,8 @@ pub struct Client {
     note: Option<Arc<Note>>,
     /// See [`Command::request`]; empty unless the current request has an id.
     request: Bytes,
+    /// The default unless the client is a Redis connection that uses CLIENT TRACKING.
+    tracker: Tracker,
 }
 
 /// The part of an address that identifies a client for per-client limits. For IPv6 this is the /64 prefix, because a
@@ -36,8 +39,8 @@ pub fn client_network(address: IpAddr) -> IpAddr {
 impl Client {
     /// An unauthenticated client on the thread of `worker`.
     pub fn new(worker: Arc<Worker>) -> Client {
-        let (address, note, request) = Default::default();
-        Client { worker, caller: Caller::Anonymous, address, note, request }
+        let (address, note, request, tracker) = Default::default();
+        Client { worker, caller: Caller::Anonymous, address, note, request, tracker }
     }
 
     /// The member itself, for commands of its background tasks.
@@ -47,12 +50,22 @@ impl Client {
 
     /// The same client, authenticated as `caller`.
     pub fn with_caller(&self, caller: Caller) -> Client {
-        Client { caller, address: self.address, ..Client::new(Arc::clone(&self.worker)) }
+        let Client { address, tracker, .. } = *self;
+        Client { caller, address, tracker, ..Client::new(Arc::clone(&self.worker)) }
     }
 
     /// The same client, at `address`.
     pub fn with_address(&self, address: Option<IpAddr>) -> Client {
         Client { address: address.map(|address| address.to_canonical()), ..self.clone() }
+    }
+
+    /// The same client, whose Redis commands are attributed to `tracker`.
+    pub fn with_tracker(&self, tracker: Tracker) -> Client {
+        Client { tracker, ..self.clone() }
+    }
+
+    pub(super) fn tracker(&self) -> Tracker {
+        self.tracker
     }
 
     /// The same client, for a request that `note` describes.

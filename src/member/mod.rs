@@ -117,8 +117,9 @@ pub use lessor::{KeepAlive, LeaseCounts};
 pub use login::AuthStatus;
 pub use maintenance::AutoCompaction;
 pub use redis::{
-    AwaitedKeys, KEYS_AT_ONCE, Message, PubSub, RedisMember, RedisStats, SWITCH_CHANNEL,
-    Subscriber, Subscription, WrittenPart,
+    AwaitedKeys, Invalidation, InvalidationQueue, KEYS_AT_ONCE, Message, PubSub,
+    REDIS_PUBSUB_BYTES_MAX, RedisAddresses, RedisMember, RedisPort, RedisStats, SWITCH_CHANNEL,
+    Subscriber, Subscription, TrackingOptions, TrackingStats, TrackingTable, WrittenPart,
 };
 pub use worker::{Reply, Worker};
 pub use zookeeper::{

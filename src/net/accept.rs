@@ -103,7 +103,7 @@ impl Dispatcher {
                 return;
             }
             if !self.has_capacity(&stream) {
-                if policy.is_none() && protocol == Protocol::Redis {
+                if policy.is_none() && matches!(protocol, Protocol::Redis(_)) {
                     send_refusal(stream);
                 }
                 continue;

@@ -83,7 +83,8 @@ impl Services {
         worker: &Arc<Worker>,
         registry: &Arc<ClientRegistry>,
     ) -> Services {
-        let redis = RedisApi::new(Arc::clone(member), Arc::clone(worker), Arc::clone(registry));
+        let redis =
+            RedisApi::new(config, Arc::clone(member), Arc::clone(worker), Arc::clone(registry));
         let api = Api::new(Arc::clone(member), Arc::clone(worker), Arc::clone(metrics));
         let pages = Pages {
             member: Arc::clone(member),
@@ -255,7 +256,7 @@ pub(crate) async fn serve_all(
                     }
                 });
             }
-            None if connection.protocol == Protocol::Redis => {
+            None if matches!(connection.protocol, Protocol::Redis(_)) => {
                 let Ok(socket) = connection.arrival.attach() else { continue };
                 tasks::spawn("refusal", redis::refuse_excess(Arc::clone(&services.redis), socket));
             }
@@ -321,11 +322,11 @@ async fn serve(
     let Ok(mut socket) = arrival.attach() else { return };
     let port = match protocol {
         Protocol::Http(port) => port,
-        Protocol::Redis => {
+        Protocol::Redis(port) => {
             let api = Arc::clone(&services.redis);
             let user = user.map(|user| user.0);
             let connection = api.connection(socket, shutdown(stopped), memory);
-            return redis::serve(api, connection, from, user).await;
+            return redis::serve(api, connection, port, from, user).await;
         }
         Protocol::ZooKeeper => {
             let api = Arc::clone(&services.zookeeper);

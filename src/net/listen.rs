@@ -1,7 +1,9 @@
 //! Binds the ports, as configured.
 
+use std::fs::{self, Permissions};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use super::bind::{self, Bound};
 use super::handshake::{ListenerPolicy, PREFACE};
 use crate::api::http::Port;
 use crate::config::{Config, Scheme, Url};
-use crate::member::Member;
+use crate::member::{Member, RedisAddresses, RedisPort};
 use crate::memory::ClientKind;
 use crate::pb::quorate::peer::RedisEndpoint;
 use crate::tls::Tls;
@@ -40,6 +42,8 @@ pub(crate) struct Listeners {
     pub(crate) metrics: Vec<Listener>,
     /// Ports of `--quorate-redis-urls`.
     pub(crate) redis: Vec<Listener>,
+    /// Ports of `--quorate-redis-sentinel-urls`.
+    pub(crate) sentinel: Vec<Listener>,
     /// Ports of `--quorate-zookeeper-urls`.
     pub(crate) zookeeper: Vec<Listener>,
     /// The port of the ZooKeeper admin server.
@@ -52,7 +56,7 @@ pub(crate) struct Listeners {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Http(Port),
-    Redis,
+    Redis(RedisPort),
     ZooKeeper,
 }
 
@@ -64,7 +68,7 @@ impl Protocol {
             Protocol::Http(Port::Metrics) => ClientKind::Metrics,
             Protocol::Http(Port::DynamoDb) => ClientKind::DynamoDb,
             Protocol::Http(Port::ZooKeeperAdmin) | Protocol::ZooKeeper => ClientKind::ZooKeeper,
-            Protocol::Redis => ClientKind::Redis,
+            Protocol::Redis(_) => ClientKind::Redis,
         }
     }
 
@@ -74,7 +78,8 @@ impl Protocol {
             Protocol::Http(Port::DynamoDb) => Some("DynamoDB's clients"),
             Protocol::Http(Port::ZooKeeperAdmin) => Some("ZooKeeper's admin commands"),
             Protocol::Http(_) => None,
-            Protocol::Redis => Some("Redis's clients"),
+            Protocol::Redis(RedisPort::Commands) => Some("Redis's clients"),
+            Protocol::Redis(RedisPort::Sentinel) => Some("Sentinel clients"),
             Protocol::ZooKeeper => Some("ZooKeeper's clients"),
         }
     }
@@ -102,6 +107,15 @@ impl Listener {
         self.bound.listen().map_err(failed)
     }
 
+    /// Sets the permissions of a Unix socket. Has no effect on a TCP port.
+    fn set_socket_mode(&self, mode: u32) -> Result<(), ListenError> {
+        if self.address().is_some() {
+            return Ok(());
+        }
+        let failed = |source| ListenError { url: self.url.as_str().to_owned(), source };
+        fs::set_permissions(self.url.host(), Permissions::from_mode(mode)).map_err(failed)
+    }
+
     /// The local address; `None` for a Unix socket.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.bound.address()
@@ -126,17 +140,26 @@ impl Listener {
     }
 }
 
-/// Tells the member which Redis addresses and master names to advertise.
-pub(crate) fn set_redis_endpoints(member: &Member, config: &Config, bound: &[Listener]) {
-    let names = config.redis.master_name.split(',').map(|name| name.trim().to_owned());
-    member.set_redis_endpoints(redis_endpoints(config, bound), names.collect());
+/// Tells the member which Redis addresses and master names to advertise. `bound` has the ports for all commands, and
+/// the Sentinel ports.
+pub(crate) fn set_redis_addresses(member: &Member, config: &Config, bound: [&[Listener]; 2]) {
+    let (redis, [ports, sentinel_ports]) = (&config.redis, bound);
+    let host = config.advertise_client_urls.first().map_or("127.0.0.1", Url::host);
+    let sentinel_host = redis.advertised_urls.first().map_or(host, Url::host);
+    member.set_redis_addresses(RedisAddresses {
+        endpoints: redis_endpoints(&redis.advertised_urls, ports, host),
+        sentinel_endpoints: redis_endpoints(
+            &redis.advertised_sentinel_urls,
+            sentinel_ports,
+            sentinel_host,
+        ),
+        names: redis.master_name.split(',').map(|name| name.trim().to_owned()).collect(),
+    });
 }
 
-/// The advertised addresses of this member's Redis ports: from the flags, otherwise from the bound ports.
-fn redis_endpoints(config: &Config, bound: &[Listener]) -> Vec<RedisEndpoint> {
-    let advertised = &config.redis.advertised_urls;
+/// The `advertised` addresses, or else those of the `bound` ports. For `host`, see [`Listener::redis_endpoints`].
+fn redis_endpoints(advertised: &[Url], bound: &[Listener], host: &str) -> Vec<RedisEndpoint> {
     if advertised.is_empty() {
-        let host = config.advertise_client_urls.first().map_or("127.0.0.1", Url::host);
         return bound.iter().flat_map(|listener| listener.redis_endpoints(host)).collect();
     }
     let endpoint = |url: &Url| RedisEndpoint {
@@ -179,12 +202,18 @@ impl Listeners {
             peers: bind_all(&config.listen_peer_urls, peers.as_ref(), shared)?,
             metrics: bind_all(&config.listen_metrics_urls, clients.as_ref(), shared)?,
             redis: bind_all(&config.redis.listen_urls, others.as_ref(), shared)?,
+            sentinel: bind_all(&config.redis.sentinel_urls, others.as_ref(), shared)?,
             zookeeper: bind_all(&config.zookeeper.listen_urls, others.as_ref(), shared)?,
             zookeeper_admin: bind_all(&config.zookeeper.admin_urls, None, shared)?,
             dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), shared)?,
         };
-        let Listeners { redis, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
-        for listener in [redis, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten() {
+        let Listeners { redis, sentinel, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
+        if let Some(mode) = config.redis.socket_mode {
+            redis.iter().try_for_each(|listener| listener.set_socket_mode(mode))?;
+        }
+        for listener in
+            [redis, sentinel, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten()
+        {
             // Do not pause a port whose number the OS has chosen. Pausing would release such a port, and is not needed
             // because no client knows its number yet.
             if listener.url.port() != 0 {

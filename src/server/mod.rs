@@ -30,7 +30,8 @@ use crate::config::{self, ClusterState, Config};
 use crate::data_dir::DataDir;
 use crate::identity::{Identity, MemberId};
 use crate::member::{
-    AuditLog, AuditLogError, AutoCompaction, Member, MemberOptions, WorkerThread, ZooKeeperOptions,
+    AuditLog, AuditLogError, AutoCompaction, Member, MemberOptions, RedisPort, WorkerThread,
+    ZooKeeperOptions,
 };
 use crate::memory::{self, Account};
 use crate::metrics::Metrics;
@@ -205,19 +206,19 @@ impl Server {
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
         cell.get_or_init(|| Arc::clone(&member));
-        listen::set_redis_endpoints(&member, &config, &listeners.redis);
+        listen::set_redis_addresses(&member, &config, [&listeners.redis, &listeners.sentinel]);
 
         let stop = watch::Sender::new(false);
         let (ready, published) = oneshot::channel();
         let threads = WorkerThreads { config: &config, member: &member, metrics: &metrics };
-        let dispatcher =
-            Arc::new(threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?);
+        let dispatcher = threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?;
         accept_metrics(&dispatcher, listeners.metrics, starting);
         let http_port = if listeners.http.is_empty() { Port::Clients } else { Port::Grpc };
         let client_listeners = [
             (Protocol::Http(http_port), listeners.clients),
             (Protocol::Http(Port::Http), listeners.http),
-            (Protocol::Redis, listeners.redis),
+            (Protocol::Redis(RedisPort::Commands), listeners.redis),
+            (Protocol::Redis(RedisPort::Sentinel), listeners.sentinel),
             (Protocol::ZooKeeper, listeners.zookeeper),
             (Protocol::Http(Port::ZooKeeperAdmin), listeners.zookeeper_admin),
             (Protocol::Http(Port::DynamoDb), listeners.dynamodb),
@@ -296,7 +297,7 @@ fn accept_metrics(
 /// Accepts clients once the cluster knows this member's client URLs. Returns only after a failure.
 async fn accept_clients(
     dispatcher: &Arc<Dispatcher>,
-    listeners: [(Protocol, Vec<Listener>); 6],
+    listeners: [(Protocol, Vec<Listener>); 7],
     published: oneshot::Receiver<()>,
 ) {
     if published.await.is_ok() {
@@ -434,7 +435,7 @@ impl WorkerThreads<'_> {
         worker_threads: Vec<WorkerThread>,
         stopped: &watch::Receiver<bool>,
         ready: oneshot::Sender<()>,
-    ) -> Result<Dispatcher, ServerError> {
+    ) -> Result<Arc<Dispatcher>, ServerError> {
         let mut dispatcher = Dispatcher::new(tls_acceptor);
         let mut ready = Some(ready);
         let registry = ClientRegistry::new(
@@ -492,7 +493,7 @@ impl WorkerThreads<'_> {
                 });
             });
         }
-        Ok(dispatcher)
+        Ok(Arc::new(dispatcher))
     }
 }
 

@@ -71,7 +71,7 @@ impl Redis {
             let line = line.trim_end().to_owned();
             let count = line[1..].parse::<i64>().unwrap_or(0);
             match line.as_bytes()[0] {
-                b'*' | b'>' => left += count.max(0),
+                b'*' | b'>' | b'~' => left += count.max(0),
                 b'%' => left += 2 * count,
                 b'$' if count >= 0 => {
                     let mut bytes = vec![0; count as usize + 2];
@@ -84,6 +84,12 @@ impl Redis {
         Ok(all.join(" "))
     }
 
+    /// The next response or push message; panics without one.
+    pub(crate) async fn next(&mut self) -> String {
+        let answer = tokio::time::timeout(TIMEOUT, self.read());
+        answer.await.expect("a message comes in time").expect("the connection lives")
+    }
+
     /// The response to a command; panics without one.
     pub(crate) async fn call(&mut self, command: &str) -> String {
         let answer = tokio::time::timeout(TIMEOUT, self.try_call(command));
@@ -93,7 +99,16 @@ impl Redis {
 
 /// The address of a member's Redis port since its last start.
 pub(crate) async fn address(member: &Server) -> String {
-    let line = member.until_line("serving Redis's clients", TIMEOUT).await;
+    logged_address(member, "serving Redis's clients").await
+}
+
+/// The address of a member's Sentinel port since its last start.
+pub(crate) async fn sentinel_address(member: &Server) -> String {
+    logged_address(member, "serving Sentinel clients").await
+}
+
+async fn logged_address(member: &Server, message: &str) -> String {
+    let line = member.until_line(message, TIMEOUT).await;
     let (_, rest) = line.split_once("\"address\":\"").expect("the line has the address");
     rest.split('"').next().unwrap().to_owned()
 }

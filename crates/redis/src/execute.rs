@@ -37,6 +37,10 @@ impl Work<'_> {
                 let answer = run(&view, args);
                 self.space.count_metered(view.meter.get());
                 self.random();
+                if self.space.accesses.tracker.tracks_reads {
+                    let (accesses, number) = (&mut self.space.accesses, self.number);
+                    spec.keys_of(args).into_iter().for_each(|key| accesses.read(number, key));
+                }
                 answer
             }
             Run::Write(run) => run(self, args),

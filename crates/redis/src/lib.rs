@@ -45,8 +45,8 @@ pub use commands::{
 pub use cost::defer::is_deferrable;
 pub use keyspace::metadata::DATABASES;
 pub use keyspace::{
-    Candidate, Garbage, Guard, Journal, Keyspace, Loader, Notice, Order, Policy, ScriptCalls,
-    ScriptStats, View, Work, unique_time_us,
+    Access, Candidate, Garbage, Guard, Journal, Keyspace, Loader, Notice, Order, Policy,
+    ScriptCalls, ScriptStats, Tracker, View, Work, unique_time_us,
 };
 pub use rules::Rules;
 pub use script::{SCRIPT_STACK_BYTES, declares_reads_only, has_patched_lua};

@@ -29,7 +29,7 @@ enum Kind {
 }
 
 /// Each setting with its kind and its default.
-const ALL: [(&str, Kind, &str); 39] = [
+const ALL: [(&str, Kind, &str); 40] = [
     ("activedefrag", YesOrNo, "no"),
     ("appendfsync", Fixed, "always"),
     ("appendonly", YesOrNo, "yes"),
@@ -69,6 +69,7 @@ const ALL: [(&str, Kind, &str); 39] = [
     ("stream-node-max-entries", Number, "100"),
     ("tcp-keepalive", Number, "300"),
     ("timeout", Number, "0"),
+    (TRACKING_KEYS, Number, "1000000"),
     ("zset-max-listpack-entries", Number, "128"),
     ("zset-max-listpack-value", Number, "64"),
     ("zset-max-ziplist-entries", Number, "128"),
@@ -76,6 +77,8 @@ const ALL: [(&str, Kind, &str); 39] = [
 ];
 /// A setting that release 0.2.0 does not know.
 const ZIPLIST_VALUE: &str = "zset-max-ziplist-value";
+/// A setting that release 0.3.0 does not know.
+const TRACKING_KEYS: &str = "tracking-table-max-keys";
 
 /// The alias of a setting. Redis renamed `ziplist` to `listpack`, and accepts both names.
 fn alias(name: &str) -> Option<&'static str> {
@@ -93,6 +96,7 @@ fn range(name: &str) -> Option<std::ops::RangeInclusive<i64>> {
     match name {
         "maxclients" => Some(1..=u32::MAX.into()),
         "timeout" => Some(0..=i32::MAX.into()),
+        TRACKING_KEYS => Some(0..=i64::MAX),
         _ => None,
     }
 }
@@ -192,6 +196,7 @@ pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         let is_known = |known: &str| {
             known.as_bytes() == lower
                 && (work.space.rules >= Rules::Level2 || known != ZIPLIST_VALUE)
+                && (work.space.rules >= Rules::Level3 || known != TRACKING_KEYS)
         };
         let Some((name, kind, _)) = ALL.iter().find(|(known, ..)| is_known(known)) else {
             let name = name.escape_ascii();

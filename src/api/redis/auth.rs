@@ -121,7 +121,7 @@ impl Session {
             Reply::text("id"),
             Reply::Integer(self.entry.id.cast_signed()),
             Reply::text("mode"),
-            Reply::text("standalone"),
+            Reply::text(self.mode.name()),
             Reply::text("role"),
             Reply::text("master"),
             Reply::text("modules"),

@@ -185,6 +185,7 @@ impl Session {
         });
         let wanted = wanted.collect();
         self.write_replies(wanted, connection).await;
+        self.push_invalidations(connection).await;
         self.wait_sent(connection).await;
     }
 

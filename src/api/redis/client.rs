@@ -137,7 +137,7 @@ impl Session {
             "setinfo" => self.set_info(&arguments[2], &arguments[3]),
             "info" => Ok(Reply::Verbatim(self.entry.client_list_line(clock::now()) + "\n")),
             "reply" => self.set_reply_mode(&arguments[2]),
-            "getredir" => Ok(Reply::Integer(-1)),
+            "getredir" => Ok(Reply::Integer(self.entry.info.lock().redirect_id())),
             "no-evict" | "no-touch" => {
                 let is_on = is(&arguments[2], "on");
                 if !is_on && !is(&arguments[2], "off") {
@@ -152,14 +152,9 @@ impl Session {
                 Ok(Reply::OK)
             }
             "capa" => Ok(Reply::OK),
-            "trackinginfo" => Ok(Reply::Map(vec![
-                Reply::text("flags"),
-                Reply::Set(vec![Reply::text("off")]),
-                Reply::text("redirect"),
-                Reply::Integer(-1),
-                Reply::text("prefixes"),
-                Reply::Array(Vec::new()),
-            ])),
+            "tracking" => self.set_tracking(arguments),
+            "caching" => self.set_caching(&arguments[2]),
+            "trackinginfo" => Ok(self.tracking_info()),
             "help" => {
                 let names = subcommands_of("client")
                     .iter()

@@ -9,7 +9,7 @@ use quorate_redis::reply::{Error, Reply};
 
 use super::catalog;
 use super::connection::Connection;
-use super::session::{Call, Session};
+use super::session::{Call, ServerMode, Session};
 use crate::{clock, release};
 
 /// Whether a RESP2 client can send the command while it is subscribed to channels.
@@ -98,7 +98,7 @@ impl Session {
             "bgrewriteaof" => Reply::Status("Background append only file rewriting started".into()),
             "bgsave" => Reply::Status("Background saving started".into()),
             "client" => self.client_command(arguments).into(),
-            "cluster" => self.cluster(arguments),
+            "cluster" => self.cluster(arguments).await.into(),
             "command" => catalog::command(arguments),
             "config" => self.config(arguments).await,
             "debug" => self.debug(arguments).await.into(),
@@ -107,6 +107,7 @@ impl Session {
             "exec" => self.exec(connection).await,
             "function" => function(arguments),
             "hello" => self.hello(arguments).await,
+            "info" if self.mode == ServerMode::Sentinel => self.sentinel_info(arguments).await,
             "info" => self.info(arguments),
             "lastsave" => Reply::Integer((clock::unix_ms() / 1000).cast_signed()),
             "latency" => self.api.registry.stats.latency(arguments).into(),
@@ -123,6 +124,7 @@ impl Session {
             name @ ("readonly" | "readwrite") => self.set_allows_stale(name == "readonly"),
             "replicaof" | "slaveof" => self.replicaof(arguments).into(),
             "reset" => self.reset(),
+            "role" if self.mode == ServerMode::Sentinel => self.sentinel_role(),
             "role" => self.role(),
             "save" => Reply::OK,
             "select" => self.select(&arguments[1]),

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_redis::command::{Run, Spec};
 use quorate_redis::reply::Error;
 
@@ -27,7 +28,8 @@ pub(crate) async fn disconnect_when_out_of_service(
         member.node().wait_out_of_service(true).await;
         for entry in registry.entries() {
             let info = entry.info.lock();
-            if !info.allows_stale || info.may_block || info.subscriptions != [0; 3] {
+            let awaits_messages = info.subscriptions != [0; 3] || info.tracking.is_some();
+            if !info.allows_stale || info.may_block || awaits_messages {
                 entry.kill();
             }
         }
@@ -38,7 +40,7 @@ pub(crate) async fn disconnect_when_out_of_service(
 impl Session {
     /// Refuses a command and closes the connection if the member is out of service. Commands that set up a connection or
     /// inspect the member are permitted, and so are reads after READONLY.
-    pub(super) fn check_service(&mut self, spec: &Spec) -> Result<(), Error> {
+    pub(super) fn check_service(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
         if !self.api.member.node().health().is_out_of_service {
             return Ok(());
         }
@@ -52,6 +54,6 @@ impl Session {
             return Ok(());
         }
         self.is_closing = true;
-        Err(Error::new(OUT_OF_SERVICE))
+        Err(self.redirection(spec, arguments).unwrap_or(Error::new(OUT_OF_SERVICE)))
     }
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use quorate_redis::reply::Reply;
 
-use super::session::Session;
+use super::session::{ServerMode, Session};
+use crate::member::TrackingStats;
 use crate::metrics::Process;
 use crate::{clock, release};
 
@@ -29,19 +30,26 @@ fn human(bytes: u64) -> String {
     }
 }
 
+/// The reply to INFO with `arguments`. `sections` has the name and the lines of each section.
+pub(super) fn select_sections(sections: &[(&str, String)], arguments: &[Bytes]) -> Reply {
+    let is = |word: &Bytes, wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
+    let wants = |section: &str| {
+        let is_default = !ON_REQUEST.contains(&section);
+        arguments.len() == 1 && is_default
+            || arguments[1..].iter().any(|word| {
+                is(word, section)
+                    || is(word, "all")
+                    || is(word, "everything")
+                    || is(word, "default") && is_default
+            })
+    };
+    let wanted = sections.iter().filter(|(name, _)| wants(name));
+    let text: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
+    Reply::Verbatim(text.join("\n").replace('\n', "\r\n"))
+}
+
 impl Session {
     pub(super) fn info(&self, arguments: &[Bytes]) -> Reply {
-        let is = |word: &Bytes, wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
-        let wants = |section: &str| {
-            let is_default = !ON_REQUEST.contains(&section);
-            arguments.len() == 1 && is_default
-                || arguments[1..].iter().any(|word| {
-                    is(word, section)
-                        || is(word, "all")
-                        || is(word, "everything")
-                        || is(word, "default") && is_default
-                })
-        };
         self.api.registry.stats.add_scripts(|| self.api.member.redis_script_stats());
         let process = Process::read();
         let sections = [
@@ -65,25 +73,27 @@ impl Session {
             ("Modules", String::new()),
             ("Commandstats", self.api.registry.stats.command_lines()),
             ("Errorstats", self.api.registry.stats.error_lines()),
-            ("Cluster", "cluster_enabled:0\n".to_owned()),
+            (
+                "Cluster",
+                format!("cluster_enabled:{}\n", u8::from(self.mode == ServerMode::Cluster)),
+            ),
             ("Keyspace", self.keyspace_info()),
         ];
-        let wanted = sections.iter().filter(|(name, _)| wants(name));
-        let text: Vec<String> = wanted.map(|(name, lines)| format!("# {name}\n{lines}")).collect();
-        Reply::Verbatim(text.join("\n").replace('\n', "\r\n"))
+        select_sections(&sections, arguments)
     }
 
-    fn server_info(&self) -> String {
+    pub(super) fn server_info(&self) -> String {
         let identity = self.api.member.identity();
-        let port = self.entry.local_address.rsplit(':').next().unwrap_or_default().to_owned();
+        let port = self.entry.local_address.rsplit_once(':').map_or("0", |(_, port)| port);
         let up = clock::now().saturating_duration_since(self.api.registry.stats.since).as_secs();
         format!(
-            "redis_version:{}\nserver_name:quorate\nquorate_version:{}\nredis_mode:standalone\n\
+            "redis_version:{}\nserver_name:quorate\nquorate_version:{}\nredis_mode:{}\n\
              os:{}\narch_bits:64\nprocess_id:{}\nrun_id:{:040x}\ntcp_port:{port}\n\
              server_time_usec:{}\nuptime_in_seconds:{up}\nuptime_in_days:{}\nhz:4\nconfigured_hz:4\n\
              executable:\nconfig_file:\n",
             release::REDIS,
             release::QUORATE_VERSION,
+            self.mode.name(),
             std::env::consts::OS,
             std::process::id(),
             identity.member_id.0,
@@ -97,10 +107,11 @@ impl Session {
         let connected = entries.len();
         let blocked = entries.iter().filter(|entry| entry.info.lock().is_blocked).count();
         let keys = self.api.member.pubsub().awaited_keys();
+        let tracking = self.api.member.tracking().stats().clients;
         let clients_max = self.api.registry.clients_max.load(Relaxed);
         format!(
             "connected_clients:{connected}\ncluster_connections:0\nmaxclients:{clients_max}\n\
-             blocked_clients:{blocked}\ntracking_clients:0\nclients_in_timeout_table:0\n\
+             blocked_clients:{blocked}\ntracking_clients:{tracking}\nclients_in_timeout_table:0\n\
              total_blocking_keys:{keys}\n"
         )
     }
@@ -164,10 +175,12 @@ impl Session {
         let lines = self.counters();
         let lines = lines.map(|(name, now)| format!("{name}:{}\n", stats.since_reset(name, now)));
         let [channels, patterns, shards] = self.api.member.pubsub().counts();
+        let TrackingStats { keys, items, prefixes, .. } = self.api.member.tracking().stats();
         let per_second = stats.per_second(self.api.registry.counts.commands.load(Relaxed));
         format!(
             "{}instantaneous_ops_per_sec:{per_second}\ntotal_error_replies:{}\npubsub_channels:{channels}\n\
-             pubsub_patterns:{patterns}\npubsubshard_channels:{shards}\nlatest_fork_usec:0\n",
+             pubsub_patterns:{patterns}\npubsubshard_channels:{shards}\nlatest_fork_usec:0\n\
+             tracking_total_keys:{keys}\ntracking_total_items:{items}\ntracking_total_prefixes:{prefixes}\n",
             lines.concat(),
             stats.errors(),
         )

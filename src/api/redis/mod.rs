@@ -14,13 +14,15 @@
 //! - `health`: sends clients elsewhere while the member is out of service.
 //! - `transaction`, `blocking`, `pubsub`: MULTI, BLPOP, SUBSCRIBE and related commands.
 //! - `subscriptions`: what a connection is subscribed to.
-//! - `auth`, `client`, `server`, `catalog`, `info`, `stats`, `sentinel`: AUTH, CLIENT, CONFIG, COMMAND, INFO, SENTINEL.
+//! - `auth`, `client`, `server`, `catalog`, `info`, `stats`: AUTH, CLIENT, CONFIG, COMMAND and INFO.
+//! - `tracking`: client-side caching. `sentinel`, `cluster`: how clients find the members.
 
 mod auth;
 mod batch;
 mod blocking;
 mod catalog;
 mod client;
+mod cluster;
 mod connection;
 mod dispatch;
 mod health;
@@ -34,6 +36,7 @@ mod session;
 mod split;
 mod stats;
 mod subscriptions;
+mod tracking;
 mod transaction;
 
 use std::net::SocketAddr;
@@ -46,6 +49,7 @@ use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::{Bounds, Reader, Received, command_bytes};
 use tokio::io::AsyncWriteExt;
 
+use crate::member::RedisPort;
 use crate::tls::Socket;
 use crate::{clock, limits};
 use batch::Batch;
@@ -53,7 +57,7 @@ use blocking::sleep_until;
 use connection::Connection;
 pub(crate) use health::disconnect_when_out_of_service;
 pub(crate) use registry::{ClientRegistry, RedisApi};
-use session::{Call, ReplyMode, Session};
+use session::{Call, ReplyMode, ServerMode, Session};
 
 /// The maximum size of an argument of a Redis command, and therefore of a string value.
 const REDIS_ARGUMENT_BYTES_MAX: i64 = 64 * 1024 * 1024;
@@ -70,6 +74,7 @@ pub(crate) const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\
 pub(crate) async fn serve(
     api: Arc<RedisApi>,
     mut connection: Connection,
+    port: RedisPort,
     from: SocketAddr,
     user: Option<Arc<str>>,
 ) {
@@ -87,6 +92,11 @@ pub(crate) async fn serve(
     };
     let mut session = Session::new(api, entry, user, connection.consumer());
     session.client = session.client.with_address(Some(from.ip()));
+    session.mode = match port {
+        RedisPort::Sentinel => ServerMode::Sentinel,
+        RedisPort::Commands if session.api.is_cluster => ServerMode::Cluster,
+        RedisPort::Commands => ServerMode::Standalone,
+    };
     session.is_secure = is_secure;
     session.is_protected = is_protected;
     if let Err(error) = session.run(&mut connection).await {
@@ -153,6 +163,7 @@ impl Session {
             let has_commands = !commands.is_empty();
             if has_commands {
                 self.entry.set_active(clock::now());
+                self.push_invalidations(connection).await;
                 self.execute_pipeline(commands, connection).await;
                 // Reset the idle timer: time in a blocking command does not count as idle.
                 connection.last_active = clock::now();
@@ -223,6 +234,7 @@ impl Session {
                 Ok(call) => call,
                 Err(error) => {
                     batch.push_reply(Reply::Error(error), is_wanted);
+                    self.unmark_next_command();
                     continue;
                 }
             };
@@ -244,6 +256,11 @@ impl Session {
                     }
                 }
                 batch.push_call(call, self.database, is_wanted);
+                if self.is_next_marked() {
+                    // CLIENT CACHING applies to this command only, so it cannot share a batch with the next one.
+                    self.execute(std::mem::take(&mut batch), connection).await;
+                    self.unmark_next_command();
+                }
             } else {
                 self.execute(std::mem::take(&mut batch), connection).await;
                 if self.is_closing {
@@ -278,6 +295,10 @@ impl Session {
         // messages are always sent.
         replies.retain(|reply| self.reply_mode == ReplyMode::On || matches!(reply, Reply::Push(_)));
         self.write_replies(replies, connection).await;
+        if call.spec.name != "client" {
+            self.unmark_next_command();
+        }
+        self.push_invalidations(connection).await;
         self.wait_sent(connection).await;
     }
 
@@ -306,6 +327,9 @@ impl Session {
         let found = match is_sentinel {
             true if sentinel::SPEC.takes(arguments.len()) => Ok(&sentinel::SPEC),
             true => Err(Error::wrong_number(sentinel::SPEC.name)),
+            false if self.mode == ServerMode::Sentinel && !sentinel::serves(&arguments[0]) => {
+                Err(command::unknown(arguments))
+            }
             false => command::checked(arguments),
         };
         let found = found
@@ -315,7 +339,7 @@ impl Session {
             true => Err(Error::new("NOAUTH Authentication required.")),
             false => Ok(spec),
         });
-        let allowed = allowed.and_then(|spec| self.check_service(spec).map(|()| spec));
+        let allowed = allowed.and_then(|spec| self.check_service(spec, arguments).map(|()| spec));
         let spec = allowed.inspect_err(|_| self.abort_transaction())?;
         if spec.is(flag::NO_MULTI)
             && let Some(transaction) = &mut self.transaction

@@ -7,7 +7,7 @@ use quorate_redis::reply::{Answer, Data, Error, Reply};
 use quorate_redis::{find_subcommand, subcommands_of};
 
 use super::registry::is_public;
-use super::session::{Call, SUBSCRIPTIONS_AT_ONCE, Session};
+use super::session::{Call, SUBSCRIPTIONS_AT_ONCE, ServerMode, Session};
 use crate::member::Subscription;
 
 /// Creates the subscription for a name in SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
@@ -62,12 +62,13 @@ impl Session {
     /// Subscribes to the channels or patterns in `arguments`. Each subscription is confirmed by a reply.
     pub(super) async fn subscribe(&mut self, command: &str, arguments: &[Bytes]) -> Vec<Reply> {
         self.recheck_permissions();
-        let is_public = command == "subscribe" && arguments[1..].iter().all(|name| is_public(name));
+        let is_public = self.mode == ServerMode::Sentinel
+            || command == "subscribe" && arguments[1..].iter().all(|name| is_public(name));
         if !is_public && let Err(error) = self.api.member.permits_redis(&self.client, 0, arguments)
         {
             return vec![Reply::Error(error)];
         }
-        let pubsub = std::sync::Arc::clone(self.api.member.pubsub());
+        let pubsub = self.broker();
         let (kind, word) = kind(command);
         let mut replies = Vec::new();
         for name in &arguments[1..] {
@@ -87,7 +88,7 @@ impl Session {
     /// client would miss messages that the transaction publishes, and messages from other clients that react to the
     /// transaction's changes.
     pub(super) async fn subscribe_early(&mut self, calls: &[Call]) {
-        let pubsub = std::sync::Arc::clone(self.api.member.pubsub());
+        let pubsub = self.broker();
         for call in calls.iter().filter(|it| matches!(it.spec.name, "subscribe" | "psubscribe")) {
             let (kind, _) = kind(call.spec.name);
             for name in &call.arguments[1..] {
@@ -110,7 +111,7 @@ impl Session {
             };
             self.early_subscriptions.remove(&subscription);
             if let Some(subscriber) = &self.subscriber {
-                self.api.member.pubsub().unsubscribe(subscriber, &subscription);
+                self.broker().unsubscribe(subscriber, &subscription);
             }
             self.pace().await;
         }
@@ -143,7 +144,7 @@ impl Session {
             if self.subscriptions.remove(&subscription)
                 && let Some(subscriber) = &self.subscriber
             {
-                self.api.member.pubsub().unsubscribe(subscriber, &subscription);
+                self.broker().unsubscribe(subscriber, &subscription);
             }
             replies.push(self.confirmed(word, &subscription, false));
             self.pace().await;

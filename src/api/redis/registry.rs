@@ -16,7 +16,10 @@ use super::connection::{Connection, Traffic};
 use super::stats::Stats;
 use crate::api::shutdown::Shutdown;
 use crate::clock;
-use crate::member::{Client, Member, PubSub, SWITCH_CHANNEL, Subscriber, Subscription, Worker};
+use crate::config::Config;
+use crate::member::{
+    Client, InvalidationQueue, Member, PubSub, SWITCH_CHANNEL, Subscriber, Subscription, Worker,
+};
 use crate::memory::Consumer;
 use crate::metrics::RedisClients;
 use crate::tls::Socket;
@@ -26,15 +29,18 @@ pub(crate) struct RedisApi {
     pub(super) member: Arc<Member>,
     pub(super) worker: Arc<Worker>,
     pub(super) registry: Arc<ClientRegistry>,
+    /// `--quorate-redis-cluster-mode`.
+    pub(super) is_cluster: bool,
 }
 
 impl RedisApi {
     pub(crate) fn new(
+        config: &Config,
         member: Arc<Member>,
         worker: Arc<Worker>,
         registry: Arc<ClientRegistry>,
     ) -> RedisApi {
-        RedisApi { member, worker, registry }
+        RedisApi { member, worker, registry, is_cluster: config.redis.is_cluster }
     }
 
     /// The buffers for a client's socket.
@@ -64,6 +70,8 @@ impl RedisApi {
         let clients_max = if clients_max == 0 { CLIENTS_MAX } else { clients_max };
         self.registry.set_clients_max(clients_max);
         self.registry.set_idle_timeout(u32::try_from(number("timeout", 0)).unwrap_or(0).into());
+        let keys_max = number("tracking-table-max-keys", TRACKED_KEYS_MAX);
+        self.member.tracking().set_keys_max(usize::try_from(keys_max).unwrap_or(0));
     }
 
     /// A client that is not authenticated.
@@ -73,7 +81,7 @@ impl RedisApi {
 }
 
 /// The properties of a connection that CLIENT LIST shows and that can change.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub(super) struct ClientInfo {
     pub(super) name: String,
     pub(super) library: String,
@@ -98,6 +106,29 @@ pub(super) struct ClientInfo {
     pub(super) is_no_evict: bool,
     /// READONLY: reads may be stale.
     pub(super) allows_stale: bool,
+    /// `None` unless CLIENT TRACKING is on.
+    pub(super) tracking: Option<TrackingInfo>,
+}
+
+/// The options of CLIENT TRACKING that CLIENT LIST shows.
+pub(super) struct TrackingInfo {
+    pub(super) is_broadcast: bool,
+    /// The id and the queue of the connection that gets the messages instead.
+    pub(super) redirect: Option<(u64, Arc<InvalidationQueue>)>,
+}
+
+impl ClientInfo {
+    /// The id of the connection to which invalidations are redirected: 0 if there is none, and -1 without tracking.
+    pub(super) fn redirect_id(&self) -> i64 {
+        let id = |it: &TrackingInfo| it.redirect.as_ref().map_or(0, |(id, _)| id.cast_signed());
+        self.tracking.as_ref().map_or(-1, id)
+    }
+
+    /// Whether invalidations are redirected to a connection that has ended.
+    pub(super) fn is_redirect_broken(&self) -> bool {
+        let redirect = self.tracking.as_ref().and_then(|it| it.redirect.as_ref());
+        redirect.is_some_and(|(_, queue)| !queue.is_open())
+    }
 }
 
 /// The registry's entry of a connection.
@@ -116,6 +147,7 @@ pub(super) struct ClientEntry {
     pub(super) wake: Notify,
     /// Set by CLIENT UNBLOCK: 1 for TIMEOUT, 2 for ERROR.
     pub(super) unblock_reason: AtomicUsize,
+    pub(super) invalidations: Arc<InvalidationQueue>,
 }
 
 impl ClientEntry {
@@ -141,6 +173,9 @@ impl ClientEntry {
             (info.subscriptions != [0; 3], 'P'),
             (info.queued.is_some(), 'x'),
             (info.is_blocked, 'b'),
+            (info.tracking.is_some(), 't'),
+            (info.is_redirect_broken(), 'R'),
+            (info.tracking.as_ref().is_some_and(|it| it.is_broadcast), 'B'),
             (info.is_no_evict, 'e'),
             (info.is_no_touch, 'T'),
         ] {
@@ -153,7 +188,7 @@ impl ClientEntry {
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} \
              multi={queued} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
-             tot-mem=0 events=r cmd={} user={user} redir=-1 resp={resp} lib-name={} lib-ver={}",
+             tot-mem=0 events=r cmd={} user={user} redir={} resp={resp} lib-name={} lib-ver={}",
             self.id,
             self.address,
             self.local_address,
@@ -165,6 +200,7 @@ impl ClientEntry {
             info.subscriptions[1],
             info.subscriptions[2],
             info.last_command,
+            info.redirect_id(),
             info.library,
             info.library_version,
         )
@@ -200,7 +236,7 @@ fn quoted(argument: &[u8]) -> String {
 }
 
 /// Escapes whitespace and control characters in a user name. Unlike in Redis, user names may contain such characters.
-fn one_word(name: &str) -> Cow<'_, str> {
+pub(super) fn one_word(name: &str) -> Cow<'_, str> {
     let is_special = |c: char| c.is_whitespace() || c.is_control();
     if !name.contains(is_special) {
         return name.into();
@@ -215,9 +251,14 @@ fn one_word(name: &str) -> Cow<'_, str> {
     word.into()
 }
 
-/// Whether a channel belongs to Sentinel. Such channels need no permission.
+/// The channel on which RESP2 clients receive the invalidations of CLIENT TRACKING.
+pub(super) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
+
+/// Whether a channel belongs to Sentinel or to CLIENT TRACKING. Subscribing to such a channel needs no permission.
 pub(super) fn is_public(channel: &[u8]) -> bool {
-    channel == SWITCH_CHANNEL.as_bytes() || channel == b"+replica-reconf-done"
+    [SWITCH_CHANNEL, "+replica-reconf-done", INVALIDATE_CHANNEL]
+        .iter()
+        .any(|it| it.as_bytes() == channel)
 }
 
 /// A pause of this member's clients.
@@ -230,6 +271,8 @@ struct Pause {
 
 /// Default of `maxclients`.
 const CLIENTS_MAX: usize = 10_000;
+/// Default of `tracking-table-max-keys`.
+const TRACKED_KEYS_MAX: i64 = 1_000_000;
 /// Default of `slowlog-log-slower-than`.
 const SLOW_US: i64 = 10_000;
 /// Default of `slowlog-max-len`.
@@ -323,6 +366,7 @@ impl ClientRegistry {
             is_killed: AtomicBool::new(false),
             wake: Notify::new(),
             unblock_reason: AtomicUsize::new(0),
+            invalidations: Arc::default(),
         });
         entries.insert(id, Arc::clone(&entry));
         Some(entry)
@@ -332,6 +376,11 @@ impl ClientRegistry {
     pub(super) fn unregister(&self, id: u64) {
         self.entries.lock().remove(&id);
         self.counts.closed.fetch_add(1, Relaxed);
+    }
+
+    /// The connection `id`, if it is open.
+    pub(super) fn entry(&self, id: u64) -> Option<Arc<ClientEntry>> {
+        self.entries.lock().get(&id).cloned()
     }
 
     /// All connections, in the order in which they were made.

@@ -2,13 +2,19 @@
 //!
 //! Each member replies like a sentinel that monitors a single master, which stands for the whole cluster. The master is
 //! known by the names in `--quorate-redis-master-name`, and by any other name that a client asks for.
+//!
+//! No replicas are listed. Every member reports itself as a master, and clients refuse a replica that does so.
+//!
+//! SENTINEL works on the ordinary Redis port. The optional Sentinel port is for clients that check the kind of server: it
+//! has only a sentinel's commands, and its subscribers receive only Sentinel's events.
 
 use bytes::Bytes;
 use quorate_redis::command::{Keys, Run, Spec, flag};
 use quorate_redis::reply::{Error, Reply};
 
-use super::session::Session;
-use crate::member::RedisMember;
+use super::info::select_sections;
+use super::session::{ServerMode, Session};
+use crate::member::{RedisMember, RedisPort};
 
 /// The specification of SENTINEL. It is not in `crates/redis`, because the commands there are available to scripts.
 pub(super) const SPEC: Spec = Spec {
@@ -32,6 +38,12 @@ const SUBCOMMANDS: [(&str, i32); 9] = [
     ("slaves", 3),
 ];
 
+/// Whether the Sentinel port has the command `name`, in addition to SENTINEL.
+pub(super) fn serves(name: &[u8]) -> bool {
+    const COMMANDS: &str = "auth client command hello info ping psubscribe punsubscribe quit reset role subscribe unsubscribe";
+    COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name))
+}
+
 /// The fields that Sentinel reports for a server, as a list of names and values. Some clients fail if a field is
 /// missing.
 struct ServerFields(Vec<Reply>);
@@ -53,13 +65,6 @@ impl ServerFields {
         // Sentinel's default.
         fields.add("down-after-milliseconds", 30_000);
         fields
-    }
-
-    /// Adds the fields that Sentinel takes from the server's INFO.
-    fn add_role(&mut self, role: &str) {
-        self.add("info-refresh", 0);
-        self.add("role-reported", role);
-        self.add("role-reported-time", 0);
     }
 
     fn add(&mut self, name: &str, value: impl ToString) {
@@ -90,7 +95,10 @@ impl Session {
                 let name = arguments[2].escape_ascii().to_string();
                 self.master(&name).await.ok_or(Error::new("ERR No such master with that name"))?
             }
-            "replicas" | "slaves" | "sentinels" => self.others(part == "sentinels").await,
+            "replicas" | "slaves" => Reply::Array(Vec::new()),
+            "sentinels" => {
+                Reply::Array(self.other_sentinels().await.iter().map(sentinel).collect())
+            }
             "ckquorum" if member.node().has_leader() => {
                 Reply::Status("OK the cluster has a leader and takes writes".into())
             }
@@ -108,11 +116,13 @@ impl Session {
     async fn master(&self, name: &str) -> Option<Reply> {
         let member = &self.api.member;
         let master = member.redis_master(self.is_secure).await?;
-        let others = member.redis_members(self.is_secure).await.len().saturating_sub(1);
+        let others = self.other_sentinels().await.len();
         let mut fields = ServerFields::new(name, &master, "master");
-        fields.add_role("master");
+        fields.add("info-refresh", 0);
+        fields.add("role-reported", "master");
+        fields.add("role-reported-time", 0);
         fields.add("config-epoch", member.node().leadership().term);
-        fields.add("num-slaves", others);
+        fields.add("num-slaves", 0);
         fields.add("num-other-sentinels", others);
         let members = member.node().members();
         fields.add("quorum", members.iter().filter(|member| member.is_voter).count() / 2 + 1);
@@ -122,39 +132,49 @@ impl Session {
         Some(Reply::Map(fields.0))
     }
 
-    /// Lists the members as sentinels (all except this one) or as replicas (all except the master).
-    async fn others(&self, as_sentinels: bool) -> Reply {
+    /// The other members, each with the same kind of port as the client uses here.
+    async fn other_sentinels(&self) -> Vec<RedisMember> {
         let member = &self.api.member;
-        let own = member.identity().member_id.0;
-        let master = member.redis_master(self.is_secure).await;
-        let master_id = master.as_ref().map_or(own, |master| master.id);
-        let mut all = member.redis_members(self.is_secure).await;
-        all.retain(|it| it.id != if as_sentinels { own } else { master_id });
-        let offset = member.node().replica().applied_index();
-        let one = |it: RedisMember| {
-            let flags = if as_sentinels { "sentinel" } else { "slave" };
-            let name = if as_sentinels {
-                format!("{:040x}", it.id)
-            } else {
-                format!("{}:{}", it.host, it.port)
-            };
-            let mut fields = ServerFields::new(&name, &it, flags);
-            if as_sentinels {
-                fields.add("last-hello-message", 0);
-                fields.add("voted-leader", "?");
-                fields.add("voted-leader-epoch", 0);
-                return Reply::Map(fields.0);
-            }
-            fields.add_role("slave");
-            fields.add("master-link-down-time", 0);
-            fields.add("master-link-status", "ok");
-            fields.add("master-host", master.as_ref().map_or("?", |master| &master.host));
-            fields.add("master-port", master.as_ref().map_or(0, |master| master.port));
-            fields.add("slave-priority", 100);
-            fields.add("slave-repl-offset", offset);
-            fields.add("replica-announced", 1);
-            Reply::Map(fields.0)
+        let port = if self.mode == ServerMode::Sentinel {
+            RedisPort::Sentinel
+        } else {
+            RedisPort::Commands
         };
-        Reply::Array(all.into_iter().map(one).collect())
+        let mut all = member.redis_members(port, self.is_secure).await;
+        all.retain(|it| it.id != member.identity().member_id.0);
+        all
     }
+
+    /// ROLE on the Sentinel port.
+    pub(super) fn sentinel_role(&self) -> Reply {
+        let names = self.api.member.redis_names().iter().map(Reply::text);
+        Reply::Array(vec![Reply::text("sentinel"), Reply::Array(names.collect())])
+    }
+
+    /// INFO on the Sentinel port.
+    pub(super) async fn sentinel_info(&self, arguments: &[Bytes]) -> Reply {
+        let member = &self.api.member;
+        let server = self.server_info();
+        let sentinels = self.other_sentinels().await.len() + 1;
+        let status = if member.node().has_leader() { "ok" } else { "odown" };
+        let names = member.redis_names();
+        let mut lines = format!("sentinel_masters:{}\nsentinel_tilt:0\n", names.len());
+        if let Some(RedisMember { host, port, .. }) = member.redis_master(self.is_secure).await {
+            for (at, name) in names.iter().enumerate() {
+                lines += &format!(
+                    "master{at}:name={name},status={status},address={host}:{port},slaves=0,sentinels={sentinels}\n"
+                );
+            }
+        }
+        select_sections(&[("Server", server), ("Sentinel", lines)], arguments)
+    }
+}
+
+/// The fields of another sentinel.
+fn sentinel(member: &RedisMember) -> Reply {
+    let mut fields = ServerFields::new(&format!("{:040x}", member.id), member, "sentinel");
+    fields.add("last-hello-message", 0);
+    fields.add("voted-leader", "?");
+    fields.add("voted-leader-epoch", 0);
+    Reply::Map(fields.0)
 }

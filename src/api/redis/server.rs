@@ -14,6 +14,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::batch::to_redis_error;
 use super::catalog;
 use super::connection::Connection;
+use super::registry::one_word;
 use super::session::Session;
 use crate::api::grpc::offload;
 use crate::clock;
@@ -38,6 +39,15 @@ fn parse_wait(arguments: &[Bytes]) -> Result<(i64, u64), Error> {
     let timeout_ms =
         u64::try_from(timeout_ms).map_err(|_| Error::new("ERR timeout is negative"))?;
     Ok((wanted, timeout_ms))
+}
+
+/// The line of ACL LIST while authentication is disabled.
+const OPEN_USER: &str = "user default on nopass ~* &* +@all";
+
+/// The line of ACL LIST for a user. It names the user's roles, because Redis's rules cannot express their key ranges.
+fn acl_line(name: &str, roles: &[String]) -> String {
+    let rules = if roles.iter().any(|role| role == "root") { " ~* &* +@all" } else { "" };
+    format!("user {} on{rules} roles={}", one_word(name), one_word(&roles.join(",")))
 }
 
 /// ACL GENPASS: a random password in hexadecimal digits.
@@ -123,7 +133,10 @@ impl Session {
             Ok(part) => part,
             Err(error) => return Reply::Error(error),
         };
-        if let Err(error) = self.needs_root() {
+        // No setting is secret, and libraries such as Spring Session read them when they start.
+        if part != "get"
+            && let Err(error) = self.needs_root()
+        {
             return Reply::Error(error);
         }
         match part {
@@ -213,13 +226,17 @@ impl Session {
         let user = if user.is_empty() { "default".to_owned() } else { user };
         Ok(match find_subcommand("acl", subcommands_of("acl"), arguments)? {
             "whoami" => Reply::text(user),
-            "users" => {
+            part @ ("users" | "list") => {
                 self.needs_root()?;
-                Reply::Array(vec![Reply::text(user)])
-            }
-            "list" => {
-                self.needs_root()?;
-                Reply::Array(vec![Reply::text(format!("user {user} on nopass ~* &* +@all"))])
+                let Some(users) = self.api.member.redis_users() else {
+                    let line = if part == "list" { OPEN_USER } else { "default" };
+                    return Ok(Reply::Array(vec![Reply::text(line)]));
+                };
+                let line = |(name, roles): (String, Vec<String>)| match part {
+                    "list" => Reply::text(acl_line(&name, &roles)),
+                    _ => Reply::text(name),
+                };
+                Reply::Array(users.into_iter().map(line).collect())
             }
             "cat" => catalog::category(arguments.get(2))?,
             "genpass" => password(arguments.get(2))?,
@@ -290,13 +307,5 @@ impl Session {
             }
             _ => Err(Error::new("ERR only DEBUG SLEEP is supported")),
         }
-    }
-
-    /// CLUSTER. To clients, the whole cluster looks like a single server.
-    pub(super) fn cluster(&self, arguments: &[Bytes]) -> Reply {
-        if arguments.get(1).is_some_and(|word| is(word, "info")) {
-            return Reply::Verbatim("cluster_enabled:0\r\n".into());
-        }
-        Reply::Error(Error::new("ERR This instance has cluster support disabled"))
     }
 }

@@ -1,18 +1,21 @@
 //! The state of a connection: protocol version, database, user, transaction, subscriptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_redis::command::Spec;
-use quorate_redis::reply::Reply;
+use quorate_redis::reply::{Data, Reply};
 use quorate_redis::resp::{Version, command_bytes};
 
 use super::connection::Connection;
 use super::registry::{ClientEntry, RedisApi, is_public};
 use super::subscriptions::Subscriptions;
-use crate::member::{AwaitedKeys, Client, Message, Subscriber, Subscription};
+use crate::member::{
+    AwaitedKeys, Client, Invalidation, Message, PubSub, REDIS_PUBSUB_BYTES_MAX, Subscriber,
+    Subscription,
+};
 use crate::memory::{Charge, Consumer};
 use crate::pb::quorate::command::RedisVersion;
 use crate::state::Caller;
@@ -146,12 +149,57 @@ impl Watched {
     }
 }
 
+/// The kind of Redis server that a connection sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ServerMode {
+    Standalone,
+    Cluster,
+    Sentinel,
+}
+
+impl ServerMode {
+    /// The name in INFO and HELLO.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            ServerMode::Standalone => "standalone",
+            ServerMode::Cluster => "cluster",
+            ServerMode::Sentinel => "sentinel",
+        }
+    }
+}
+
+/// Which keys CLIENT TRACKING reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TrackingMode {
+    /// All keys that the client has read.
+    Default,
+    /// The keys that the client has read right after CLIENT CACHING YES.
+    OptIn,
+    /// The keys that the client has read, except right after CLIENT CACHING NO.
+    OptOut,
+    /// All keys with one of the client's prefixes.
+    Broadcast,
+}
+
+/// The state of CLIENT TRACKING.
+pub(super) struct Tracking {
+    /// The connection's id in the member's tracking table.
+    pub(super) id: u64,
+    pub(super) mode: TrackingMode,
+    pub(super) skips_own_writes: bool,
+    pub(super) prefixes: BTreeSet<Data>,
+    /// Whether CLIENT CACHING applies to the next command.
+    pub(super) is_next_marked: bool,
+}
+
 /// What a connection receives from other connections.
 pub(super) enum Incoming {
     /// For the subscriptions and blocking commands of the client.
     Message(Message),
     /// For MONITOR.
     Monitored(Message),
+    /// For CLIENT TRACKING.
+    Invalidation(Invalidation),
 }
 
 /// A client connection.
@@ -159,6 +207,7 @@ pub(super) struct Session {
     pub(super) api: Arc<RedisApi>,
     pub(super) entry: Arc<ClientEntry>,
     pub(super) client: Client,
+    pub(super) mode: ServerMode,
     /// Whether the connection uses TLS.
     pub(super) is_secure: bool,
     /// Whether protected mode refuses this client while auth is disabled.
@@ -185,6 +234,7 @@ pub(super) struct Session {
     pub(super) changed_subscriptions: usize,
     /// Receives the output of MONITOR.
     pub(super) monitor: Option<Subscriber>,
+    pub(super) tracking: Option<Box<Tracking>>,
     /// Whether the connection is closed after the pending replies.
     pub(super) is_closing: bool,
     /// The keys of the blocking command in progress.
@@ -205,10 +255,12 @@ impl Session {
         memory: &Consumer,
     ) -> Session {
         let client = api.anonymous_client();
+        entry.invalidations.open(memory);
         let mut session = Session {
             api,
             entry,
             client,
+            mode: ServerMode::Standalone,
             is_secure: false,
             is_protected: false,
             certificate_user,
@@ -225,6 +277,7 @@ impl Session {
             early_subscriptions: Subscriptions::default(),
             changed_subscriptions: 0,
             monitor: None,
+            tracking: None,
             is_closing: false,
             awaited: None,
             memory: Charge::new(memory),
@@ -279,16 +332,27 @@ impl Session {
         self.version == Version::Resp2 && !self.subscriptions.is_empty()
     }
 
+    /// The broker that has the connection's subscriptions.
+    pub(super) fn broker(&self) -> Arc<PubSub> {
+        let member = &self.api.member;
+        Arc::clone(if self.mode == ServerMode::Sentinel {
+            member.sentinel_events()
+        } else {
+            member.pubsub()
+        })
+    }
+
     /// The subscriber, created when first used.
     pub(super) fn subscriber(&mut self) -> &mut Subscriber {
-        let pubsub = self.api.member.pubsub();
+        let pubsub = self.broker();
         self.subscriber.get_or_insert_with(|| pubsub.subscriber(self.memory.consumer()))
     }
 
-    /// The next message. Never completes without a subscriber. Cancel-safe.
+    /// Waits for the next message. Cancel-safe.
     pub(super) async fn next_message(&mut self) -> Option<Incoming> {
         tokio::select! {
             biased;
+            message = self.entry.invalidations.next() => Some(Incoming::Invalidation(message)),
             message = next_of(&mut self.subscriber) => message.map(Incoming::Message),
             message = next_of(&mut self.monitor) => message.map(Incoming::Monitored),
         }
@@ -305,14 +369,17 @@ impl Session {
     fn is_slow(&self, connection: &Connection) -> bool {
         let unsent_bytes = connection.unsent_message_bytes();
         let mut subscribers = self.subscriber.iter().chain(&self.monitor);
-        subscribers.any(|subscriber| subscriber.is_slow(unsent_bytes))
+        unsent_bytes > REDIS_PUBSUB_BYTES_MAX
+            || subscribers.any(|subscriber| subscriber.is_slow(unsent_bytes))
     }
 
     /// Marks the connection for closing if the permissions have changed and now forbid one of the client's
     /// subscriptions, or its use of MONITOR.
     pub(super) fn recheck_permissions(&mut self) {
         let mark = self.api.member.permissions_version();
-        if std::mem::replace(&mut self.permissions_version, mark) == mark {
+        if std::mem::replace(&mut self.permissions_version, mark) == mark
+            || self.mode == ServerMode::Sentinel
+        {
             return;
         }
         let is_allowed = |subscription: &Subscription| {
@@ -347,7 +414,11 @@ impl Session {
         message: Incoming,
         connection: &mut Connection,
     ) -> std::io::Result<bool> {
-        if let Some(reply) = self.message_reply(message) {
+        let reply = match message {
+            Incoming::Invalidation(message) => self.invalidation_reply(message).await,
+            message => self.message_reply(message),
+        };
+        if let Some(reply) = reply {
             let bytes = self.write_replies(vec![reply], connection).await;
             connection.count_message(bytes);
         }
@@ -415,6 +486,7 @@ impl Session {
 
     pub(super) fn reset(&mut self) -> Reply {
         self.unsubscribe_all();
+        self.disable_tracking();
         self.transaction = None;
         self.database = 0;
         self.version = Version::default();
@@ -445,7 +517,7 @@ impl Session {
         }
         let Some(mut subscriber) = self.subscriber.take() else { return };
         subscriber.close();
-        let pubsub = Arc::clone(self.api.member.pubsub());
+        let pubsub = self.broker();
         let sets = [&mut self.subscriptions, &mut self.early_subscriptions].map(std::mem::take);
         let is_long = sets.iter().any(|set| set.len() > SUBSCRIPTIONS_AT_ONCE);
         let unsubscribe = move || {
@@ -477,6 +549,8 @@ impl Drop for Session {
             self.api.member.pubsub().unblock_closed(subscriber, keys);
         }
         self.unsubscribe_all();
+        self.disable_tracking();
+        self.entry.invalidations.close();
         self.api.registry.unregister(self.entry.id);
     }
 }

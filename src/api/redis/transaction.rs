@@ -138,7 +138,11 @@ impl Session {
         }
         self.subscribe_early(&transaction.calls).await;
         let has_settings = transaction.calls.iter().any(is_config_set);
+        let has_untracked_reads = self.begin_tracked_transaction(&transaction.calls);
         let reply = self.execute_transaction(transaction, watched, connection).await;
+        if has_untracked_reads {
+            self.invalidate_own_cache();
+        }
         if has_settings {
             self.api.reload_settings().await;
         }

@@ -1,4 +1,4 @@
-//! Addresses at which members serve Redis clients, for clients that use Sentinel to find a master.
+//! Addresses at which members serve Redis clients, for Sentinel and cluster clients, which look for a master.
 //!
 //! Every member accepts every command. As long as the leader responds, all members report it as the master, because
 //! writes sent to the leader take the shortest path. Otherwise each member reports itself as the master.
@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use quorate_redis::reply::Data;
 
 use super::super::Member;
-use super::Subscription;
-use super::local_state::RedisMember;
+use super::local_state::{RedisAddresses, RedisMember, RedisPort};
+use super::{PubSub, Subscription};
 use crate::pb::quorate::peer::RedisEndpoint;
 use crate::tasks;
 
@@ -23,33 +23,51 @@ pub const SWITCH_CHANNEL: &str = "+switch-master";
 
 impl Member {
     /// Sets the addresses at which this member serves Redis, and the names of the cluster for Sentinel clients.
-    pub fn set_redis_endpoints(&self, endpoints: Vec<RedisEndpoint>, names: Vec<String>) {
+    pub fn set_redis_addresses(&self, addresses: RedisAddresses) {
         // Called only once, when the ports are bound.
-        self.redis.endpoints.set((endpoints, names)).ok();
+        self.redis.addresses.set(addresses).ok();
     }
 
     /// Names that Sentinel clients may use for the cluster.
     pub fn redis_names(&self) -> &[String] {
-        self.redis.endpoints.get().map_or(&[], |(_, names)| names)
+        self.redis.addresses.get().map_or(&[], |addresses| &addresses.names)
     }
 
-    pub(super) fn redis_endpoints(&self) -> &[RedisEndpoint] {
-        self.redis.endpoints.get().map_or(&[], |(endpoints, _)| endpoints)
+    /// The broker for clients of the Sentinel ports.
+    pub fn sentinel_events(&self) -> &Arc<PubSub> {
+        &self.redis.sentinel_events
     }
 
-    async fn redis_endpoint_of(&self, id: u64, is_secure: bool) -> Option<RedisMember> {
+    pub(super) fn redis_endpoints(&self, port: RedisPort) -> &[RedisEndpoint] {
+        self.redis.addresses.get().map_or(&[], |addresses| match port {
+            RedisPort::Commands => &addresses.endpoints,
+            RedisPort::Sentinel => &addresses.sentinel_endpoints,
+        })
+    }
+
+    async fn redis_endpoint_of(
+        &self,
+        id: u64,
+        port: RedisPort,
+        is_secure: bool,
+    ) -> Option<RedisMember> {
         if id == self.identity().member_id.0 {
-            return RedisMember::of(id, self.redis_endpoints(), is_secure);
+            return RedisMember::of(id, self.redis_endpoints(port), is_secure);
         }
         let status = self.node.peers().redis_status(id, PEER_TIMEOUT).await.ok()?;
-        RedisMember::of(id, &status.endpoints, is_secure)
+        self.redis.other_endpoints.lock().insert(id, status.endpoints.clone());
+        let endpoints = match port {
+            RedisPort::Commands => &status.endpoints,
+            RedisPort::Sentinel => &status.sentinel_endpoints,
+        };
+        RedisMember::of(id, endpoints, is_secure)
     }
 
     /// The member that clients should use as the master. `is_secure` selects its TLS port.
     pub async fn redis_master(&self, is_secure: bool) -> Option<RedisMember> {
         let leader = self.node.leader();
         let named = match leader {
-            Some(leader) => self.redis_endpoint_of(leader, is_secure).await,
+            Some(leader) => self.redis_endpoint_of(leader, RedisPort::Commands, is_secure).await,
             None => None,
         };
         if let Some(named) = &named {
@@ -57,30 +75,51 @@ impl Member {
             self.redis.master.lock().announced.get_or_insert_with(|| named.clone());
         }
         named.or_else(|| {
-            RedisMember::of(self.identity().member_id.0, self.redis_endpoints(), is_secure)
+            RedisMember::of(
+                self.identity().member_id.0,
+                self.redis_endpoints(RedisPort::Commands),
+                is_secure,
+            )
         })
     }
 
-    /// All members that respond and serve Redis.
-    pub async fn redis_members(&self, is_secure: bool) -> Vec<RedisMember> {
+    /// All members that respond and have a port of this kind.
+    pub async fn redis_members(&self, port: RedisPort, is_secure: bool) -> Vec<RedisMember> {
         let own = self.identity().member_id.0;
         let ids = self.other_members().into_iter().chain([own]);
-        let found = join_all(ids.map(|id| self.redis_endpoint_of(id, is_secure))).await;
+        let found = join_all(ids.map(|id| self.redis_endpoint_of(id, port, is_secure))).await;
         found.into_iter().flatten().collect()
+    }
+
+    /// A random other member, at the address that it has last reported. This works while the member cannot be reached.
+    pub fn other_redis_member(&self, is_secure: bool) -> Option<RedisMember> {
+        let members = self.node.members();
+        let mut known = self.redis.other_endpoints.lock();
+        known.retain(|id, _| members.iter().any(|member| member.id == *id));
+        let others = known.iter().filter_map(|(id, all)| RedisMember::of(*id, all, is_secure));
+        fastrand::choice(others.collect::<Vec<_>>())
     }
 
     /// Announces a new master to this member's Sentinel clients. Called several times per second.
     pub(in crate::member) fn watch_redis_master(self: &Arc<Self>) {
         let leader = self.node.leader().unwrap_or(0);
         let mut known = self.redis.master.lock();
-        if leader == 0 || known.leader == leader || self.redis_endpoints().is_empty() {
+        if leader == 0
+            || known.leader == leader
+            || self.redis_endpoints(RedisPort::Commands).is_empty()
+        {
             return;
         }
         known.leader = leader;
         let member = Arc::clone(self);
         tasks::spawn("redis-master", async move {
-            let is_secure = member.redis_endpoints().iter().all(|endpoint| endpoint.is_secure);
-            let found = member.redis_endpoint_of(leader, is_secure).await;
+            let is_secure = member
+                .redis_endpoints(RedisPort::Commands)
+                .iter()
+                .all(|endpoint| endpoint.is_secure);
+            // Ask all members, not only the leader, so that `other_redis_member` knows their addresses.
+            let members = member.redis_members(RedisPort::Commands, is_secure).await;
+            let found = members.into_iter().find(|it| it.id == leader);
             let (new, old) = {
                 let mut known = member.redis.master.lock();
                 // Discard the response if the leader has changed during the request. Otherwise it could overwrite the
@@ -102,7 +141,9 @@ impl Member {
                     let from = &old.host;
                     let to = &new.host;
                     let text = format!("{name} {from} {} {to} {}", old.port, new.port);
-                    member.redis.pubsub.publish(&channel, &Data::from(text.as_bytes()));
+                    for broker in [member.pubsub(), member.sentinel_events()] {
+                        broker.publish(&channel, &Data::from(text.as_bytes()));
+                    }
                 }
             }
         });

@@ -1,5 +1,6 @@
 //! The Redis state that is local to this member, and statistics of the keys.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +12,7 @@ use super::clock::RedisClock;
 use super::missed::MissedMessages;
 use super::pubsub::PubSub;
 use super::subscriber::Subscription;
+use super::tracking::TrackingTable;
 use super::usage::KeyUsage;
 use crate::pb::quorate::peer::{self as pb, RedisEndpoint, SubscriptionCount};
 
@@ -18,6 +20,9 @@ use crate::pb::quorate::peer::{self as pb, RedisEndpoint, SubscriptionCount};
 #[derive(Default)]
 pub(crate) struct LocalRedisState {
     pub(crate) pubsub: Arc<PubSub>,
+    /// The broker for clients of the Sentinel ports. It carries only Sentinel's events.
+    pub(super) sentinel_events: Arc<PubSub>,
+    pub(crate) tracking: Arc<TrackingTable>,
     pub(super) missed: MissedMessages,
     /// Whether memory and records of removed keys are being freed.
     pub(crate) is_freeing: AtomicBool,
@@ -28,8 +33,9 @@ pub(crate) struct LocalRedisState {
     /// Number of checks for eviction so far.
     pub(super) checks: AtomicU32,
     pub(crate) clock: Arc<RedisClock>,
-    /// The addresses at which this member serves Redis, and the cluster's names for Sentinel clients.
-    pub(super) endpoints: OnceLock<(Vec<RedisEndpoint>, Vec<String>)>,
+    pub(super) addresses: OnceLock<RedisAddresses>,
+    /// The addresses that the other members have last reported, by member id.
+    pub(super) other_endpoints: Mutex<BTreeMap<u64, Vec<RedisEndpoint>>>,
     pub(super) master: Mutex<KnownMaster>,
     /// The number of keys that reads on this member have found (`hits`) and have not found (`misses`).
     pub(super) hits: AtomicU64,
@@ -44,6 +50,26 @@ impl LocalRedisState {
     pub(crate) fn new(clock: Arc<RedisClock>) -> LocalRedisState {
         LocalRedisState { clock, ..LocalRedisState::default() }
     }
+}
+
+/// The two kinds of ports that speak the Redis protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RedisPort {
+    /// A port of `--quorate-redis-urls`, which serves all commands.
+    Commands,
+    /// A port of `--quorate-redis-sentinel-urls`, which only tells clients where the master is.
+    Sentinel,
+}
+
+/// What this member tells Sentinel and cluster clients about itself.
+#[derive(Debug)]
+pub struct RedisAddresses {
+    /// The addresses of its ports for all commands.
+    pub endpoints: Vec<RedisEndpoint>,
+    /// The addresses of its Sentinel ports.
+    pub sentinel_endpoints: Vec<RedisEndpoint>,
+    /// The names of the cluster for Sentinel clients.
+    pub names: Vec<String>,
 }
 
 /// The master that Sentinel clients know.

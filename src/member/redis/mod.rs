@@ -7,8 +7,9 @@
 //! | file | contents |
 //! |---|---|
 //! | `clock` | the time by which keys expire, and the time of day; the leader sets both |
-//! | `endpoints` | addresses of the members, for Sentinel clients |
+//! | `endpoints` | addresses of the members, for Sentinel and cluster clients |
 //! | `eviction` | removing keys when memory is nearly full |
+//! | `invalidations` | the queue of messages that invalidate a client's cache |
 //! | `local_state` | this member's data for Redis besides the keys |
 //! | `missed` | which members have missed pub/sub messages |
 //! | `patterns` | finding the subscribed patterns that a channel matches |
@@ -19,11 +20,13 @@
 //! | `room` | the limit of what scripts may store |
 //! | `subscriber` | the queue of a connection's messages |
 //! | `subscriptions` | who is subscribed to what, and delivering a message to them |
+//! | `tracking` | which clients may have cached which keys |
 //! | `usage` | which keys are used, for LRU and LFU eviction |
 
 mod clock;
 mod endpoints;
 mod eviction;
+mod invalidations;
 mod local_state;
 mod missed;
 mod patterns;
@@ -34,6 +37,7 @@ mod read;
 mod room;
 mod subscriber;
 mod subscriptions;
+mod tracking;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -43,18 +47,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::ScriptStats;
-use quorate_redis::reply::Reply;
+use quorate_redis::reply::{Data, Reply};
 
 pub(super) use clock::{ClockUpdate, RedisClock};
 pub use endpoints::SWITCH_CHANNEL;
+pub use invalidations::{Invalidation, InvalidationQueue};
 pub(super) use local_state::LocalRedisState;
-pub use local_state::{RedisMember, RedisStats};
+pub use local_state::{RedisAddresses, RedisMember, RedisPort, RedisStats};
 pub use pipeline::WrittenPart;
 pub use pubsub::{AwaitedKeys, KEYS_AT_ONCE, PubSub};
-pub use subscriber::{Message, Subscriber, Subscription};
+pub use subscriber::{Message, REDIS_PUBSUB_BYTES_MAX, Subscriber, Subscription};
+pub use tracking::{TrackingOptions, TrackingStats, TrackingTable};
 
 use super::{Client, Error, Member};
-use crate::level::V0_3;
+use crate::level::{V0_3, V0_4};
+use crate::memory::Consumer;
 use crate::pb::quorate::command::RedisCommands;
 use crate::pb::quorate::command::command::Body;
 use crate::pb::quorate::peer::{RedisStatusReply, Subscriptions};
@@ -66,6 +73,28 @@ impl Member {
     /// The pub/sub broker, which also wakes blocked clients.
     pub fn pubsub(&self) -> &Arc<PubSub> {
         &self.redis.pubsub
+    }
+
+    /// The keys that this member's clients may have cached.
+    pub fn tracking(&self) -> &Arc<TrackingTable> {
+        &self.redis.tracking
+    }
+
+    /// Starts to notify the client `id` of changes, or replaces its options. `memory` is charged for its keys and
+    /// prefixes. Returns false below feature level 3, where the leader might drop the client's id from its commands.
+    pub fn enable_tracking(
+        &self,
+        id: u64,
+        options: TrackingOptions,
+        prefixes: &[Data],
+        memory: &Consumer,
+    ) -> bool {
+        if self.node.peers().version().cluster_version().level < V0_4 {
+            return false;
+        }
+        self.state().redis(0, 0, 0).record_accesses();
+        self.redis.tracking.enable(id, options, prefixes, memory);
+        true
     }
 
     /// Executes commands through the log, and returns their replies. Returns `None` if a watched key has changed. A
@@ -92,8 +121,10 @@ impl Member {
     async fn propose_redis(
         &self,
         client: &Client,
-        commands: RedisCommands,
+        mut commands: RedisCommands,
     ) -> Result<Option<Vec<Reply>>, Error> {
+        let tracker = client.tracker();
+        (commands.tracker, commands.tracks_reads) = (tracker.id, tracker.tracks_reads);
         if let Some(refusals) = self.refuse_expensive(&commands.commands).await {
             return Ok(Some(refusals));
         }
@@ -118,6 +149,17 @@ impl Member {
             return Ok(());
         }
         self.state().permits_redis(client.caller(), number, arguments)
+    }
+
+    /// All users with their roles; `None` while authentication is disabled.
+    pub fn redis_users(&self) -> Option<Vec<(String, Vec<String>)>> {
+        let state = self.state();
+        let auth = state.auth();
+        let with_roles = |name: String| {
+            let roles = auth.roles_of(&name).unwrap_or_default();
+            (name, roles)
+        };
+        auth.is_enabled().then(|| auth.user_names().into_iter().map(with_roles).collect())
     }
 
     /// Statistics of the Redis keys.
@@ -228,8 +270,11 @@ impl Member {
 
     /// The status of this member, for other members.
     pub(super) fn local_redis_status(&self) -> RedisStatusReply {
-        let endpoints = self.redis_endpoints().to_vec();
-        RedisStatusReply { unix_ms: crate::clock::unix_ms(), endpoints }
+        RedisStatusReply {
+            unix_ms: crate::clock::unix_ms(),
+            endpoints: self.redis_endpoints(RedisPort::Commands).to_vec(),
+            sentinel_endpoints: self.redis_endpoints(RedisPort::Sentinel).to_vec(),
+        }
     }
 
     /// The index of the last applied entry. No write that this member has acknowledged has a higher index.

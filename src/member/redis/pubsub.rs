@@ -335,6 +335,7 @@ impl PubSub {
                     woken_key = is_for_all.then_some(key);
                 }
                 Notice::Swapped => self.wake_all(),
+                Notice::Accesses(_) | Notice::AllChanged => {}
             }
         }
     }

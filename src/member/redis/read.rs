@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_redis::reply::{Replies, Reply};
-use quorate_redis::{Notice, View};
+use quorate_redis::{Notice, View, command};
 use tokio::sync::Semaphore;
 
 use super::super::{Client, Error, Member};
@@ -150,6 +150,7 @@ impl Member {
             match state.permits_redis(client.caller(), number, &command.arguments) {
                 Ok(()) => {
                     self.record_read(&view, command, touches_keys(at));
+                    self.track_read(client, command);
                     let reply = view.call_in(number, &command.arguments);
                     if !matches!(reply, Reply::Error(_)) {
                         misses.extend(view.misses(number, &command.arguments));
@@ -162,6 +163,16 @@ impl Member {
         let mut replies = Replies::default();
         commands.iter().enumerate().for_each(|command| replies.add(|| one(command)));
         Attempt { replies: replies.into_vec(), misses, is_late: view.is_late() }
+    }
+
+    /// Registers the keys of `command` if `client` may cache them. The caller holds the state's lock.
+    fn track_read(&self, client: &Client, RedisCommand { arguments, .. }: &RedisCommand) {
+        let tracker = client.tracker();
+        if tracker.tracks_reads
+            && let Ok(spec) = command::checked(arguments)
+        {
+            self.redis.tracking.register(tracker.id, &spec.keys_of(arguments));
+        }
     }
 
     /// Creates the view of the keys for a read. A repeated read uses the state's time instead of this member's clock.

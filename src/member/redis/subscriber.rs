@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::memory::{Charge, Consumer};
 
 /// The maximum size of queued pub/sub messages per subscriber. A subscriber that exceeds it is disconnected.
-pub(super) const REDIS_PUBSUB_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub const REDIS_PUBSUB_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// What a connection is subscribed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -472,11 +472,8 @@ async fn clients_of_sentinel_find_a_live_member() {
         assert!(clock::now() < deadline, "{masters} {sentinels}");
     }
     assert!(client.call("role").await.starts_with("master "));
-    // Regression: the client library Redisson failed if the fields `master-host` and `master-port` were missing.
-    let replicas = client.call("sentinel replicas mymaster").await;
-    let (_, port) = old.split_once(':').expect("an address has a port");
-    let fields = format!(" master-host 127.0.0.1 master-port {port} ");
-    assert!(replicas.contains(&fields), "{replicas}");
+    // Regression: Predis refused the listed replicas, because they report themselves as masters.
+    assert_eq!(client.call("sentinel replicas mymaster").await, "");
 
     cluster.members[leader].kill().await;
     let named = master(&mut client).await;

@@ -1,7 +1,9 @@
 //! The Redis API.
 
 mod clients;
+mod discovery;
 mod keys;
 mod limits;
 mod rdb_files;
 mod sessions;
+mod tracking;

@@ -157,6 +157,12 @@ pub struct RedisCommands {
     /// has room on its disk and in its memory.
     #[prost(uint64, optional, tag = "13")]
     pub keys_bytes_max: ::core::option::Option<u64>,
+    /// From level 3 on: the random id of the client's connection if it uses CLIENT TRACKING, and whether the client may
+    /// cache the keys that the commands read. Only the client's member uses them; they do not affect the state.
+    #[prost(fixed64, tag = "14")]
+    pub tracker: u64,
+    #[prost(bool, tag = "15")]
+    pub tracks_reads: bool,
 }
 /// A command with its arguments. The first argument is its name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -550,6 +550,9 @@ pub struct RedisStatusReply {
     /// The member's endpoints for Redis clients, if it has any.
     #[prost(message, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<RedisEndpoint>,
+    /// The member's ports for Sentinel clients, if it has any.
+    #[prost(message, repeated, tag = "3")]
+    pub sentinel_endpoints: ::prost::alloc::vec::Vec<RedisEndpoint>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisEndpoint {

@@ -51,7 +51,7 @@ pub(crate) const SERVER: &[Spec] = table! {
     "bgrewriteaof", 1, Session, [ADMIN NOSCRIPT], (0 0 0), "Has no effect: the log is compacted automatically.";
     "debug", -2, Session, [ADMIN NOSCRIPT LOADING STALE], (0 0 0), "Supports SLEEP, and accepts some subcommands without effect.";
     "lolwut", -1, Session, [READONLY FAST], (0 0 0), "Returns the release.";
-    "cluster", -2, Session, [STALE], (0 0 0), "Describes the cluster. Clients see it as a single server.";
+    "cluster", -2, Session, [STALE], (0 0 0), "In cluster mode, describes the members as one shard.";
     "readonly", 1, Session, [LOADING STALE FAST], (0 0 0), "Allows stale reads on this connection.";
     "readwrite", 1, Session, [LOADING STALE FAST], (0 0 0), "Requires linearizable reads on this connection.";
     "wait", 3, Session, [], (0 0 0), "Returns how many members have all writes.";

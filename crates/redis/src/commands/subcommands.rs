@@ -41,6 +41,8 @@ const SUBCOMMANDS: &[(&str, &[(&str, i32)])] = &[
             ("unblock", -3),
             ("unpause", 2),
             ("capa", -3),
+            ("caching", 3),
+            ("tracking", -3),
         ],
     ),
     (

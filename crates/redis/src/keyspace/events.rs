@@ -1,4 +1,4 @@
-//! Events for other connections: keys that blocked clients wait for, and messages.
+//! Events for other connections: keys that blocked clients wait for, messages, and accesses to cached keys.
 
 use crate::reply::Data;
 
@@ -26,6 +26,23 @@ pub enum Notice {
         /// The message.
         payload: Data,
     },
+    /// The keys that the entry has changed, and those that it has read for clients with a cache, in order.
+    Accesses(Vec<Access>),
+    /// Replaces `Accesses` if a database was flushed or swapped, or if there are too many accesses.
+    AllChanged,
+}
+
+/// A read or a change of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Access {
+    /// The number of the key's database.
+    pub database: usize,
+    /// The name of the key.
+    pub key: Data,
+    /// The [id](crate::Tracker::id) of the connection that accessed the key; 0 for expiry and eviction.
+    pub tracker: u64,
+    /// Whether the key was changed, rather than read.
+    pub is_change: bool,
 }
 
 impl Notice {
@@ -33,7 +50,7 @@ impl Notice {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Notice::Ready { key, .. } => key.len(),
-            Notice::Swapped => 0,
+            Notice::Swapped | Notice::Accesses(_) | Notice::AllChanged => 0,
             Notice::Message { channel, payload, .. } => channel.len() + payload.len(),
         }
     }

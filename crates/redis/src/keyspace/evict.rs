@@ -155,7 +155,7 @@ impl Work<'_> {
     }
 
     fn evict(&mut self, name: &[u8]) {
-        self.remove(name);
+        self.remove_unrequested(name);
         self.space.evicted += 1;
         self.notify(class::EVICTED, "evicted", name);
     }

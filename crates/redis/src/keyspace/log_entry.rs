@@ -122,6 +122,7 @@ impl Keyspace {
             });
         }
         self.missed = 0;
+        self.notices.extend(self.accesses.finish());
         (std::mem::take(&mut self.journal), std::mem::take(&mut self.notices))
     }
 }

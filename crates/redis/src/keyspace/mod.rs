@@ -15,7 +15,7 @@
 //!   `group`: values with several elements.
 //! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases.
 //! - `policy`: eviction policies. `events`: events for other connections.
-//! - `trace`: commands for INFO, MONITOR and SLOWLOG.
+//! - `trace`: commands for INFO, MONITOR and SLOWLOG. `accesses`: reads and changes, for CLIENT TRACKING.
 //! - `undo_log`, `frames`: earlier states. `times`: when keys were written. `removals`: the versions of removed keys.
 //!
 //! These files operate on it:
@@ -24,6 +24,7 @@
 //! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: controls the trace.
 //! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
 
+mod accesses;
 pub(crate) mod chunked;
 pub(crate) mod database;
 pub(crate) mod dict;
@@ -60,6 +61,7 @@ pub(crate) mod work;
 use crate::Rules;
 use crate::reply::{Data, Error};
 use crate::script::Programs;
+use accesses::Accesses;
 use database::Database;
 use entry::Entry;
 use events::class;
@@ -69,8 +71,9 @@ use times::Times;
 use trace::Trace;
 use undo_log::UndoLog;
 
+pub use accesses::Tracker;
 pub use database::Garbage;
-pub use events::Notice;
+pub use events::{Access, Notice};
 pub use evict::Candidate;
 pub use journal::Journal;
 pub use load::Loader;
@@ -155,6 +158,7 @@ pub struct Keyspace {
     /// See [`Keyspace::set_room`].
     room_bytes_max: u64,
     pub(crate) trace: Trace,
+    pub(crate) accesses: Accesses,
 }
 
 impl Default for Keyspace {
@@ -192,6 +196,7 @@ impl Keyspace {
             is_torn: false,
             room_bytes_max: u64::MAX,
             trace: Trace::default(),
+            accesses: Accesses::default(),
         };
         space.cache_settings();
         space
@@ -209,6 +214,11 @@ impl Keyspace {
     /// log entry on all members.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
+    }
+
+    /// Sets the connection to which the following commands belong. It affects only [`Notice::Accesses`].
+    pub fn set_tracker(&mut self, tracker: Tracker) {
+        self.accesses.tracker = tracker;
     }
 
     /// The policy when memory is full; `None` if commands that need memory are refused instead.

@@ -1,5 +1,5 @@
-//! Methods that control the recording of commands (see `trace`) and return what was recorded. A member uses them for
-//! INFO, MONITOR and SLOWLOG.
+//! Methods that control the recording of commands (see `trace`) and of keys (see `accesses`). A member uses them for
+//! INFO, MONITOR, SLOWLOG and CLIENT TRACKING.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -29,8 +29,16 @@ impl View<'_> {
         self.space.trace.stopwatch.get_or_init(|| stopwatch);
     }
 
+    /// From now on, log entries report the keys that they access; see [`Notice::Accesses`](super::Notice::Accesses).
+    pub fn record_accesses(&self) {
+        self.space.accesses.is_on.store(true, Relaxed);
+    }
+
     /// Copies the recording settings from `before`, the keyspace that `self` replaces.
     pub fn record_like(&self, before: &View<'_>) {
+        if before.space.accesses.is_on.load(Relaxed) {
+            self.record_accesses();
+        }
         let before = &before.space.trace;
         self.trace_scripts(before.is_on.load(Relaxed));
         if let Some(stopwatch) = before.stopwatch.get() {

@@ -124,8 +124,15 @@ impl Work<'_> {
 
     /// Removes the expired key `name`.
     pub(crate) fn expire(&mut self, name: &[u8]) {
-        self.remove(name);
+        self.remove_unrequested(name);
         self.count_expired(name);
+    }
+
+    /// Removes an expired or evicted key. The change is not attributed to the client of the current command.
+    pub(super) fn remove_unrequested(&mut self, name: &[u8]) {
+        let tracker = std::mem::take(&mut self.space.accesses.tracker);
+        self.remove(name);
+        self.space.accesses.tracker = tracker;
     }
 
     /// Counts and publishes the expiry of `name`, which has already been removed.
@@ -194,6 +201,7 @@ impl Work<'_> {
             entry.version = version;
             database.bytes = database.bytes + entry.bytes() - before.bytes();
             *before = entry;
+            self.space.accesses.changed(self.number, name);
             return;
         }
         if is_dead {
@@ -268,6 +276,7 @@ impl Work<'_> {
             self.space.touched.push((database_index as u8, entry.name().into()));
         }
         self.space.undo.inserts(database_index, &entry);
+        self.space.accesses.changed(self.number, entry.name());
         let database = &mut self.space.databases[database_index];
         database.bytes += entry.bytes();
         if entry.deadline_ms() != 0 {
@@ -295,6 +304,7 @@ impl Work<'_> {
         }
         self.space.removals.note(self.number, hash, entry.version);
         self.space.undo.takes(database_index, &entry);
+        self.space.accesses.changed(self.number, name);
         self.release(&entry);
         Some(entry)
     }
@@ -393,6 +403,7 @@ impl Work<'_> {
         entry.version = self.space.journal.reserve();
         let database = &mut self.space.databases[database_index];
         database.bytes = database.bytes + now - before;
+        self.space.accesses.changed(self.number, name);
         if version < self.space.begun_slot {
             self.space.count_unestimated(rewrite_nanos);
             let len = stored_len.unwrap_or_default();
@@ -424,6 +435,9 @@ impl Work<'_> {
             }
         }
         self.space.dispose_all(database_index, database);
+        if self.number != SCRIPTS {
+            self.space.accesses.changed_all();
+        }
         // Wakes the blocked consumers of deleted groups.
         self.space.notices.push(Notice::Swapped);
     }
@@ -431,6 +445,7 @@ impl Work<'_> {
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
         self.space.metadata.database_indexes.swap(one, other);
+        self.space.accesses.changed_all();
         // Make WATCH notice the swap, which changes the keys of both databases without giving them new versions.
         if self.space.rules >= Rules::Level2 {
             let version = self.space.journal.reserve();

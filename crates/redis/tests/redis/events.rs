@@ -58,7 +58,7 @@ fn ours(script: &str) -> String {
                     [&channel, &payload].map(|it| std::str::from_utf8(it).unwrap());
                 Some(shown(channel, key))
             }
-            Notice::Ready { .. } | Notice::Swapped => None,
+            _ => None,
         };
         notices.into_iter().filter_map(event).collect()
     };

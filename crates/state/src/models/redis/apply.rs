@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::reply::{Error, Replies, Reply};
-use quorate_redis::{ABORTED, Candidate, Garbage, Notice, Policy, Rules, View};
+use quorate_redis::{ABORTED, Candidate, Garbage, Notice, Policy, Rules, Tracker, View};
 
 use crate::State;
 use crate::auth::{AuthError, Caller};
@@ -99,6 +99,8 @@ impl<B: Backend> State<B> {
             let mut work = self.models.redis.model.work(database(gone.database));
             work.evict_unchanged(&gone.key, gone.version);
         }
+        let tracker = Tracker { id: redis.tracker, tracks_reads: redis.tracks_reads };
+        self.models.redis.model.set_tracker(tracker);
         self.models.redis.model.set_room(redis.keys_bytes_max);
         self.models.redis.model.set_ahead(redis.ahead_ms);
         if redis.unix_ms != 0 {
