@@ -6,13 +6,13 @@ use std::net::{
     IpAddr, Ipv4Addr, SocketAddr, TcpListener as StdTcpListener, TcpStream as StdTcpStream,
 };
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 /// The idle time before a TCP keepalive probe, and the interval of probes, as in etcd.
@@ -189,7 +189,8 @@ fn bind_address(address: &SocketAddr, reuses_port: bool) -> io::Result<StdTcpLis
 }
 
 /// Binds a Unix socket at `path`. Replaces a socket left behind by a process that has exited, but never any other file.
-pub(crate) fn bind_unix(path: &Path) -> io::Result<Bound> {
+/// The file gets the permissions `mode` before any client can connect.
+pub(crate) fn bind_unix(path: &Path, mode: Option<u32>) -> io::Result<Bound> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     // Remove the socket only on ECONNREFUSED: other errors, such as EACCES, do not prove that the process has exited.
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
@@ -197,8 +198,19 @@ pub(crate) fn bind_unix(path: &Path) -> io::Result<Bound> {
         fs::remove_file(path)?;
     }
     // Fails if the file still exists.
-    let listener = StdUnixListener::bind(path)?;
-    Ok(Bound::Unix(Arc::new(SocketFile(path.to_owned())), listener))
+    let socket = rustix::net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    rustix::net::bind(&socket, &SocketAddrUnix::new(path)?)?;
+    let file = Arc::new(SocketFile(path.to_owned()));
+    if let Some(mode) = mode {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    }
+    rustix::net::listen(&socket, BACKLOG)?;
+    Ok(Bound::Unix(file, StdUnixListener::from(socket)))
 }
 
 #[cfg(test)]
@@ -230,21 +242,21 @@ mod tests {
     fn replaces_only_unused_unix_sockets() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("member.sock");
-        let first = bind_unix(&path).unwrap();
-        assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let first = bind_unix(&path, None).unwrap();
+        assert_eq!(bind_unix(&path, None).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(first);
         assert!(!path.exists(), "the file is removed with its listener");
         drop(StdUnixListener::bind(&path).unwrap());
         assert!(path.exists(), "as after a crash");
-        drop(bind_unix(&path).unwrap());
+        drop(bind_unix(&path, None).unwrap());
         // Connecting to a socket of another type fails even though the socket is in use.
         let datagrams = UnixDatagram::bind(&path).unwrap();
-        assert_eq!(bind_unix(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(bind_unix(&path, None).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert!(path.exists(), "its file remains");
         drop(datagrams);
         fs::remove_file(&path).unwrap();
         fs::write(&path, "precious").unwrap();
-        bind_unix(&path).unwrap_err();
+        bind_unix(&path, None).unwrap_err();
         assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
     }
 }

@@ -1,9 +1,7 @@
 //! Binds the ports, as configured.
 
-use std::fs::{self, Permissions};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -107,15 +105,6 @@ impl Listener {
         self.bound.listen().map_err(failed)
     }
 
-    /// Sets the permissions of a Unix socket. Has no effect on a TCP port.
-    fn set_socket_mode(&self, mode: u32) -> Result<(), ListenError> {
-        if self.address().is_some() {
-            return Ok(());
-        }
-        let failed = |source| ListenError { url: self.url.as_str().to_owned(), source };
-        fs::set_permissions(self.url.host(), Permissions::from_mode(mode)).map_err(failed)
-    }
-
     /// The local address; `None` for a Unix socket.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.bound.address()
@@ -195,22 +184,20 @@ impl Listeners {
             rejection_message: "rejected connection on peer endpoint",
             handshakes: Arc::new(Semaphore::new(TLS_HANDSHAKES_MAX)),
         });
-        let shared = config.reuse_port;
+        let options = SocketOptions { reuse_port: config.reuse_port, mode: None };
+        let redis_options = SocketOptions { mode: config.redis.socket_mode, ..options };
         let listeners = Listeners {
-            clients: bind_all(&config.listen_client_urls, clients.as_ref(), shared)?,
-            http: bind_all(&config.listen_client_http_urls, clients.as_ref(), shared)?,
-            peers: bind_all(&config.listen_peer_urls, peers.as_ref(), shared)?,
-            metrics: bind_all(&config.listen_metrics_urls, clients.as_ref(), shared)?,
-            redis: bind_all(&config.redis.listen_urls, others.as_ref(), shared)?,
-            sentinel: bind_all(&config.redis.sentinel_urls, others.as_ref(), shared)?,
-            zookeeper: bind_all(&config.zookeeper.listen_urls, others.as_ref(), shared)?,
-            zookeeper_admin: bind_all(&config.zookeeper.admin_urls, None, shared)?,
-            dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), shared)?,
+            clients: bind_all(&config.listen_client_urls, clients.as_ref(), options)?,
+            http: bind_all(&config.listen_client_http_urls, clients.as_ref(), options)?,
+            peers: bind_all(&config.listen_peer_urls, peers.as_ref(), options)?,
+            metrics: bind_all(&config.listen_metrics_urls, clients.as_ref(), options)?,
+            redis: bind_all(&config.redis.listen_urls, others.as_ref(), redis_options)?,
+            sentinel: bind_all(&config.redis.sentinel_urls, others.as_ref(), options)?,
+            zookeeper: bind_all(&config.zookeeper.listen_urls, others.as_ref(), options)?,
+            zookeeper_admin: bind_all(&config.zookeeper.admin_urls, None, options)?,
+            dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), options)?,
         };
         let Listeners { redis, sentinel, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
-        if let Some(mode) = config.redis.socket_mode {
-            redis.iter().try_for_each(|listener| listener.set_socket_mode(mode))?;
-        }
         for listener in
             [redis, sentinel, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten()
         {
@@ -225,11 +212,19 @@ impl Listeners {
     }
 }
 
+#[derive(Clone, Copy)]
+struct SocketOptions {
+    /// SO_REUSEPORT.
+    reuse_port: bool,
+    /// The permissions of Unix sockets; `None` leaves them to the umask.
+    mode: Option<u32>,
+}
+
 /// Listens on `urls`. As in etcd, an `http` and an `https` URL can share a port.
 fn bind_all(
     urls: &[Url],
     policy: Option<&ListenerPolicy>,
-    reuse_port: bool,
+    SocketOptions { reuse_port, mode }: SocketOptions,
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for (at, url) in urls.iter().enumerate() {
@@ -239,7 +234,7 @@ fn bind_all(
         }
         let failed = |source| ListenError { url: url.as_str().to_owned(), source };
         let bound = match url.scheme() {
-            Scheme::Unix | Scheme::Unixs => bind::bind_unix(Path::new(url.host())),
+            Scheme::Unix | Scheme::Unixs => bind::bind_unix(Path::new(url.host()), mode),
             Scheme::Http | Scheme::Https => {
                 addresses(url).and_then(|addresses| bind::bind_tcp(&addresses, reuse_port))
             }

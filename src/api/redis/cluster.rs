@@ -10,6 +10,7 @@ use quorate_redis::find_subcommand;
 use quorate_redis::reply::{Answer, Error, Reply};
 
 use super::session::{ServerMode, Session};
+use crate::api::grpc::{is_inline, offload};
 use crate::member::{RedisMember, RedisPort};
 
 const SLOTS: u16 = 16_384;
@@ -135,7 +136,10 @@ impl Session {
         let member = &self.api.member;
         Ok(match find_subcommand("cluster", &SUBCOMMANDS, arguments)? {
             "info" => self.shard().await?.info(),
-            "keyslot" => Reply::Integer(slot_of(&arguments[2]).into()),
+            "keyslot" => {
+                let key = arguments[2].clone();
+                Reply::Integer(offload(key.len(), move || slot_of(&key)).await.into())
+            }
             "myid" => Reply::text(node_id(member.identity().member_id.0)),
             "myshardid" => Reply::text(node_id(member.identity().cluster_id.0)),
             "nodes" => {
@@ -161,12 +165,12 @@ impl Session {
     }
 
     /// The MOVED error that sends a command to another member. Returns `None` outside of cluster mode, and for a command
-    /// without keys. CLUSTERDOWN is not enough: some clients then keep retrying the same member.
+    /// without keys or with a huge first key. CLUSTERDOWN is not enough: some clients then keep retrying the same member.
     pub(super) fn redirection(&self, spec: &Spec, arguments: &[Bytes]) -> Option<Error> {
         if self.mode != ServerMode::Cluster {
             return None;
         }
-        let slot = slot_of(spec.keys_of(arguments).first()?);
+        let slot = slot_of(spec.keys_of(arguments).first().filter(|key| is_inline(key.len()))?);
         let RedisMember { host, port, .. } = self.api.member.other_redis_member(self.is_secure)?;
         Some(Error(format!("MOVED {slot} {host}:{port}").into()))
     }

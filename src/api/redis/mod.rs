@@ -196,7 +196,9 @@ impl Session {
             is_open = connection.receive() => is_open,
             message = self.next_message() => {
                 let Some(message) = message else { return Ok(false) };
-                Ok(self.push_message(message, connection).await? && self.push_arrived(connection).await?)
+                let is_open = self.push_message(message, connection).await? && self.push_arrived(connection).await?;
+                self.push_invalidations(connection).await;
+                Ok(is_open)
             }
             () = entry.wake.notified() => Ok(!entry.is_killed.load(Relaxed)),
             // Recompute the deadline: the client may have read something meanwhile.
@@ -327,7 +329,7 @@ impl Session {
         let found = match is_sentinel {
             true if sentinel::SPEC.takes(arguments.len()) => Ok(&sentinel::SPEC),
             true => Err(Error::wrong_number(sentinel::SPEC.name)),
-            false if self.mode == ServerMode::Sentinel && !sentinel::serves(&arguments[0]) => {
+            false if self.mode == ServerMode::Sentinel && !sentinel::serves(arguments) => {
                 Err(command::unknown(arguments))
             }
             false => command::checked(arguments),

@@ -38,10 +38,18 @@ const SUBCOMMANDS: [(&str, i32); 9] = [
     ("slaves", 3),
 ];
 
-/// Whether the Sentinel port has the command `name`, in addition to SENTINEL.
-pub(super) fn serves(name: &[u8]) -> bool {
-    const COMMANDS: &str = "auth client command hello info ping psubscribe punsubscribe quit reset role subscribe unsubscribe";
-    COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name))
+/// Whether the Sentinel port has the command in `arguments`, in addition to SENTINEL. CLIENT is limited to the client's
+/// own connection, because this port may be open to clients that cannot reach the keys.
+pub(super) fn serves(arguments: &[Bytes]) -> bool {
+    const COMMANDS: &str = "auth command hello info ping psubscribe punsubscribe quit reset role subscribe unsubscribe";
+    const CLIENT: &str = "capa getname id info reply setinfo setname";
+    let is_in = |names: &str, word: &Bytes| {
+        names.split(' ').any(|name| name.as_bytes().eq_ignore_ascii_case(word))
+    };
+    match arguments {
+        [command, subcommand, ..] if is_in("client", command) => is_in(CLIENT, subcommand),
+        _ => is_in(COMMANDS, &arguments[0]),
+    }
 }
 
 /// The fields that Sentinel reports for a server, as a list of names and values. Some clients fail if a field is

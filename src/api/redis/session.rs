@@ -235,6 +235,8 @@ pub(super) struct Session {
     /// Receives the output of MONITOR.
     pub(super) monitor: Option<Subscriber>,
     pub(super) tracking: Option<Box<Tracking>>,
+    /// The version of the permissions when the client's cache was last known to be empty.
+    pub(super) cache_permissions_version: u64,
     /// Whether the connection is closed after the pending replies.
     pub(super) is_closing: bool,
     /// The keys of the blocking command in progress.
@@ -278,6 +280,7 @@ impl Session {
             changed_subscriptions: 0,
             monitor: None,
             tracking: None,
+            cache_permissions_version: 0,
             is_closing: false,
             awaited: None,
             memory: Charge::new(memory),

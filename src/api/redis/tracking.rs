@@ -184,6 +184,9 @@ impl Session {
         if !self.api.member.enable_tracking(id, delivery, &options.prefixes, memory) {
             return Err(refusal("CLIENT TRACKING needs release 0.4.0 or later on all members"));
         }
+        if self.tracking.is_none() {
+            self.cache_permissions_version = self.api.member.permissions_version();
+        }
         let mut prefixes = self.tracking.take().map(|it| it.prefixes).unwrap_or_default();
         prefixes.extend(options.prefixes);
         let is_broadcast = mode == Mode::Broadcast;
@@ -308,7 +311,7 @@ impl Session {
     pub(super) async fn invalidation_reply(&mut self, message: Invalidation) -> Option<Reply> {
         let keys = match message {
             Invalidation::Key(key) => Reply::Array(vec![Reply::Bulk(key)]),
-            Invalidation::Broadcast(keys) => Reply::Array(self.readable(keys).await?),
+            Invalidation::Broadcast(keys) => self.broadcast_keys(keys).await?,
             Invalidation::All => Reply::Null,
             Invalidation::RedirectBroken(id) => {
                 let parts =
@@ -323,9 +326,12 @@ impl Session {
         self.is_in_pubsub_mode().then_some(Reply::Push(parts))
     }
 
-    /// The names of the `keys` that the user may read, or `None` if there are no such keys. Closes the connection if its
-    /// login is no longer valid, because the client would otherwise keep stale values.
-    async fn readable(&mut self, keys: Vec<(Data, usize)>) -> Option<Vec<Reply>> {
+    /// The names of the changed `keys` that the user may read, or `None` if there are no such keys.
+    ///
+    /// The client may have cached a key that it can no longer read. So after each change of permissions, the first
+    /// hidden key turns the message into a null, which invalidates all keys. If the login is no longer valid, the
+    /// connection is closed.
+    async fn broadcast_keys(&mut self, keys: Vec<(Data, usize)>) -> Option<Reply> {
         let member = &self.api.member;
         let mut names = Vec::new();
         for (at, (key, database)) in keys.into_iter().enumerate() {
@@ -337,6 +343,10 @@ impl Session {
                 let read = [Bytes::from_static(b"exists"), Bytes::copy_from_slice(&key)];
                 if let Err(Error(text)) = member.permits_redis(&self.client, database, &read) {
                     self.is_closing |= text.starts_with("NOAUTH");
+                    let version = member.permissions_version();
+                    if std::mem::replace(&mut self.cache_permissions_version, version) != version {
+                        return Some(Reply::Null);
+                    }
                     continue;
                 }
             }
@@ -344,13 +354,18 @@ impl Session {
         }
         // A name is repeated if it has changed in several databases.
         names.dedup();
-        (!names.is_empty()).then_some(names)
+        (!names.is_empty()).then_some(Reply::Array(names))
     }
 
     /// Sends the invalidations that have arrived. Called between commands, so that a client that never pauses gets them
     /// too.
     pub(super) async fn push_invalidations(&mut self, connection: &mut Connection) {
+        let mut count = 0_usize;
         while let Some(message) = self.entry.invalidations.try_next() {
+            count += 1;
+            if count.is_multiple_of(KEYS_AT_ONCE) {
+                tokio::task::yield_now().await;
+            }
             // Boxed, because most clients do not track keys.
             let pushed = Box::pin(self.push_message(Incoming::Invalidation(message), connection));
             if !matches!(pushed.await, Ok(true)) {

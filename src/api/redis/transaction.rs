@@ -2,17 +2,22 @@
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};
-use quorate_redis::reply::{Data, Error, Reply};
+use quorate_redis::reply::{Data, Error, Replies, Reply};
 
 use super::batch::{to_redis_error, touches_keys, uses_memory};
 use super::client::no_touch_setting;
 use super::connection::Connection;
 use super::dispatch::is_in_transaction;
+use super::output::memory_bytes;
 use super::pubsub::published_channel;
 use super::session::{Call, SeenKey, Session, Transaction, Watched};
 use crate::member::KEYS_AT_ONCE;
 use crate::pb::quorate::command::RedisCommand;
 use crate::{clock, limits};
+
+/// The maximum memory for the replies to a transaction's commands that are not on keys, such as COMMAND and INFO. Further
+/// such commands are refused.
+const DISPATCHED_BYTES_MAX: usize = 64 << 20;
 
 impl Session {
     pub(super) fn multi(&mut self) -> Reply {
@@ -185,6 +190,7 @@ impl Session {
         let took = clock::now().saturating_duration_since(began);
         let each = took / u32::try_from(transaction.calls.len().max(1)).unwrap_or(u32::MAX);
         let mut all = Vec::with_capacity(transaction.calls.len());
+        let mut dispatched = 0;
         for call in transaction.calls {
             self.show_to_monitors(self.database, &call);
             // Commands that do not access keys were not part of the log entry, so they are handled here.
@@ -197,7 +203,7 @@ impl Session {
                 continue;
             }
             if !is_in_transaction(&call) {
-                all.extend(Box::pin(self.dispatch(&call, connection)).await);
+                all.extend(self.dispatch_queued(&call, &mut dispatched, connection).await);
                 continue;
             }
             let mut reply = replies.next().expect("each command has a reply");
@@ -211,6 +217,23 @@ impl Session {
 }
 
 impl Session {
+    /// Executes a queued command that is not on keys. `bytes` is the size of the replies to such commands so far.
+    async fn dispatch_queued(
+        &mut self,
+        call: &Call,
+        bytes: &mut usize,
+        connection: &mut Connection,
+    ) -> Vec<Reply> {
+        if *bytes > DISPATCHED_BYTES_MAX {
+            return vec![Reply::Error(Replies::REFUSAL)];
+        }
+        // Let other clients run: a transaction can have a million such commands.
+        tokio::task::yield_now().await;
+        let replies = Box::pin(self.dispatch(call, connection)).await;
+        *bytes += memory_bytes(&replies);
+        replies
+    }
+
     /// Checks, against this member's local state, that a queued command is permitted and that there is memory for it.
     /// Every member repeats both checks when it applies the transaction.
     fn check_queued(&mut self, call: &Call) -> Result<(), Error> {

@@ -117,9 +117,7 @@ impl Member {
                 .redis_endpoints(RedisPort::Commands)
                 .iter()
                 .all(|endpoint| endpoint.is_secure);
-            // Ask all members, not only the leader, so that `other_redis_member` knows their addresses.
-            let members = member.redis_members(RedisPort::Commands, is_secure).await;
-            let found = members.into_iter().find(|it| it.id == leader);
+            let found = member.redis_endpoint_of(leader, RedisPort::Commands, is_secure).await;
             let (new, old) = {
                 let mut known = member.redis.master.lock();
                 // Discard the response if the leader has changed during the request. Otherwise it could overwrite the
@@ -146,6 +144,8 @@ impl Member {
                     }
                 }
             }
+            // Ask the other members too, so that `other_redis_member` knows their addresses.
+            member.redis_members(RedisPort::Commands, is_secure).await;
         });
     }
 }

@@ -81,6 +81,9 @@ impl InvalidationQueue {
             (queued.messages, queued.bytes) = (VecDeque::new(), 0);
             message = Invalidation::All;
         }
+        if message == Invalidation::All && queued.messages.back() == Some(&message) {
+            return true;
+        }
         queued.bytes += message.bytes();
         queued.memory.hold(queued.bytes);
         queued.messages.push_back(message);

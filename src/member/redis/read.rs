@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_redis::reply::{Replies, Reply};
 use quorate_redis::{Notice, View, command};
 use tokio::sync::Semaphore;
@@ -143,6 +144,7 @@ impl Member {
         let Reads { commands, touches_keys, is_repeated } = reads;
         let view = self.redis_view(state, 0, is_repeated);
         let mut misses = Vec::new();
+        let mut tracking_steps = super::tracking::STEPS_MAX;
         let mut began = view.stopwatch();
         let mut one = |(at, command): (usize, &RedisCommand)| {
             let number = command.database as usize;
@@ -150,7 +152,7 @@ impl Member {
             match state.permits_redis(client.caller(), number, &command.arguments) {
                 Ok(()) => {
                     self.record_read(&view, command, touches_keys(at));
-                    self.track_read(client, command);
+                    self.track_read(client, &command.arguments, &mut tracking_steps);
                     let reply = view.call_in(number, &command.arguments);
                     if !matches!(reply, Reply::Error(_)) {
                         misses.extend(view.misses(number, &command.arguments));
@@ -165,13 +167,13 @@ impl Member {
         Attempt { replies: replies.into_vec(), misses, is_late: view.is_late() }
     }
 
-    /// Registers the keys of `command` if `client` may cache them. The caller holds the state's lock.
-    fn track_read(&self, client: &Client, RedisCommand { arguments, .. }: &RedisCommand) {
+    /// Registers the keys of a command if `client` may cache them. The caller holds the state's lock.
+    fn track_read(&self, client: &Client, arguments: &[Bytes], steps_left: &mut usize) {
         let tracker = client.tracker();
         if tracker.tracks_reads
             && let Ok(spec) = command::checked(arguments)
         {
-            self.redis.tracking.register(tracker.id, &spec.keys_of(arguments));
+            self.redis.tracking.register(tracker.id, &spec.keys_of(arguments), steps_left);
         }
     }
 

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -25,8 +26,17 @@ use crate::tasks;
 /// The memory of a tracked key or prefix in addition to its name, for each client that tracks it.
 const ITEM_BYTES: usize = 250;
 
-/// The maximum number of lookups and messages for one log entry, and of keys that one command registers: about 100 ms.
-const STEPS_MAX: usize = 250_000;
+/// The maximum work for one log entry, or for the reads on one state of the keys: about 100 ms. A step is a lookup or a
+/// message for a short key.
+pub(super) const STEPS_MAX: usize = 200_000;
+
+/// The steps that it takes to register a short key.
+const REGISTER_STEPS: usize = 5;
+
+/// Multiplies the `steps` for a short key by the length of `key`, because long keys take longer to compare.
+fn steps_for(key: &[u8], steps: usize) -> usize {
+    steps * (1 + key.len() / 256)
+}
 
 /// How a client wants to be notified.
 pub struct TrackingOptions {
@@ -98,6 +108,8 @@ struct Inner {
 #[derive(Default)]
 pub struct TrackingTable {
     inner: Mutex<Inner>,
+    /// A copy of `Inner::keys_max`. Every new connection sets the limit, and should not wait for the lock to do so.
+    keys_max: AtomicUsize,
 }
 
 impl TrackingTable {
@@ -140,14 +152,19 @@ impl TrackingTable {
         });
     }
 
-    /// Records that the client `id` has read `keys`. The caller must still hold the state's lock.
-    pub(super) fn register(&self, id: u64, keys: &[&Bytes]) {
+    /// Records that the client `id` has read `keys`. The caller must still hold the state's lock. The work is subtracted
+    /// from `steps_left`. When no steps are left, the client is told to empty its cache instead.
+    pub(super) fn register(&self, id: u64, keys: &[&Bytes], steps_left: &mut usize) {
         let mut inner = self.inner.lock();
-        if keys.len() > STEPS_MAX {
-            return inner.clients.get(&id).into_iter().for_each(|it| it.send(Invalidation::All));
-        }
         for (at, key) in keys.iter().enumerate() {
-            inner.register(id, key);
+            if *steps_left == 0 {
+                return inner
+                    .clients
+                    .get(&id)
+                    .into_iter()
+                    .for_each(|it| it.send(Invalidation::All));
+            }
+            *steps_left = steps_left.saturating_sub(inner.register(id, key));
             yield_lock(&mut inner, at);
         }
     }
@@ -182,9 +199,11 @@ impl TrackingTable {
 
     /// Sets the maximum number of keys; 0 for no limit. A table that is far too large shrinks with later reads.
     pub fn set_keys_max(&self, keys_max: usize) {
-        let mut inner = self.inner.lock();
-        inner.keys_max = keys_max;
-        inner.evict(KEYS_AT_ONCE);
+        if self.keys_max.swap(keys_max, Relaxed) != keys_max {
+            let mut inner = self.inner.lock();
+            inner.keys_max = keys_max;
+            inner.evict(KEYS_AT_ONCE);
+        }
     }
 
     /// The current size of the table.
@@ -214,33 +233,38 @@ impl Inner {
         Some(client)
     }
 
-    fn register(&mut self, id: u64, key: &[u8]) {
+    /// Records that the client `id` has read `key`. Returns the number of steps.
+    fn register(&mut self, id: u64, key: &[u8]) -> usize {
         // The client is unknown if it belongs to another member.
-        let Some(client) = self.clients.get_mut(&id) else { return };
+        let Some(client) = self.clients.get_mut(&id) else { return 0 };
         if client.keys.contains(key) {
-            return;
+            return steps_for(key, 1);
         }
-        let key = Data::from(key);
+        let name = Data::from(key);
         client.set_bytes(client.bytes + key.len() + ITEM_BYTES);
-        client.keys.insert(Data::clone(&key));
-        self.readers.entry(key).or_default().insert(id);
-        self.evict(2);
+        client.keys.insert(Data::clone(&name));
+        self.readers.entry(name).or_default().insert(id);
+        steps_for(key, REGISTER_STEPS) + self.evict(2)
     }
 
-    /// Invalidates up to `count` keys, as long as the table is too large.
-    fn evict(&mut self, count: usize) {
-        let excess =
-            if self.keys_max == 0 { 0 } else { self.readers.len().saturating_sub(self.keys_max) };
-        for _ in 0..count.min(excess) {
+    /// Invalidates up to `count` keys, as long as the table is too large. Returns the number of steps.
+    fn evict(&mut self, count: usize) -> usize {
+        let mut steps = 0;
+        for _ in 0..count {
+            if self.keys_max == 0 || self.readers.len() <= self.keys_max || steps > STEPS_MAX {
+                break;
+            }
             let later = self.readers.range::<Data, _>((Excluded(&self.evicted), Unbounded));
-            let Some((key, _)) = later.chain(&self.readers).next() else { return };
+            let Some((key, _)) = later.chain(&self.readers).next() else { break };
             let key = Data::clone(key);
-            self.invalidate(&key, 0);
+            steps += self.invalidate(&key, 0);
             self.evicted = key;
         }
+        steps
     }
 
-    /// Notifies the readers of `key`, which the client `writer` has changed, and forgets them. Returns their number.
+    /// Notifies the readers of `key`, which the client `writer` has changed, and forgets them. Returns the number of
+    /// steps.
     fn invalidate(&mut self, key: &Data, writer: u64) -> usize {
         let readers = self.readers.remove(key).unwrap_or_default();
         for id in &readers {
@@ -251,7 +275,7 @@ impl Inner {
                 client.send(Invalidation::Key(Data::clone(key)));
             }
         }
-        readers.len()
+        steps_for(key, 1 + readers.len())
     }
 
     /// Adds a changed key to the messages of all clients with a matching prefix. Returns the number of steps.
@@ -262,7 +286,7 @@ impl Inner {
             let Some((prefix, ids)) = same_length.get_key_value(&change.key[..*length]) else {
                 continue;
             };
-            steps += ids.len();
+            steps += steps_for(&change.key, ids.len());
             let is_skipped =
                 |id: u64| id == change.tracker && self.clients[&id].options.skips_own_writes;
             for id in ids.iter().filter(|id| !is_skipped(**id)) {
@@ -285,7 +309,7 @@ impl Inner {
                 steps += self.invalidate(&access.key, access.tracker);
                 steps += self.broadcast(access, &mut broadcasts);
             } else {
-                self.register(access.tracker, &access.key);
+                steps += self.register(access.tracker, &access.key);
             }
             if steps > STEPS_MAX {
                 return false;
@@ -367,10 +391,23 @@ mod tests {
     }
 
     #[test]
+    fn reads_beyond_the_budget_invalidate_everything() {
+        let table = TrackingTable::default();
+        let queue = enable(&table, 1, &[]);
+        let mut steps_left = REGISTER_STEPS;
+        for key in ["k", "l", "m"] {
+            table.register(1, &[&Bytes::from(key)], &mut steps_left);
+        }
+        assert_eq!([queue.try_next(), queue.try_next()], [Some(Invalidation::All), None]);
+        assert_eq!(table.stats().keys, 1);
+    }
+
+    #[test]
     fn disabled_client_leaves_nothing_behind() {
         let table = Arc::new(TrackingTable::default());
         enable(&table, 1, &[data("a"), data("bc")]);
-        table.register(1, &[&Bytes::from("k"), &Bytes::from("k"), &Bytes::from("l")]);
+        let [k, l] = ["k", "l"].map(Bytes::from);
+        table.register(1, &[&k, &k, &l], &mut { STEPS_MAX });
         assert_eq!(table.stats(), TrackingStats { clients: 1, keys: 2, items: 2, prefixes: 2 });
         table.disable(1);
         assert_eq!(table.stats(), TrackingStats { clients: 0, keys: 0, items: 0, prefixes: 0 });

@@ -285,7 +285,8 @@ fn messages_of_redis(lines: &mut Lines) {
     let time = RedisCommands { unix_ms: 300, outage_ms_max: 300, ..RedisCommands::default() };
     lines.message("command_redis_time", &Command::from(Body::Redis(time)));
     let endpoint = RedisEndpoint { host: "a".to_owned(), port: 300, is_secure: true };
-    let status = RedisStatusReply { unix_ms: 300, endpoints: vec![endpoint] };
+    let status =
+        RedisStatusReply { unix_ms: 300, endpoints: vec![endpoint], ..RedisStatusReply::default() };
     lines.message("redis_status_reply", &status);
 }
 

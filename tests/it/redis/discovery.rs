@@ -84,7 +84,9 @@ async fn sentinel_port_has_only_the_commands_and_events_of_a_sentinel() {
     let (master, own) = (address(&cluster.members[leader]).await, sentinel_address(follower).await);
     let mut client = Redis::at(&own).await.unwrap();
     assert_eq!(client.call("role").await, "sentinel mymaster");
-    assert!(client.call("get k").await.starts_with("-ERR unknown command"));
+    for command in ["get k", "client tracking on bcast", "client pause 1"] {
+        assert!(client.call(command).await.starts_with("-ERR unknown command"), "{command}");
+    }
     let lines =
         ["redis_mode:sentinel".to_owned(), format!("address={master},slaves=0,sentinels=3")];
     until_contains(&mut client, "info", &lines).await;

@@ -133,6 +133,16 @@ async fn modes_select_the_reported_keys() {
 }
 
 #[tokio::test]
+async fn own_write_that_is_undone_is_reported_despite_noloop() {
+    let member = Server::start_alone_with(&program_under_test(), &[URLS]);
+    let mut client = tracking(&member, "noloop").await;
+    call_all(&mut client, "config set maxmemory 100kb; get k").await;
+    call_all(&mut client, "multi; set k 1; setrange large 1000000 x; set other 1").await;
+    assert!(client.call("exec").await.starts_with("-EXECABORT"));
+    assert_eq!(messages(&mut client).await, ["invalidate k"]);
+}
+
+#[tokio::test]
 async fn messages_are_redirected_to_a_subscriber() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
     let mut target = Redis::to(&member).await;

@@ -72,6 +72,17 @@ impl Accesses {
         self.all.push(Access { database, key: key.into(), tracker, is_change });
     }
 
+    /// The number of accesses so far, for [`Accesses::undo_from`].
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Marks the changes from position `first` on as undone. They are no longer attributed to their client, so that it is
+    /// notified even with NOLOOP. Otherwise its key would stop being tracked, while it still caches the old value.
+    pub(super) fn undo_from(&mut self, first: usize) {
+        self.all.iter_mut().skip(first).filter(|it| it.is_change).for_each(|it| it.tracker = 0);
+    }
+
     /// Ends the log entry. Returns its accesses as a notice, unless there were none.
     pub(super) fn finish(&mut self) -> Option<Notice> {
         self.bytes = 0;

@@ -54,6 +54,7 @@ impl Keyspace {
             touched: self.touched.len(),
             notices: self.notices.len(),
             missed: self.missed,
+            accesses: self.accesses.len(),
             garbage: self.garbage.len(),
             expired: self.expired,
             evicted: self.evicted,
@@ -104,6 +105,7 @@ impl Keyspace {
         self.touched.truncate(saved.touched);
         self.notices.truncate(saved.notices);
         self.missed = saved.missed;
+        self.accesses.undo_from(saved.accesses);
         self.garbage.truncate(saved.garbage);
         self.expired = saved.expired;
         self.evicted = saved.evicted;

@@ -41,6 +41,7 @@ pub(super) struct Savepoint {
     pub(super) touched: usize,
     pub(super) notices: usize,
     pub(super) missed: usize,
+    pub(super) accesses: usize,
     pub(super) garbage: usize,
     pub(super) expired: u64,
     pub(super) evicted: u64,

@@ -130,14 +130,13 @@ impl<R: Read> Reader<R> {
 
     fn finish(&mut self) -> io::Result<()> {
         // Checksums were added in version 5.
-        if self.version < 5 {
-            return Ok(());
-        }
-        let expected = self.checksum.clone().finalize();
-        let found = u64::from_le_bytes(self.array()?);
-        // Redis writes 0 if `rdbchecksum` is off.
-        if found != expected && found != 0 {
-            return Err(invalid("the file is damaged: its checksum is wrong"));
+        if self.version >= 5 {
+            let expected = self.checksum.clone().finalize();
+            let found = u64::from_le_bytes(self.array()?);
+            // Redis writes 0 if `rdbchecksum` is off.
+            if found != expected && found != 0 {
+                return Err(invalid("the file is damaged: its checksum is wrong"));
+            }
         }
         // An append-only file starts with an RDB file, and continues with commands.
         match self.input.read(&mut [0])? {

@@ -81,6 +81,11 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let location = target_location(args, flags)?;
+    if location.database.is_some_and(|database| database != 0) {
+        let text =
+            "--to cannot name a database: each key is loaded into the database that the file names";
+        return Err(Error::BadArgs(text.to_owned()));
+    }
     let mut status = StatusLine::new();
     let (databases, total) = verify(&args.from, &mut status)?;
     let to = Connection::open(&location, flags).await?;
