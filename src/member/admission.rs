@@ -74,7 +74,8 @@ impl Member {
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
     }
 
-    /// Returns the space that `command` needs, or `None` if the answer depends on the state and the state is locked.
+    /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`, or
+    /// an estimate if the command's API must be admitted in order.
     fn try_space(&self, command: &Body) -> Option<Space> {
         let of_state = || Space::of(command, Some(&*self.node.replica().state.try_read()?));
         let estimate =

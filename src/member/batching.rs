@@ -70,7 +70,8 @@ impl Role {
     /// How long the next attempt may wait for more commands. `took` is the duration of the previous attempt.
     fn max_wait(self, took: Duration) -> Duration {
         let max_wait = match self {
-            // With a longer wait, commands of new clients would be mistaken for commands of returning clients.
+            // Keep the wait short. Otherwise commands of new clients would be mistaken for commands of returning
+            // clients.
             Role::SoleMember => (took / 2).max(CLIENT_THINK_TIME).min(took),
             // The leader waits longer than followers do, so that their forwarded commands arrive in time.
             Role::Leader => took * 2,
@@ -88,7 +89,7 @@ pub(super) struct FinishedAttempt {
     /// Number of commands that are queued when the attempt ends.
     pub(super) waiting: usize,
     /// How many of the `waiting` commands were queued before the attempt's clients got their responses. These commands
-    /// must come from other clients, so no client is counted in both `commands` and `early`.
+    /// can only have come from other clients, so no client is counted in both `commands` and `early`.
     pub(super) early: usize,
     pub(super) took: Duration,
 }

@@ -228,8 +228,8 @@ impl Observer for MemberObserver {
     }
 
     fn outcome_bytes_max(&self) -> usize {
-        // Allow a quarter of the available memory, because an outcome can need four times its size. It is copied into
-        // its response, and each of the two buffers may have grown to twice the size of its content.
+        // Allow a quarter of the available memory, because an outcome can need four times its size. The outcome is
+        // copied into a response, so there are two buffers, and each may have grown to twice the size of its content.
         usize::try_from(self.memory.room_bytes() / 4).unwrap_or(usize::MAX).max(OUTCOME_BYTES_MIN)
     }
 
@@ -297,8 +297,8 @@ impl Observer for MemberObserver {
         // Make all blocked clients recheck their keys, because a snapshot does not say which keys have changed.
         self.pubsub.wake_all();
         self.tracking.invalidate_all();
-        // Disconnect subscribers, because they have missed any messages that the skipped entries would have published
-        // (from scripts, transactions and keyspace events).
+        // Disconnect subscribers, because they may have missed messages. This member never applies the entries that the
+        // snapshot covers, and entries can publish messages (from scripts, transactions and keyspace events).
         self.pubsub.disconnect_subscribers();
         self.compactor.wake();
     }

@@ -1,7 +1,7 @@
 //! The history of keys for clients: lists of changes, the revision at a time, and rollbacks.
 //!
-//! Lists of changes and rollback plans are computed on a blocking thread, which locks the state for a few thousand keys
-//! at a time. The computation restarts if a snapshot replaces the state, or if it had to wait for memory.
+//! Lists of changes and rollback plans are computed on a blocking thread, which releases the state's lock after every
+//! few thousand keys. The computation restarts if a snapshot replaces the state, or if it had to wait for memory.
 
 use std::sync::Arc;
 

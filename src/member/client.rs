@@ -23,7 +23,7 @@ pub struct Client {
     note: Option<Arc<Note>>,
     /// See [`Command::request`]; empty unless the current request has an id.
     request: Bytes,
-    /// The default unless the client is a Redis connection that uses CLIENT TRACKING.
+    /// Identifies a Redis connection that uses CLIENT TRACKING. All other clients have the default value.
     tracker: Tracker,
 }
 

@@ -7,9 +7,9 @@
 //! write rate it speeds up, so that the history does not grow.
 //!
 //! The storage also limits the pace, because removing scattered records is a hundred times as expensive as removing
-//! adjacent records. Queued removals do not count towards the write backlog, which pauses the apply loop when it grows
-//! too large. Removals have a separate limit instead. That limit grows with the write backlog, so that a compaction
-//! keeps up even with clients that write continuously.
+//! adjacent records. The apply loop pauses when the storage's backlog of writes grows too large. Queued removals do not
+//! count towards that backlog, but have a limit of their own. That limit grows with the write backlog, so that a
+//! compaction keeps up even with clients that write continuously.
 //!
 //! Watchers may have to read recently applied events from the storage. The deletion therefore begins only after the
 //! watchers have received all events up to the compact revision. Otherwise a compaction of the whole history would
@@ -57,8 +57,8 @@ const QUEUED_BYTES_MIN: usize = 4 * 1024 * 1024;
 ///
 /// The limit grows by half of `backlog_bytes`, because removing a byte is estimated to take half the work of writing
 /// it. That is enough for the removal of adjacent records to keep up with writes. Scattered records cost more to
-/// remove, so the compaction can fall behind. It catches up as such records accumulate, because several of them then
-/// share a B-tree leaf.
+/// remove, so the compaction can fall behind. As such records accumulate, several of them share a B-tree leaf, so each
+/// is cheaper to remove and the compaction catches up.
 fn is_ahead(background_bytes: usize, backlog_bytes: usize) -> bool {
     background_bytes > QUEUED_BYTES_MIN + backlog_bytes / 2
 }

@@ -42,8 +42,8 @@ fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u
     comparable.filter(|(_, it)| it.hash != correct).map(|(id, _)| *id).collect()
 }
 
-/// Like [`differing_members`], for a data model. Members keep checksums for several points in time. This compares the
-/// newest point that they all have, ignoring members that have no checksums at all.
+/// Like [`differing_members`], for a data model. Members keep checksums for several points in time. Compares the
+/// checksums at the newest time for which every member has one. Members without any checksums are ignored.
 fn differing_in_model(
     replies: &[(u64, HashReply)],
     members: usize,

@@ -1,9 +1,10 @@
 //! Snapshots for clients: a file in etcd's format, created from the current state while the member keeps running.
 //!
 //! Two buckets of the file may be large: one holds etcd's history, and the other holds the remaining data models. Their
-//! pages can only be laid out once the lengths of all records are known. The lengths normally come from the index. If
-//! the index lacks some lengths or has too many entries, an extra pass over the records collects the lengths. The
-//! records are then read and sent. Nothing is written to disk, and only a few leaf pages are in memory at a time.
+//! pages can only be laid out once the lengths of all records are known. The lengths of the history's records normally
+//! come from the key index. If the index lacks some lengths or has too many entries, an extra pass over the records
+//! collects the lengths. The records are then read and sent. Nothing is written to disk, and only a few leaf pages are
+//! in memory at a time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,7 +28,7 @@ use crate::storage::StorageError;
 /// The approximate size of a message with a part of a snapshot file.
 const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 
-/// The number of records that are read for a part of the snapshot file each time the state is locked.
+/// The number of records that are read under one lock of the state while the snapshot file is being sent.
 const SNAPSHOT_STEP_RECORDS: usize = 100;
 
 /// Version of the file's schema. etcd 3.7 accepts this version and upgrades the file. etcd 3.6 refuses newer versions.
@@ -127,7 +128,8 @@ struct Sources {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Begin,
-    /// The index of a large bucket and the index of its next leaf. The bucket's branches follow its last leaf.
+    /// A leaf page, given as the number of a large bucket and the number of the leaf in it. The bucket's branch pages
+    /// follow its last leaf.
     Leaf(usize, usize),
     End,
     Sum,

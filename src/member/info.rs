@@ -67,7 +67,7 @@ impl Member {
         Size { keys, disk_bytes: state.size_bytes() }
     }
 
-    /// The ids of all leases, ordered by expiry.
+    /// The ids of all leases, ordered by expiry, and the state's revision.
     ///
     /// # Errors
     /// If `client` may not read the keys of all leases.
@@ -94,7 +94,8 @@ impl Member {
         )
     }
 
-    /// The position of the key that was created at `create_revision` in the queue `queue`.
+    /// The position of `key` in `queue`. The key counts as deleted unless its create revision is still
+    /// `create_revision`.
     pub fn queue_position(
         &self,
         queue: KeyRange<'_>,

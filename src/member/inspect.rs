@@ -85,8 +85,8 @@ impl Member {
         }
         let mut found = search.found;
         for lease in &mut found.leases {
-            // Prefer the leader's lease table, because only that table includes renewals that were not replicated.
-            // Without the table, the remaining time is too low by at most a second.
+            // On the leader, use the lessor's table, because only that table includes renewals that were not
+            // replicated. A follower has no table, so its remaining time is too low by at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }

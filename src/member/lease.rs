@@ -58,7 +58,7 @@ impl Member {
     }
 
     /// The position of the first lease that `client` may not renew, and the reason. While expensive work is blocking
-    /// the state, the result of the previous permission check is reused if there is one.
+    /// the state, the check is skipped if `client` has passed it before for all of `ids`.
     async fn first_refused_lease(&self, client: &Client, ids: &[i64]) -> Option<(usize, Error)> {
         let renewers = self.lessor.renewers();
         let is_held_up = self.node.replica().state.is_held_up();

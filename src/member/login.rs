@@ -33,7 +33,8 @@ pub struct AuthStatus {
     pub revision: i64,
 }
 
-/// A user whose password was verified. The fields are as of that check, even if the password has been changed since.
+/// A user whose password was verified. The fields hold the values from the time of that check, even if the password has
+/// been changed since.
 struct VerifiedUser {
     /// The key that signs the user's tokens.
     token_key: Bytes,
@@ -164,8 +165,8 @@ impl Member {
 
     /// Checks a password.
     ///
-    /// An empty password is always rejected, even for users for whom release 0.2.0 or etcd has stored the hash of an
-    /// empty password.
+    /// An empty password is always rejected, even if it matches the user's hash. Release 0.2.0 or etcd may have stored
+    /// such a hash.
     async fn check_password(
         &self,
         client: &Client,

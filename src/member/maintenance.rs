@@ -35,9 +35,9 @@ pub enum AutoCompaction {
     /// Everything: there is no automatic compaction.
     #[default]
     Off,
-    /// Revisions that are younger than this.
+    /// It keeps the revisions that are younger than this.
     Periodic(Duration),
-    /// This many revisions.
+    /// It keeps this many revisions.
     Revisions(i64),
 }
 
@@ -116,8 +116,8 @@ impl Member {
     }
 
     /// Compacts revisions that are older than `period`. As in etcd, the first compaction happens after one period.
-    /// Later compactions follow once per period, or every hour if the period is longer. Followers also record past
-    /// revisions, so that a new leader can keep to the schedule.
+    /// Later compactions follow once per period, or every hour if the period is longer. Followers sample the current
+    /// revision just as the leader does, so that a new leader can keep to the schedule.
     async fn compact_by_age(&self, client: &Client, period: Duration) {
         let interval = period.min(AUTO_COMPACTION_INTERVAL_MAX);
         let check_interval = interval / 10;

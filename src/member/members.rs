@@ -26,8 +26,8 @@ impl Member {
     }
 
     /// Detects that this member has lost its data and formed a new cluster by mistake. The sign is a request from a
-    /// peer that knows this member from the old cluster. Returns the id of that peer. If the peer's first request
-    /// arrives after `NEW_CLUSTER_WATCH_TIME`, it is the peer that is considered outdated, not this member.
+    /// peer that knows this member from the old cluster. Returns the id of that peer. Only requests within
+    /// `NEW_CLUSTER_WATCH_TIME` count. A peer that first calls later is itself considered outdated.
     ///
     /// The mistake is possible because the flags of a cluster's first member may list no other members. If that member
     /// starts without its data, it contacts no other member. It then leads a new cluster under the old ids, while the
@@ -41,7 +41,8 @@ impl Member {
         let called = tokio::time::timeout(NEW_CLUSTER_WATCH_TIME, foreign_member).await;
         let is_imported = self.node.replica().state.read_async().await.is_imported();
         match called {
-            // Exempt imported data: a restored backup is not a mistake, although old members may still run.
+            // A cluster that began with imported data is exempt: restoring a backup is not a mistake, even if old
+            // members are still running.
             Ok(other)
                 if !log.has_changed_members() && self.members().len() == 1 && !is_imported =>
             {

@@ -312,11 +312,10 @@ impl Member {
         result
     }
 
-    /// Like [`Member::read_barrier`], for reads that etcd sends through the log. Without a leader, these reads fail
-    /// with the same error as writes.
+    /// Like [`Member::read_barrier`], but without a leader it fails with the same error as a write. Use it for the
+    /// reads that etcd sends through its log.
     ///
-    /// # Errors
-    /// Also [`Error::TimeoutNoLeader`].
+    /// # Errors Those of `read_barrier`, and [`Error::TimeoutNoLeader`].
     pub async fn log_barrier(&self, worker: &Worker) -> Result<(), Error> {
         match self.read_barrier(worker).await {
             Err(Error::Timeout) if self.node.leader().is_none() => Err(Error::TimeoutNoLeader),
@@ -366,8 +365,8 @@ impl Member {
     /// [`Error::NotLeader`], [`Error::BadLeaderTransferee`], or [`Error::TimeoutLeaderTransfer`] after the request
     /// timeout. In the last case the target or another member may still become the leader.
     pub async fn move_leader(&self, target: u64) -> Result<(), Error> {
-        // Also refuse if this leader has lost contact with the majority, because an etcd leader would have stepped
-        // down.
+        // On a leader, `has_leader` is false if it has lost contact with the majority. Refuse in that case too, because
+        // an etcd leader would have stepped down.
         if !self.node.is_leader() || !self.node.has_leader() {
             return Err(Error::NotLeader);
         }

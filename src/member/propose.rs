@@ -59,8 +59,8 @@ use share::Share;
 /// The interval at which a write attempt checks whether an expensive entry is holding it up.
 const BUSY_POLL: Duration = Duration::from_millis(25);
 
-/// Write attempts up to this size do not count as in flight while they wait for an expensive entry. If they counted,
-/// they would hold back further writes in the queue, and those writes would end up behind the next expensive entry.
+/// A write attempt up to this size stops counting as in flight if it has to wait for an expensive entry. Otherwise it
+/// would hold back further writes in the queue, and those writes would end up behind the next expensive entry.
 const SMALL_ATTEMPT_BYTES: usize = 64 * 1024;
 
 /// Queues writes, and returns their outcomes to the waiting requests.
@@ -226,8 +226,8 @@ impl Proposer {
         receiver
     }
 
-    /// Wakes the raft thread, but only if `is_due` says that there is something to write. Otherwise the thread wakes
-    /// when an attempt ends or when the timer of [`Proposer::wait_due`] fires.
+    /// Wakes the raft thread if `is_due` is set, which means that there is something to write. If it is not set, the
+    /// thread wakes when an attempt ends or when the timer of [`Proposer::wait_due`] fires.
     fn notify_if(&self, is_due: bool) {
         if is_due {
             self.queued.notify_one();

@@ -57,8 +57,8 @@ enum InMemory {
 }
 
 impl Member {
-    /// Executes `request` and returns the result with its revision. The read is linearizable unless the request is
-    /// serializable. The memory for the response is reserved in `memory`.
+    /// Executes `request` and returns the result with its revision. The read is linearizable unless
+    /// `request.serializable` is set. The memory for the response is reserved in `memory`.
     ///
     /// # Errors
     /// If the request is refused, or a linearizable read cannot get a read index.

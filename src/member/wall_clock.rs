@@ -98,8 +98,8 @@ async fn poll(node: &Node, members: Vec<MemberRole>) -> Vec<i64> {
 }
 
 /// The offset of the median clock, given the offsets of the other members. If the number of clocks is even, the
-/// `agreed` offset is added as a tie-breaker. If `agreed` is `None`, the offset of the state's time of day breaks the
-/// tie.
+/// `agreed` offset is added as a tie-breaker. If `agreed` is `None`, the tie-breaker is the offset of the time of day
+/// that is stored in the state.
 async fn median_ahead_ms(node: &Node, mut ahead_ms: Vec<i64>, agreed: Option<i64>) -> i64 {
     ahead_ms.push(0);
     if ahead_ms.len().is_multiple_of(2) {

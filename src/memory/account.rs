@@ -15,7 +15,8 @@ const LIMIT_MIN: usize = 16 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Account {
     /// The maximum size of a reservation: a third of the limit. A larger response is called *oversized*, and reserves
-    /// only this much. That leaves room for smaller responses, but not for a second oversized response.
+    /// only this much. Reservations for new responses may total half of the limit, so there is then room for smaller
+    /// responses, but not for a second oversized one.
     pub(super) reservation_bytes_max: usize,
     /// The memory that the process may use.
     process_bytes_max: usize,

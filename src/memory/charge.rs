@@ -154,8 +154,8 @@ impl Charge {
         }
     }
 
-    /// Takes over the reservation of `other`, whose response was appended to this charge's response. Then calls
-    /// [`Charge::fill`].
+    /// Call this after appending the response of `other` to this charge's response. Moves the reservation of `other` to
+    /// this charge, and then calls [`Charge::fill`] with `bytes`.
     pub fn append(&mut self, mut other: Charge, bytes: usize) {
         other.hold(0);
         other.set_unreserved(0);

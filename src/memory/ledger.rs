@@ -22,8 +22,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// While responses wait for memory, a consumer is evicted once it has been slow for this many checks in a row.
 const SLOW_CHECKS_MAX: u32 = 2;
 
-/// A consumer is slow if, between two checks, it reads fewer than this many bytes and also less than a sixteenth of its
-/// unread responses.
+/// A consumer is not slow if it reads at least this many bytes between two checks. A sixteenth of its unread responses
+/// is enough, too.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
 /// A consumer with more than [`READ_BYTES_MIN`] of unread responses is evicted once it has read nothing for this many
@@ -96,7 +96,7 @@ impl Entry {
 pub(super) enum Stage {
     /// The response is not built yet. It waits if reservations would exceed half of the limit.
     Building,
-    /// The response is built, and may be larger than expected. To make room for it, total reservations may grow to
+    /// The response is complete, and may be larger than expected. To make room for it, total reservations may grow to
     /// three quarters of the limit.
     Complete,
 }
@@ -251,7 +251,8 @@ impl Ledger {
         }
         candidates.sort_unstable();
         for (Reverse(bytes), id) in candidates {
-            // Evict small consumers only to get below the limit, not for the extra margin.
+            // Evict large consumers until the usage is a margin below the limit. Evict small consumers only until it is
+            // within the limit.
             let margin = if bytes > 4 * SPARED_BYTES_MAX { self.limit / 64 } else { 0 };
             if used <= self.limit - margin {
                 return;

@@ -16,7 +16,7 @@ const OTHER: &str = "other";
 
 /// The counters of one thread for `etcd_server_client_requests_total`.
 ///
-/// Versions are added in order and never change, so that counting needs no lock.
+/// Each new version takes the first free slot and keeps it forever, so that counting needs no lock.
 #[derive(Debug)]
 pub(super) struct Clients {
     versions: [OnceLock<Version>; VERSIONS_MAX],

@@ -40,8 +40,8 @@ pub(crate) struct Connection {
     pub(crate) user: Option<CommonName>,
 }
 
-/// The first file descriptor that connections cannot use, if `reserved` descriptors are kept for files. At most a
-/// quarter of the process's limit is reserved.
+/// The lowest file descriptor number that connections may not use, so that `reserved` descriptors remain for files. At
+/// most a quarter of the process's limit is reserved.
 fn descriptor_limit(reserved: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     limit - reserved.min(limit / 4)

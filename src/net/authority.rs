@@ -304,8 +304,8 @@ fn replace_huffman(value: &mut [u8]) {
     const CODES: [(u64, usize); 4] = [(0x00, 5), (0x21, 6), (0x75, 7), (0xfc, 8)];
     let Some(text) = decode(value).filter(|text| !text.is_empty()) else { return };
     let mut spare = value.len() * 8 - text.len() * 5;
-    // A replacement of the same length exists if the original codes average at most 8 bits per character. Only rare
-    // characters have longer codes.
+    // `CODES` have at most 8 bits, so a replacement of the same length exists if the original value averages at most 8
+    // bits per character. Only rare characters have longer codes.
     if Authority::try_from(&text[..]).is_ok() || spare > text.len() * 3 + 7 {
         return;
     }

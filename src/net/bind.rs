@@ -70,8 +70,8 @@ impl Bound {
     }
 
     /// Refuses connections until [`Bound::listen`] is called, but keeps the port. SO_REUSEADDR is turned off, so that
-    /// no other process can bind the port. Unix sockets keep listening. If they refused connections, another process
-    /// would take them for abandoned and replace their file.
+    /// no other process can bind the port. Unix sockets keep listening. If one refused connections, another process
+    /// would consider it abandoned and replace its file.
     pub(crate) fn pause(&self) -> io::Result<()> {
         if let Bound::Tcp(listener) = self {
             sockopt::set_socket_reuseaddr(listener, false)?;

@@ -43,14 +43,15 @@ use crate::{clock, limits, tasks};
 /// The interval at which a connection with an incomplete preface is checked.
 const PREFACE_POLL: Duration = Duration::from_millis(50);
 
-/// The flow-control window of a client's connection. h2 closes a connection if the overhead of unread small frames,
-/// about 240 bytes each, exceeds half of this window. This size leaves space for a burst of 30,000 keep-alives.
+/// The flow-control window of a client's connection. h2 counts about 240 bytes of overhead for each unread small frame,
+/// and closes the connection if the total exceeds half of this window. This size leaves space for a burst of 30,000
+/// keep-alives.
 const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The maximum number of calls per connection that the client has reset before they were processed. If there are more,
-/// the connection is closed. A lower limit would disconnect clients whose calls all time out at once because a member
-/// hangs. A higher limit would take too much memory, because each call may hold up to [`HEADER_LIST_BYTES_MAX`] of
-/// headers.
+/// The maximum number of calls per connection that the client has canceled (`RST_STREAM`) before the server has
+/// processed them. If there are more, the connection is closed. A lower limit would disconnect clients whose calls all
+/// time out at once because a member hangs. A higher limit would take too much memory, because each call may hold up to
+/// [`HEADER_LIST_BYTES_MAX`] of headers.
 const CLIENT_RESETS_MAX: usize = 1024;
 
 /// The maximum size of request headers.
@@ -285,8 +286,8 @@ fn shutdown(mut stopped: watch::Receiver<bool>) -> Shutdown {
 /// The timeout for the rest of HTTP/2's connection preface, once its first bytes have arrived.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the client has sent enough bytes to determine the protocol. Returns false if it disconnects first, or
-/// stops in the middle of a preface, for which hyper would wait forever.
+/// Waits until the client has sent enough bytes to determine the protocol. Returns false if the client disconnects
+/// first, or stops in the middle of the HTTP/2 preface. hyper would wait forever for the rest of the preface.
 async fn sends_protocol(stream: &TcpStream) -> bool {
     let mut start = [0; PREFACE.len()];
     let mut deadline = None;

@@ -43,8 +43,8 @@ pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(crate) struct ListenerPolicy {
     pub(crate) tls_config: Arc<Reloadable<ServerConfig>>,
     /// The first bytes that HTTP/2 clients send. A connection is handed over once its client has sent the whole
-    /// preface, or bytes that differ from it. If the preface is empty, the connection is handed over immediately, and
-    /// the protocol decides how long clients may be silent.
+    /// preface, or bytes that differ from it. If this field is empty, the connection is handed over right after the
+    /// handshake, and its API decides how long clients may be silent.
     pub(crate) preface: &'static [u8],
     /// Whether connections without TLS are accepted too.
     pub(crate) allows_plaintext: bool,

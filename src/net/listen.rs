@@ -129,8 +129,8 @@ impl Listener {
     }
 }
 
-/// Tells the member which Redis addresses and master names to advertise. `bound` has the ports for all commands, and
-/// the Sentinel ports.
+/// Tells the member which Redis addresses and master names to advertise. `bound` holds two lists: the ports that serve
+/// all commands, and the Sentinel ports.
 pub(crate) fn set_redis_addresses(member: &Member, config: &Config, bound: [&[Listener]; 2]) {
     let (redis, [ports, sentinel_ports]) = (&config.redis, bound);
     let host = config.advertise_client_urls.first().map_or("127.0.0.1", Url::host);

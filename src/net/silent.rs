@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 const SILENT_MAX: u64 = 10_000;
 
 /// The silent connections of the whole process. They are tracked together because the file descriptor limit is per
-/// process. Peer connections are included, but are hardly ever the oldest, because peers send immediately.
+/// process. Peer connections count too, but hardly ever get closed as the oldest, because peers send immediately.
 static SILENT: LazyLock<SilentConnections> = LazyLock::new(|| {
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     SilentConnections::new((descriptors / 4).clamp(1, SILENT_MAX) as usize)

@@ -97,8 +97,9 @@ impl Node {
         Ok(upto == target)
     }
 
-    /// The index up to which the log can be purged, at most `upto`. `bytes` is the size of the log. Entries that
-    /// receivers of snapshots need are kept, unless the log is too long or the disk is nearly full.
+    /// The index up to which the log can be purged, at most `upto`. `bytes` is the size of the log. Entries are kept if
+    /// a member that is being sent a snapshot needs them to catch up afterwards, unless the log is too long or the disk
+    /// is nearly full.
     fn purgeable_index(&self, upto: u64, bytes: u64) -> u64 {
         let pins = &self.replica.log_pins;
         let held_max = limits::LOG_PINNED_TIMES_MAX * self.options.log_retained_bytes_max;
@@ -114,7 +115,7 @@ impl Node {
         self.unpinned_index(upto)
     }
 
-    /// The index up to which the log can be purged, at most `upto`. Entries that receivers of snapshots need are kept.
+    /// Like `purgeable_index`, but always keeps the entries that a member needs to catch up after its snapshot.
     fn unpinned_index(&self, upto: u64) -> u64 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

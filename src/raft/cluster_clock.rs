@@ -48,7 +48,8 @@ pub struct ClusterClock {
     omitted_ms: AtomicU64,
     /// The term of the last entry that this member wrote as leader and has applied since startup; 0 if there is none.
     own_term: AtomicU64,
-    /// The term of the last timestamped entry applied since startup, if this member wrote it; otherwise 0.
+    /// The term of the last applied entry that has a timestamp. 0 if another member wrote that entry, or if the clock
+    /// has to be confirmed again after a restart, pause, suspension or snapshot.
     confirmed_term: AtomicU64,
     /// When an entry with this member's timestamp was last applied.
     confirmed_at: Mutex<Option<Instant>>,
@@ -127,8 +128,8 @@ impl ClusterClock {
     /// Records that every entry up to `at` was applied.
     pub(crate) fn set_applied(&self, at: Position) {
         if at.leader == self.member_id && self.own_term.load(Ordering::Acquire) != at.term {
-            // Forget the last suspension. All timestamps of this term were taken after it, even if their values are
-            // lower because the clock was set back.
+            // Forget the last suspension: all timestamps of this term were taken after it. Their values may still be
+            // lower than `Suspension::clock_ms`, because the clock may have been set back.
             self.suspension.lock().clock_ms = 0;
             self.own_term.store(at.term, Ordering::Release);
         }

@@ -122,7 +122,7 @@ impl Node {
     ///
     /// A new cluster is an exception, because it needs an incarnation id before it stores data, and it gets that id
     /// when the level is raised. So in a new cluster, an unreachable member counts with the last level that it
-    /// reported. Members that have not reported yet are ignored as long as they are a minority.
+    /// reported. Members that have never reported a level are ignored as long as they are a minority.
     fn level_supported_by_all(&self, is_new: bool) -> Level {
         let peers = self.peers();
         let version = peers.version();
@@ -149,7 +149,8 @@ impl Node {
         // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group { origin: self.member_id(), commands: vec![command], ..Group::default() };
         let proposal = Proposal { time_unix_ms, groups: vec![group], time_of_day_ms: 0 };
-        // Encode for at least level 1, so that release 0.1.0 fails to decode the entry and stops.
+        // Encode for at least level 1, so that a member that still runs release 0.1.0 fails to decode the entry and
+        // stops.
         let needed = self.level().max(level::V0_2);
         let Some(leader) = self.leader_term() else { return };
         let written = self.write_at(needed, leader, &proposal);

@@ -33,7 +33,8 @@ const EXPENSIVE_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The maximum time for which a member still counts as busy after expensive entries; see [`Backlog::aftermath`].
 const AFTERMATH_MAX: Duration = Duration::from_secs(10);
 
-/// The lower bound of the time for which a leader's clock keeps running after a successful check.
+/// Each successful check lets a leader's cluster clock run on for a grace period. This is the minimum length of that
+/// period.
 const CLOCK_GRACE_MIN: Duration = Duration::from_millis(500);
 
 /// Detects that an index does not advance although it is behind its target.
@@ -72,7 +73,7 @@ struct Mark {
     idle_age: Duration,
 }
 
-/// What a check has found.
+/// The values that one health check reads.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     applied: u64,

@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// Whether openraft needs its timer, which starts elections. Leaders do not need it, nor do followers in contact
-    /// with their leader. This is checked four times per election timeout, so the timer is re-enabled before an
+    /// with their leader. The caller checks this four times per election timeout, so the timer is re-enabled before an
     /// election is due.
     fn needs_timer(&self) -> bool {
         let leadership = self.leadership();

@@ -132,7 +132,7 @@ pub type Store = State<Box<dyn Backend>>;
 pub struct GroupId {
     /// The member whose clients are waiting.
     pub origin: u64,
-    /// Distinguishes the processes of the member `origin` across restarts.
+    /// Changes with each restart of the member `origin`, so that groups of different runs can be told apart.
     pub epoch: u64,
     /// Number of the group within the epoch.
     pub sequence: u64,

@@ -97,9 +97,9 @@ pub struct Node {
     pub(super) membership_change: tokio::sync::Mutex<AppendRate>,
     member_id: u64,
     /// Set if this member restarts as the sole voter. If its disk was restored from an old copy, there may be other
-    /// voters that it does not know about. So it delays its campaign to give such voters time to call it. Such a voter
-    /// calls whether or not it has a leader: a leader sends heartbeats, and a member without a leader contacts all
-    /// other members.
+    /// voters that it does not know about. So it delays its campaign to give those voters time to call it. A call
+    /// arrives in either case: if they have a leader, that leader sends heartbeats, and if they have none, each of them
+    /// contacts all other members.
     pub(super) delays_campaign: bool,
     pub(super) purge_point: Arc<PurgePoint>,
     pub(super) options: NodeOptions,
@@ -417,8 +417,8 @@ impl Node {
         }
     }
 
-    /// Sends the encoded `group` to the leader `to`, which proposes the group if it still leads in the term given in
-    /// `to`. The caller notifies `applied` when this member has applied the group.
+    /// Sends the encoded `group` to the leader `to.member`, which proposes the group if it still leads in `to.term`.
+    /// The caller notifies `applied` when this member has applied the group.
     pub async fn forward(
         &self,
         group: Bytes,

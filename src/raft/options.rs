@@ -38,16 +38,16 @@ pub struct StartError(pub(super) String);
 ///
 /// etcd starts an election after one to two election timeouts. openraft first waits for the leader's lease, which lasts
 /// `election_timeout_max`. It then waits for a random time between `election_timeout_min` and `election_timeout_max`.
-/// These two settings are 0.375 and 0.6 election timeouts, and openraft's timer ticks every 0.05 election timeouts. So
-/// an election starts after about 1 to 1.25 election timeouts.
+/// The minimum is set to 0.375 times `--election-timeout` and the maximum to 0.6 times. openraft's timer ticks every
+/// 0.05 election timeouts. So an election starts after about 1 to 1.25 election timeouts.
 pub(super) fn raft_config(options: &NodeOptions) -> Result<Config, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let election = millis(options.election_timeout);
     let election_timeout_max = election * 6 / 10;
     let config = Config {
         cluster_name: "quorate".to_owned(),
-        // This setting serves as the timeout for a follower to acknowledge a heartbeat. The actual interval between
-        // heartbeats is set in `heartbeats.rs`.
+        // Despite its name, this setting serves as the timeout for a follower to acknowledge a heartbeat. The actual
+        // interval between heartbeats is set in `heartbeats.rs`.
         heartbeat_interval: election / 4,
         // openraft requires this minimum to be greater than `heartbeat_interval`.
         election_timeout_min: (election * 3 / 8).max(2),

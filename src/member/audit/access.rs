@@ -133,8 +133,8 @@ impl Note {
 
     fn access_key(operation: &str, message: &'static str, id: &str, user: &str) -> Note {
         let mut fields = Fields::default();
-        // Log the id only if it is the id of an existing key. Otherwise it might be a secret that an operator has
-        // passed by mistake.
+        // An empty `user` means that no key has this id. Do not log the id then: it might be a secret that an operator
+        // has passed by mistake.
         if !user.is_empty() {
             fields.text("user-name", user).text("access-key-id", id);
         }

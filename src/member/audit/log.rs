@@ -18,7 +18,8 @@ use super::file::AuditFile;
 use crate::metrics::AuditCounts;
 use crate::{clock, logging, release, tasks};
 
-/// The size of the queue, about 40,000 typical records. The writer thread may hold the same amount in addition.
+/// The size of the queue, about 40,000 typical records. The writer thread may hold as many bytes again, which it has
+/// taken from the queue but not written yet.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 
 /// Written records are synced to the disk within this time.

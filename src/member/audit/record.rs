@@ -41,7 +41,7 @@ pub(super) struct Record {
 }
 
 /// The record for a DynamoDB command. It is built from the request and attached to the client. It cannot be built from
-/// the command later, because only the state can decode the command.
+/// the command later, because decoding a command needs the replicated state.
 pub(in crate::member) struct Note {
     record: Record,
     is_used: AtomicBool,

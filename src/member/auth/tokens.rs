@@ -84,8 +84,8 @@ impl TokenCache {
         TokenLookup::User(found.user.clone())
     }
 
-    /// Whether a token that was not used on this member before is still valid at `clock_ms`, based on when it was
-    /// issued.
+    /// Whether `token` was issued at most one TTL before `clock_ms`. This decides whether a token is valid when it is
+    /// first used on this member.
     pub(crate) fn is_fresh(&self, token: &SignedToken, clock_ms: u64) -> bool {
         u128::from(clock_ms.saturating_sub(token.issued_ms())) <= self.ttl.as_millis()
     }

@@ -8,7 +8,8 @@
 //! - A hold ends once all clients have a command queued. The number of clients is estimated as the highest number of
 //!   concurrent commands during recent entries. The estimate is exact for closed-loop clients, which send a new command
 //!   after each response. For clients that send independently of responses, the estimate grows with the arrival rate.
-//!   If commands stop arriving early in a hold, the estimate was too high and is lowered.
+//!   If a hold gathers several commands, but fewer than estimated and all in its first half, the estimate is lowered to
+//!   their number.
 //! - If holds keep ending with only one command, spacing is switched off, and resumes only after a backoff.
 //!
 //! A single client never has concurrent commands, so its commands are never held.
@@ -26,7 +27,8 @@ const FEW_CLIENTS_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The number of entries per window. The number of clients is estimated from the current and the previous window.
 const WINDOW_ENTRIES: u32 = 32;
 
-/// Spacing is switched off after at most this many consecutive holds that gather only one command.
+/// The maximum of `Spacing::credit`. This many holds in a row that each gather only one command always switch spacing
+/// off.
 const CREDIT_MAX: u32 = 4;
 
 /// The maximum backoff. After spacing is switched off, it stays off for 2, 4, 8, … entries, even if commands are

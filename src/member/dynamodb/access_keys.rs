@@ -8,7 +8,7 @@ use super::super::audit::Note;
 use super::super::{Client, Error, Member};
 use super::DynamoDbError;
 
-/// The prefix of an access key id. AWS uses different prefixes, such as `AKIA`.
+/// The prefix of an access key id. It differs from the prefixes that AWS uses, such as `AKIA`.
 const ID_PREFIX: &str = "QK";
 /// The length of an id, as at AWS.
 const ID_LEN: usize = 20;

@@ -12,7 +12,7 @@ use crate::level::V0_4;
 const STREAM_BYTES_KEPT: u64 = 4 << 20;
 
 /// Computes the size limit for streams, given their current size and the disk's `free_bytes`. The streams may grow
-/// until they are as large as the remaining free space. That leaves room for the log, for merging the streams' files,
+/// until they take as much space as is then still free. That leaves room for the log, for merging the streams' files,
 /// and for the other APIs.
 fn stream_bytes_for_disk(stream_bytes: u64, free_bytes: u64) -> u64 {
     stream_bytes.midpoint(free_bytes).max(STREAM_BYTES_KEPT)

@@ -14,6 +14,6 @@ pub(crate) struct LocalDynamoDbState {
     pub(super) stream_bytes_max: Mutex<Option<u64>>,
     /// Whether the maintenance task is running. It removes expired items and continues unfinished work.
     pub(super) is_maintaining: AtomicBool,
-    /// The number of checks that ran while at least one item had a TTL.
+    /// The number of maintenance checks that ran while at least one item had a TTL.
     pub(super) checks: AtomicU32,
 }

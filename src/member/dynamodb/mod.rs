@@ -34,8 +34,8 @@ use crate::raft::Store;
 use crate::state::{self, Response};
 use crate::storage::StorageError;
 
-/// A response is encoded on a blocking thread if it requires searching or writing more than this many bytes. On the
-/// worker thread, it would delay other clients for longer than a millisecond.
+/// A response is encoded on a blocking thread if that takes more than this many bytes of searching or writing. On the
+/// worker thread, so much work would delay other clients for longer than a millisecond.
 const BLOCKING_WORK_MIN: usize = 256 * 1024;
 
 /// A response has at most this many bytes of items, however many bytes were scanned.
@@ -195,8 +195,8 @@ impl Member {
         }
     }
 
-    /// Executes a command. Writes no log entry if the state shows that the command was already executed, or that it
-    /// would be refused (like an attempt to take a lock that is already held).
+    /// Executes a command. Writes no log entry if the state already shows the outcome: the command was executed before,
+    /// or it would be refused. An example of the latter is an attempt to take a lock that is already held.
     async fn execute_once(
         &self,
         call: &WriteCall<'_>,

@@ -11,8 +11,8 @@ use quorate_dynamodb::{Command, Tables, Totals};
 use super::super::{Client, Member};
 use crate::tasks;
 
-/// The leader compares its clock with the other members' clocks once per this many maintenance checks, which is every
-/// ten seconds. Clocks are only compared while some item has a time to live.
+/// The number of maintenance checks between two comparisons of the leader's clock with the other members' clocks. This
+/// many checks take ten seconds. Clocks are only compared while some item has a time to live.
 const CHECKS_PER_POLL: u32 = 40;
 
 /// Maintenance stops after this many steps, and the next check resumes it with a fresh reading of the clock. This

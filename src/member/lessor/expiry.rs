@@ -16,8 +16,8 @@ use crate::pb::quorate::command::{Command, LeaseExpire};
 use crate::raft::Node;
 use crate::{clock, limits};
 
-/// The maximum number of leases and keys that one entry expires. A lease with more keys is still expired completely.
-/// The limit is small because writes have to wait while the entry is applied.
+/// The maximum number of leases plus attached keys that one entry removes. A lease with more keys is still expired
+/// completely. The limit is small because writes have to wait while the entry is applied.
 const LEASE_EXPIRE_BATCH: usize = 128;
 
 /// The pause between two entries that expire leases. It lets other commands be written.

@@ -73,7 +73,8 @@ const LEASE_RENEWALS_WAITING_MAX: usize = 200_000;
 /// The number of leases that are looked up under one lock, so that keep-alives and the raft thread wait only briefly.
 const SORTED_PER_LOCK: usize = 1000;
 
-/// The TTL reported to other members for a lease that may be about to be removed. Those members retry.
+/// A special TTL, which means that the lease may be about to be removed. A member that has forwarded a keep-alive and
+/// receives this TTL retries the keep-alive.
 const TTL_EXPIRING: i64 = -1;
 
 /// The epoch that marks the lessor's groups of commands. No proposer uses it, so proposers ignore their outcomes.
@@ -243,7 +244,8 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let waited = inner.waiting.len();
         let now_ms = node.clock_ms();
-        // Check after reading `now_ms`: if the clock was set back before that read, it shows as unconfirmed here.
+        // Check that the cluster clock is confirmed only after reading `now_ms`. If the clock was set back before that
+        // read, the check then fails.
         let clock = &node.replica().clock;
         let is_current = !clock.is_paused(now) && clock.is_confirmed(inner.term);
         let renew_now = |inner: &mut Inner, id| {
@@ -549,7 +551,7 @@ impl Lessor {
                     TTL_EXPIRING => expired.push(keep_alive),
                     ttl_seconds => answers.add(keep_alive, Ok(ttl_seconds)),
                 },
-                // Fail a keep-alive from another member, which has to find the new leader itself.
+                // Fail a keep-alive that another member has forwarded. That member has to find the new leader itself.
                 None if keep_alive.worker.is_none() => {
                     answers.add(keep_alive, Err(Error::LeaderChanged))
                 }

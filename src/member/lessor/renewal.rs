@@ -5,9 +5,9 @@
 //!
 //! - The renewal is **committed**. Every later leader will apply it, and the commit proves that this member was still
 //!   the leader. So the keep-alives are answered from the lease table, unless an earlier entry may remove the lease.
-//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, the response does
-//!   not contain the full TTL, only the time that the lease would have left after a crash. The cluster clock is paused
-//!   meanwhile, so the lease does not expire.
+//! - This is the **only member** of the cluster, so it cannot be deposed. While its disk is stuck, it answers without
+//!   waiting for the commit. Instead of the full TTL, it reports the time that the lease would have left after a crash.
+//!   The cluster clock is paused meanwhile, so the lease does not expire.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::raft::Node;
 /// How long to wait for a renewal to be applied. After that, its keep-alives are answered as soon as it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(50);
 
-/// The minimum time that a single-member cluster waits for its disk.
+/// The minimum time that a single-member cluster waits for its disk before it answers keep-alives whose renewal is not
+/// committed.
 const DISK_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// The progress of an entry of renewals.

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use crate::limits::LEASE_SLACK;
 use crate::state::LeaseInfo;
 
-/// The slack in milliseconds.
+/// `LEASE_SLACK` in milliseconds.
 pub(super) const SLACK_MS: u64 = LEASE_SLACK.as_millis() as u64;
 
 /// The leases of a leader, and the order in which they expire.
@@ -45,7 +45,7 @@ pub(super) enum KeepAliveOutcome {
     Renewed(i64),
     /// The lease has expired. The keep-alive must wait until the lease is removed.
     Expired,
-    /// The renewal must be written to the log, which also shows whether the lease exists.
+    /// The renewal must be written to the log. Applying that entry also shows whether the lease exists.
     NeedsEntry,
 }
 

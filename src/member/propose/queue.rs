@@ -33,7 +33,7 @@ pub(super) struct Queue {
     /// Whether the next entry starts with the groups of followers, because the last entry had no space for some of
     /// them.
     pub(super) forwarded_first: bool,
-    /// Total weight of `local` and `forwarded`.
+    /// The total cost of the commands in `local` and `forwarded`, as computed by the function `weight`.
     pub(super) weight: usize,
     pub(super) batching: Batching,
     pub(super) separate: SeparateQueue,

@@ -20,7 +20,7 @@ const SLOW: Duration = Duration::from_millis(10);
 
 /// If an entry takes at least `PAUSE_MAX` to apply, a pause precedes the next expensive entry. The pause lets requests
 /// that were waiting for the state reach the log. It lasts a quarter of the measured apply time, but normally at most
-/// `PAUSE_MAX`; longer delays are handled by `Rest`.
+/// `PAUSE_MAX`. If that quarter is longer, only the entry's own shares wait for all of it; see `Rest`.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The maximum duration of a [`Rest`]. It is below the request timeout, so that a rest period alone cannot make a
@@ -51,7 +51,7 @@ struct Rest {
 pub(super) struct SeparateQueue {
     renewals: Turns<Waiting>,
     expensive: Turns<Waiting>,
-    /// The size of the commands of this member's clients.
+    /// The total size of the queued commands that come from this member's own clients.
     pub(super) local_bytes: usize,
     /// The shares with expensive commands in flight.
     in_flight: Vec<Share>,
@@ -176,9 +176,10 @@ impl SeparateQueue {
         }
     }
 
-    /// Adds to `entry` either the first forwarded group of `share` or the local commands that were queued before that
-    /// group, never both. Within an entry, local commands are applied before forwarded groups. If an entry had both,
-    /// the local commands could use up its time budget every time, and starve the group.
+    /// Fills `entry` from the front of the queue of `share`: either with one forwarded group, or with the local
+    /// commands up to the next forwarded group, but never with both. Within an entry, local commands are applied before
+    /// forwarded groups. If an entry had both, the local commands could use up its time budget every time, and starve
+    /// the group.
     fn fill_with_share(&mut self, entry: &mut EntryBuilder, share: Share) {
         let is_local =
             |queue: &Self| matches!(queue.expensive.front_of(share), Some(Waiting::Local(_)));

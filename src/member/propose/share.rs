@@ -19,7 +19,8 @@ const EXPENSIVE_BYTES: usize = 2 * 1024 * 1024;
 /// Larger ZooKeeper commands are expensive, because they can have thousands of operations.
 const EXPENSIVE_ZOOKEEPER_BYTES: usize = 256 * 1024;
 
-/// Redis commands whose duration is known from their arguments are expensive if they take longer than this.
+/// Redis commands are expensive if they take longer than this in total, or if their duration cannot be estimated from
+/// their arguments alone.
 const EXPENSIVE_MICROS: u64 = 1000;
 
 /// Commands above this size get a separate share, so that a user's small writes do not queue behind the same user's

@@ -45,7 +45,7 @@ impl<T> Turns<T> {
         self.len += 1;
     }
 
-    /// Puts an item back into the queue of `share`, behind the leading items for which `is_earlier` returns true.
+    /// Puts an item back into the queue of `share`, just before the first item for which `is_earlier` returns false.
     pub(super) fn put_back(&mut self, share: Share, item: T, is_earlier: impl FnMut(&T) -> bool) {
         let queue = self.queues.entry(share).or_default();
         if queue.is_empty() {

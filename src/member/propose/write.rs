@@ -12,7 +12,7 @@ use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::raft::{LeaderTerm, Node, SentWrite, WriteError, offload};
 
-/// Our group, after an attempt whose outcome is unknown.
+/// This member's own group of commands, after a write attempt whose outcome is unknown.
 pub(super) struct UnsettledGroup {
     group: Group,
     sent: SentWrite,

@@ -7,9 +7,9 @@
 //! - `EXAT`, `TIME` and stream ids need the *time of day*. This is the time that the majority of the members' wall
 //!   clocks show. Unlike the keys' clock, it follows wall-clock adjustments.
 //!
-//! A leader sets both clocks along with the first commands of its term. If it set them later, short-lived keys created
-//! by those commands would expire too early. Below feature level 2 there is only one clock, which each new leader
-//! advances to its own wall clock.
+//! A leader sets both clocks along with the first commands of its term. If the clocks were set later, short-lived keys
+//! created by those commands would expire too early. Below feature level 2 there is only one clock, which each new
+//! leader advances to its own wall clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -23,7 +23,8 @@ use crate::raft::Node;
 
 /// The time of day is set again if it is off by more than this.
 const TOLERANCE_MS: u64 = 100;
-/// The leader polls the other members' clocks once per this many periodic checks, which is every few seconds.
+/// The number of periodic checks between two polls of the other members' clocks by the leader. This many checks take a
+/// few seconds.
 const CHECKS_PER_POLL: u32 = 20;
 
 /// The leader's view of the keys' clocks.
@@ -36,7 +37,7 @@ pub(crate) struct RedisClock {
     needs_correction: AtomicBool,
     is_polling: AtomicBool,
     checks: AtomicU32,
-    /// How long the machine had been suspended when the time of day was last set.
+    /// The total time that this machine had spent suspended when the time of day was last set.
     suspended_ms: AtomicU64,
     /// The total time that this member had omitted from the cluster clock when it last set the Redis clocks.
     omitted_ms: AtomicU64,

@@ -91,7 +91,8 @@ impl Member {
         found.into_iter().flatten().collect()
     }
 
-    /// A random other member, at the address that it has last reported. This works while the member cannot be reached.
+    /// A random other member, at the address that it has last reported. The address is cached, so this works even if
+    /// that member cannot be reached.
     pub fn other_redis_member(&self, is_secure: bool) -> Option<RedisMember> {
         let members = self.node.members();
         let mut known = self.redis.other_endpoints.lock();

@@ -23,7 +23,7 @@ const REDIS_EVICTION_BATCH: usize = 500;
 /// The maximum number of accesses to keys that a member reports to the leader at a time.
 const REDIS_ACCESSES_REPORTED_MAX: usize = 100_000;
 
-/// The access counts are halved once per this many periodic checks, which is about once a minute.
+/// The number of periodic checks after which the access counts are halved. This many checks take about a minute.
 const REDIS_ACCESSES_HALVING_ROUNDS: u32 = 240;
 
 /// Commands that do not count as a use of their keys, as in Redis.

@@ -20,11 +20,13 @@ const KEY_BYTES: usize = 64;
 pub enum Invalidation {
     /// A key that the client has read has changed, or is no longer tracked.
     Key(Data),
-    /// These keys with one of the client's prefixes have changed. Each has the number of its database.
+    /// Keys that start with one of the client's prefixes have changed. Each key is listed with the number of its
+    /// database.
     Broadcast(Vec<(Data, usize)>),
     /// Any key may have changed.
     All,
-    /// A message was lost, because the connection with this id, to which messages are redirected, has ended.
+    /// A message was lost: the client's messages are redirected to the connection with this id, and that connection has
+    /// ended.
     RedirectBroken(u64),
 }
 

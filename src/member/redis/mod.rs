@@ -81,7 +81,8 @@ impl Member {
     }
 
     /// Starts to notify the client `id` of changes, or replaces its options. `memory` is charged for its keys and
-    /// prefixes. Returns false below feature level 3, where the leader might drop the client's id from its commands.
+    /// prefixes. Returns false below feature level 3, because the leader might then drop the client's id from the
+    /// commands that this member forwards.
     pub fn enable_tracking(
         &self,
         id: u64,
@@ -290,8 +291,8 @@ impl Member {
         self.replicas_with(self.node.committed_index())
     }
 
-    /// A lower bound for the number of other members that have the log up to `index`. `index` must be committed. Only
-    /// the leader can tell whether more than a majority of the members have that entry.
+    /// A lower bound for the number of other members that have the log up to `index`. `index` must be committed. A
+    /// follower only knows that a majority has that entry. The leader may know of more members.
     pub fn replicas_with(&self, index: u64) -> usize {
         let voters = self.node.members().iter().filter(|member| member.is_voter).count();
         // `entries_behind` counts from the end of the log, which is at or after the committed index. So subtracting it

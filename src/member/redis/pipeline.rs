@@ -1,8 +1,9 @@
 //! Splits long pipelines over several log entries, because a member does nothing else while it applies an entry.
 //!
 //! The split is based on estimated durations. The duration of a script is only known once it runs. So from feature
-//! level 3 on, applying an entry defers the commands that exceed the entry's time budget, and this member proposes them
-//! again. A connection has one part of its pipeline in flight at a time, which preserves the order of its commands.
+//! level 3 on, each entry has a time budget. Commands that exceed the budget are *deferred*: they are not executed, and
+//! this member proposes them again. A connection has one part of its pipeline in flight at a time, which preserves the
+//! order of its commands.
 
 use std::collections::VecDeque;
 
@@ -102,8 +103,8 @@ impl Member {
         parts
     }
 
-    /// Returns errors for all of `commands` if they would block every member for so long that followers could start an
-    /// election.
+    /// Refuses `commands` if they would block every member for so long that followers could start an election. In that
+    /// case, returns one error reply per command.
     pub(super) async fn refuse_expensive(&self, commands: &[RedisCommand]) -> Option<Vec<Reply>> {
         let costs = match fixed_costs(commands, 0) {
             Some(costs) => costs,

@@ -124,8 +124,8 @@ impl PubSub {
         self.inner.lock().subscriptions.disconnect_all();
     }
 
-    /// The number of subscribers of `channel` on this member. One subscriber is subtracted for each matching
-    /// subscription for which `is_excluded` returns true.
+    /// The number of subscribers of `channel` on this member. If `is_excluded` returns true for a matching
+    /// subscription, one of that subscription's subscribers is not counted.
     pub fn count_receivers(
         &self,
         channel: &Subscription,
@@ -204,7 +204,7 @@ impl PubSub {
     }
 
     /// Passes a wake-up on: for each key, wakes the connection that is queued after `subscriber`. Called when
-    /// `subscriber` is waiting for a different data type than the key has. Not needed after
+    /// `subscriber` was woken, but the key has a different data type than its command needs. Not needed after
     /// [`Message::KeyReadyForAll`].
     pub async fn pass_on(&self, subscriber: &Subscriber, keys: &AwaitedKeys) {
         let wake_next = |inner: &mut Inner, key: &Data| {

@@ -132,8 +132,8 @@ impl Member {
             let reads =
                 Reads { commands: &commands, touches_keys: &|at| are_uses[at], is_repeated };
             let execute = |state: &Store| member.execute_reads(state, &client, reads);
-            // Return the permit to the caller, so that no other read begins before the caller can reserve memory for
-            // the replies.
+            // Pass the permit back with the result instead of releasing it here. That way, no other long read begins
+            // before the caller can reserve memory for the replies.
             (member.node.replica().state.read_long(execute), permit)
         });
         // The task can only fail when the member is stopping: a panic exits the process.

@@ -9,8 +9,8 @@ impl Member {
     /// Makes `apply` undo an [open-ended](crate::state::Space::is_open_ended) command that adds more than `room_bytes`.
     /// Returns false if the cluster's feature level cannot do that.
     ///
-    /// The command carries a limit for the total size of the data, not for its own growth, so that concurrent commands
-    /// cannot each use up `room_bytes`.
+    /// The limit that is stored in the command applies to the total size of the data, not to what this command adds.
+    /// That way, concurrent commands cannot each use up `room_bytes`.
     pub(in crate::member) fn limit_growth(&self, command: &mut Body, room_bytes: u64) -> bool {
         let Body::Redis(redis) = command else { return false };
         if self.node.peers().version().cluster_version().level < V0_4 {

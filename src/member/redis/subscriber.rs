@@ -93,8 +93,8 @@ pub(super) struct Mailbox {
     is_slow: AtomicBool,
     /// How many times the connection was woken for a key and has not retried its command yet.
     pub(super) wakeups: AtomicUsize,
-    /// The sequence number of the connection's latest blocking wait. All waiting queues are sorted by ticket, so they
-    /// agree on the order of connections.
+    /// The sequence number of the connection's latest blocking wait. The waiting queues of all keys are sorted by this
+    /// number, so they agree on the order of connections.
     pub(super) ticket: AtomicU64,
     memory: Consumer,
 }

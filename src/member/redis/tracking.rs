@@ -4,7 +4,8 @@
 //! was sent. As in Redis, keys are tracked by name, regardless of their database.
 //!
 //! **Invariant:** a read is registered before the next change of its key is delivered. A local read registers its keys
-//! while it holds the state's lock. The reads of a log entry arrive in order with the entry's changes.
+//! while it holds the state's lock. A log entry reports its reads and its changes together, in the order in which they
+//! happened.
 //!
 //! Whenever exact bookkeeping would take too long, clients get [`Invalidation::All`] instead, and empty their caches.
 
@@ -197,7 +198,8 @@ impl TrackingTable {
         run_aside(keys.iter().map(BTreeSet::len).sum(), move || drop((readers, keys)));
     }
 
-    /// Sets the maximum number of keys; 0 for no limit. A table that is far too large shrinks with later reads.
+    /// Sets the maximum number of keys; 0 for no limit. Only a limited number of keys is evicted right away. If the
+    /// table is still too large, later reads evict the rest.
     pub fn set_keys_max(&self, keys_max: usize) {
         if self.keys_max.swap(keys_max, Relaxed) != keys_max {
             let mut inner = self.inner.lock();
@@ -263,8 +265,8 @@ impl Inner {
         steps
     }
 
-    /// Notifies the readers of `key`, which the client `writer` has changed, and forgets them. Returns the number of
-    /// steps.
+    /// Notifies the clients that have read `key`, and stops tracking the key for them. Returns the number of steps.
+    /// `writer` is the client that has changed the key.
     fn invalidate(&mut self, key: &Data, writer: u64) -> usize {
         let readers = self.readers.remove(key).unwrap_or_default();
         for id in &readers {

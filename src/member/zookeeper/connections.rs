@@ -2,9 +2,9 @@
 //!
 //! Applying an entry produces *notices*, which describe its changes. They are queued while the state is still locked,
 //! and only if they concern a connection of this thread. The thread distributes the notices to its connections before
-//! each access to the tree, and whenever the queue wakes it. This has two effects. A reply never shows a change before
-//! the events of that change are in the connection's queue. And the fan-out to many watchers does not delay any log
-//! entry.
+//! each access to the tree, and whenever the queue wakes it. So a reply never shows a change before the events of that
+//! change are in the connection's queue. And because the worker thread does the fan-out, many watchers do not delay any
+//! log entry.
 //!
 //! A watch is set while the state is locked for reading, so no notice is missed between the read and the watch.
 
@@ -36,7 +36,8 @@ const MOVED: ConnectionStatus =
 pub struct Registration {
     /// The session.
     pub session: i64,
-    /// The epoch of the connection.
+    /// The session's epoch when this connection took it over. A later epoch means that the session has moved to another
+    /// connection.
     pub epoch: i32,
     /// The negotiated timeout in milliseconds.
     pub timeout_ms: i32,

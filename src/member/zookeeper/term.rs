@@ -28,7 +28,7 @@ const TOLERANCE_MS: u64 = 250;
 pub(crate) struct ZooKeeperTerm {
     /// The Raft term in which this member has written `StartTerm`; 0 if it has to be written again.
     begun_in: AtomicU64,
-    /// Counts checks that found the leader without a majority.
+    /// The number of periodic checks in which this leader had no majority.
     outages: AtomicU64,
     /// How far the wall clock was ahead of the cluster's clock when this member last set the time of day.
     offset_ms: AtomicI64,

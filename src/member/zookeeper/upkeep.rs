@@ -1,10 +1,9 @@
 //! Maintenance of sessions and nodes. Every member reports which of its sessions are active. The leader expires
 //! inactive sessions, and deletes containers and TTL nodes that are no longer used.
 //!
-//! Requests renew their session through the log, but at most once per sixth of the session's timeout. A request that
-//! arrives between two renewals is covered by the later one, which is proposed after the request has arrived. So a
-//! session never expires before its timeout has passed since the last request. It may expire up to a sixth of the
-//! timeout later.
+//! Requests renew their session through the log, but at most once per sixth of the session's timeout. If a request
+//! arrives sooner than that after a renewal, another renewal is proposed once the sixth has passed. So a session never
+//! expires before its timeout has passed since the last request. It may expire up to a sixth of the timeout later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

@@ -12,8 +12,8 @@ use openraft::EntryPayload;
 
 use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// The newest entries are kept in memory up to this total size, however many they are. Followers that keep up need no
-/// older entries. Slower followers get older entries from the log's files, usually through the page cache.
+/// The newest entries are kept in memory up to this total size, regardless of their number. Followers that keep up need
+/// no older entries. Slower followers get older entries from the log's files, usually through the page cache.
 const RECENT_BYTES: usize = 1024 * 1024;
 
 /// If there are other members, this many of the newest entries are kept even if they exceed [`RECENT_BYTES`]. This way,
@@ -170,7 +170,8 @@ impl LogCache {
     /// Whether `member` is the sole voter, according to the last committed membership and all later ones.
     ///
     /// After a crash, the log may not know yet that its last entries are committed. If no membership is known to be
-    /// committed, the first membership counts as committed, because a sole voter needs no other member to commit it.
+    /// committed, the first one is treated as committed. That is safe because a sole voter needs no other member to
+    /// commit it.
     pub(super) fn is_sole_voter(&self, member: u64) -> bool {
         let committed = self.committed.map_or(0, |committed| committed.index);
         let is_committed = |stored: &StoredMembership| index_of(stored) <= committed;
@@ -249,8 +250,9 @@ impl LogCache {
         }
     }
 
-    /// Returns the index of a committed entry that a snapshot contradicts. Either the snapshot ends with a different
-    /// entry at that index, or the entry is a membership change that the snapshot lacks.
+    /// Returns the index of a committed entry that a snapshot contradicts. There are two cases: the snapshot ends at
+    /// that index, but with a different entry; or the entry is a membership change that the snapshot should include but
+    /// lacks.
     pub(super) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
         let last = meta.last_log_id?;
         let end = last.index.min(self.committed?.index);

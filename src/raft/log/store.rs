@@ -33,8 +33,8 @@ const LOG_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum size of the cache while the log is replayed at startup.
 const LOG_CACHE_START_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Called for each membership that is appended, and for the one in effect after a truncation, before Raft can act on
-/// it. If a truncation leaves no membership in the log, the hook receives the default membership.
+/// Receives each appended membership before Raft can act on it. After a truncation, it likewise receives the membership
+/// that is then in effect, or the default membership if none is left in the log.
 pub(crate) type MembershipHook = Box<dyn Fn(&StoredMembership) + Send + Sync>;
 
 /// Called for each vote before it is written, and so before another member can act on it.
@@ -136,8 +136,8 @@ impl LogStore {
         self.inner.cache.lock().vote
     }
 
-    /// Whether this member has voted, or has entries from a leader. Both are checked, because a copy of a disk may
-    /// contain the vote without the entries, or the entries without the vote.
+    /// Whether this member has voted, or has entries from a leader. Both the vote and the entries are checked, because
+    /// a copy of a disk may contain the vote without the entries, or the entries without the vote.
     pub(crate) fn has_seen_term(&self) -> bool {
         let cache = self.inner.cache.lock();
         let voted = cache.vote.map_or(0, |vote| vote.leader_id.term);
@@ -172,7 +172,7 @@ impl LogStore {
     /// Durably marks this log as older than the cluster's; see `peers/stale_disk.rs`.
     pub(crate) async fn mark_stale(&self) -> io::Result<()> {
         let vote = self.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        // Use the term after next, because openraft may be saving a vote for the next term right now.
+        // A later term marks the log as stale. Add 2, because openraft may be saving a vote for the next term now.
         self.raise_min_log_id(marker(vote.leader_id.term + 2)).await
     }
 
@@ -255,7 +255,7 @@ impl LogStore {
         membership.is_some_and(|membership| membership.log_id().is_some_and(|at| at.index > 0))
     }
 
-    /// Returns a log id among those `claimed` by a leader that contradicts what is committed here.
+    /// Returns the first of a leader's `claimed` log ids that contradicts this member's committed log.
     pub(crate) fn conflicting_log_id(&self, claimed: impl Iterator<Item = LogId>) -> Option<LogId> {
         self.inner.cache.lock().conflicting_log_id(claimed)
     }
@@ -514,9 +514,9 @@ impl LogStore {
     }
 }
 
-/// A special minimum log id that acts as a flag instead of naming an entry. If its term is later than the log's, it
-/// marks the log as stale: the log never reaches this minimum, so the member does not campaign. If its term is 0, it
-/// means that the cluster was forced to continue with this log alone. Every log reaches a minimum with term 0.
+/// A minimum log id that acts as a flag instead of naming an entry. A `term` later than the log's marks the log as
+/// stale: the log never reaches this minimum, so the member does not campaign. Term 0 means that the cluster was forced
+/// to continue with this log alone. Every log reaches that minimum, so it restricts nothing.
 fn marker(term: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 0 }, 0)
 }

@@ -88,9 +88,9 @@ impl BootstrapStatus {
         self.0.lock().callers.clone()
     }
 
-    /// Publishes the decision to start with `base`, or without data, to other members. Does nothing and returns false
-    /// if a member that is not in `callers` has sent a request meanwhile, because that member has received a response
-    /// without the decision.
+    /// Publishes the decision to start with `base`, or without data, to other members. `callers` are the requests on
+    /// which the decision is based. If another member has sent a request meanwhile, does nothing and returns false,
+    /// because that member has received a response without the decision.
     pub(in crate::raft) fn decide(
         &self,
         base: Option<BaseSnapshot>,

@@ -2,8 +2,8 @@
 //!
 //! The leader makes one change at a time, based on the current membership. Every new member joins as a learner. If it
 //! was added as a voter, it is a *pending voter*, and is promoted once it has caught up and responds. So growing from
-//! one voter to two does not block writes, whereas etcd stops until the second member runs. If a leader does not
-//! complete a change, the next leader completes it.
+//! one voter to two does not block writes, whereas etcd accepts no writes until the second member runs. If a leader
+//! does not complete a change, the next leader completes it.
 //!
 //! **Invariants:**
 //! - A member becomes a voter only if it has caught up and has responded recently. A majority of the resulting voters
@@ -78,8 +78,8 @@ impl MembershipView {
         self.nodes.keys().copied().filter(|id| self.is_voter(*id)).collect()
     }
 
-    /// Whether a majority of `voters` has ever started. `others` is the number of additional voters, which count as
-    /// started.
+    /// Whether a majority of the voters has ever started. The voters are those in `voters`, plus `others` further
+    /// voters that count as started.
     fn are_started(&self, voters: &BTreeSet<u64>, others: usize) -> bool {
         let started = voters.intersection(&self.started).count() + others;
         started > (voters.len() + others) / 2
@@ -194,7 +194,8 @@ impl MembershipView {
         if self.is_url_in_use(peer_urls, *replaces) {
             return Err(ChangeRefusal::UrlInUse);
         }
-        // Refuse a second replacement: both new members would become voters, but only one would replace the old member.
+        // Refuse to replace the same member twice: both new members would become voters, but only one would replace the
+        // old member.
         if self.is_being_replaced(*replaces) {
             return Err(ChangeRefusal::BeingReplaced);
         }
@@ -271,7 +272,8 @@ impl MembershipView {
         })
     }
 
-    /// A voter whose replacement was promoted, but which has not been removed yet because it was the sole voter.
+    /// A former sole voter that is still to be removed. A sole voter is removed in a separate step, after its
+    /// replacement has been promoted.
     fn replaced_voter(&self) -> Option<u64> {
         let voters = self.nodes.iter().filter(|(id, _)| self.voters.contains(id));
         voters.map(|(_, node)| node.replaces).find(|old| self.voters.contains(old))
@@ -327,7 +329,8 @@ impl Node {
         }
     }
 
-    /// Applies a change that was planned for the membership `seen`. Writes one entry, or two if the voters change.
+    /// Applies a change, provided that the membership is still `seen`, for which the change was planned. Writes one
+    /// entry, or two if the voters change.
     async fn apply_step(&self, seen: &StoredMembership, step: Step) -> Result<(), StepError> {
         tracing::debug!(%step, "changing the membership");
         let last_membership_log_id = *seen.log_id();
@@ -629,8 +632,8 @@ mod tests {
         assert!(!is_ready(&|view| view.matched.extend([(2, 950)])));
     }
 
-    /// Regression: if a new voter lacks even a thousandth of a long log, the writes that wait for it time out before it
-    /// has caught up.
+    /// Regression: a new voter must lack only a few entries. If it lacks even a thousandth of a long log, writes that
+    /// need its acknowledgement time out before it has caught up.
     #[test]
     fn readiness_depends_on_missing_entries() {
         let mut all = view(&[1], &[2]);

@@ -3,8 +3,8 @@
 //! A member that lost its data has forgotten its votes and the entries that it acknowledged. If it ran again with the
 //! same id, it could help to elect a leader that lacks acknowledged entries. So a member without data first asks the
 //! other members whether it has run before. etcd asks as well, but trusts the response of any single member. In
-//! Quorate, a responding member that has a log first confirms with a majority that its own data is current. Only then
-//! does it report the caller as new.
+//! Quorate, a member that has a log reports the caller as new only after a majority has confirmed that the member's own
+//! data is current.
 //!
 //! Members of a new cluster have no log and respond that they are *blank*. If some members do not respond, the caller
 //! waits for a timeout and then accepts a majority of blank responses, because a new cluster may start while a minority
@@ -71,8 +71,8 @@ type Answer = (Standing, BootstrapPlan);
 pub struct InitialData {
     /// Its imported data, if any.
     pub base: Option<BaseSnapshot>,
-    /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. If this member has a base
-    /// snapshot, it then does not wait for a majority.
+    /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. With the flag, a member that
+    /// has a base snapshot does not wait for a majority.
     pub is_forced: bool,
 }
 

@@ -1,8 +1,8 @@
 //! `--force-new-cluster`: turns this member into a cluster of its own after the majority was lost.
 //!
-//! The last entries of the log may have been acknowledged and may exist nowhere else, so they are kept. After them, the
-//! member appends a membership that contains only itself. The other members count as removed: if one of them returns,
-//! it is refused and cannot rejoin under its old id.
+//! The last entries of the log may have been acknowledged and may exist nowhere else, so they are kept. At the end of
+//! the log, the member appends a membership that contains only itself. The other members count as removed: if one of
+//! them returns, it is refused and cannot rejoin under its old id.
 //!
 //! It is easy to leave the flag in a configuration file by mistake. To avoid removing the other members by accident,
 //! the member refuses to start in three cases: the cluster works without this member, another member has newer entries,

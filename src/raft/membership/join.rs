@@ -71,9 +71,9 @@ pub async fn find_cluster(
 }
 
 /// Checks, without retrying, whether this member was replaced after it had lost its data. That is the case if the
-/// running cluster has a new member whose peer URLs are those of `name`, but whose id differs from the id in `initial`.
-/// The check is needed because the flags of a replaced member may still describe a new cluster, as the flags in a
-/// Kubernetes StatefulSet always do.
+/// running cluster lists a new member with this member's peer URLs, but with an id other than the one in `initial`. The
+/// check is needed because a replaced member may still be started with the flags for a new cluster. In a Kubernetes
+/// StatefulSet, it always is.
 pub async fn find_replacement(
     connector: &dyn Connector,
     name: &str,
@@ -173,7 +173,7 @@ async fn request_members(
     let asked = client.members(MembersRequest {});
     let reply = match tokio::time::timeout(limits::JOIN_REQUEST_TIMEOUT, asked).await {
         Ok(Ok(reply)) => reply.into_inner(),
-        // The member itself sent this error: a network error would have a source.
+        // The member itself sent this error: for a network error, `source()` would return the cause.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
             return Err(NoMembership::NoLeader);
         }

@@ -38,7 +38,7 @@ pub(crate) struct Network {
 }
 
 /// The members that rejected their last snapshot, or whose last snapshot transfer stalled. Their next snapshot is sent
-/// as records, not files.
+/// record by record, not as a copy of the storage's files.
 type NeedsRecords = Arc<Mutex<BTreeSet<u64>>>;
 
 impl Network {

@@ -20,8 +20,9 @@ use crate::raft::codec;
 use crate::raft::types::Vote;
 use crate::tasks;
 
-/// The minimum time that a read round waits for the preferred members before it sends requests to the remaining members
-/// as well. On slow connections, the round waits longer: twice the round-trip time.
+/// A read round first asks only the members that confirmed the previous round. This is the minimum time that it waits
+/// for them before it asks the remaining members as well. On slow connections, the round waits longer: twice the
+/// round-trip time.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// One stream to each member that has received a request.

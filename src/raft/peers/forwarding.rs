@@ -129,8 +129,9 @@ impl Forwarder {
     }
 }
 
-/// A guard that closes the stream if the caller gives up on its group. If no other group awaits a reply, the guard also
-/// cancels the call. The leader then drops the group, unless it has already proposed it.
+/// A guard that closes the stream to further groups if the caller gives up on its group. If no other group awaits a
+/// reply, the guard also cancels the stream's gRPC call. The leader then drops the group, unless it has already
+/// proposed it.
 struct CancelOnDrop(Option<Arc<ForwardStream>>);
 
 impl Drop for CancelOnDrop {

@@ -331,9 +331,9 @@ async fn leader_without_committed_entries_is_noticed() {
 }
 
 /// Regression: a sole voter had added a learner right before it was killed. Its log did not yet record that change as
-/// committed, so the member failed to detect that its disk was old, and served stale data. A disk copy without any
-/// committed entry also went undetected: the member followed the cluster, but had forgotten which entries it had
-/// acknowledged.
+/// committed. Restarted from a copy of that disk, the member failed to detect that the disk was old, and served stale
+/// data. An old copy without any committed entry also went undetected: the member followed the cluster, but had
+/// forgotten which entries it had acknowledged.
 #[tokio::test]
 async fn sole_voter_may_have_uncommitted_learners() {
     let membership = |index, voters: &[u64], members: &[u64]| {
