@@ -8,9 +8,9 @@
 //! cargo bench --bench storage -- idle                              an empty store
 //! cargo bench --bench storage -- generator                         the cost of the benchmark itself
 //! ```
-//! Records resemble revisions: the key is `r` and the revision, the value has 130 bytes, half of them random.
-//! `CACHE_MIB`, `REOPEN_MIB` and `FLUSH_WRITES` set options of the store, `VALUE_BYTES` the size of the values, and
-//! `RATE` limits `window` to that many revisions per second.
+//! Records resemble revisions: the key is `r` and the revision, the value has 130 bytes, half of them random. The
+//! environment variables `CACHE_MIB`, `REOPEN_MIB` and `FLUSH_WRITES` set options of the store. `VALUE_BYTES` sets the
+//! size of the values. `RATE` limits `window` to that many revisions per second.
 #![expect(clippy::print_stdout, reason = "a bench reports on stdout")]
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 #![expect(clippy::unwrap_used, reason = "a bench may panic")]

@@ -134,8 +134,8 @@ impl Builder {
         self
     }
 
-    /// Calls `observer` with the failures that the client handles by itself, so that they can be logged. `observer`
-    /// must not block.
+    /// Sets a callback that is told of the failures that the client handles by itself, so that they can be logged.
+    /// `observer` must not block.
     pub fn observer(mut self, observer: impl Fn(&Notice<'_>) + Send + Sync + 'static) -> Self {
         self.settings.observer = Some(Arc::new(observer));
         self

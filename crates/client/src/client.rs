@@ -139,7 +139,8 @@ impl Client {
         self.settings().response_bytes_max
     }
 
-    /// Reports a failed stream, so that the observer and [`Error::Timeout`] can name the cause.
+    /// Reports a failed call or stream to the observer callback. A connection failure is also recorded, so that a later
+    /// [`Error::Timeout`] can name it.
     pub(crate) fn record_failure(&self, session: &Session, status: &Status) {
         self.current.connector.record_call(session.endpoint, status);
     }
@@ -179,8 +180,8 @@ impl Client {
         let mut attempts = 0;
         loop {
             let session = match self.current.get_checked().await {
-                // Retry the login. Logins are shared: if an earlier call started this one, it timed out at that call's
-                // deadline, and the current call may still have time left.
+                // Retry the login. Concurrent calls share one login, whose timeout counts from the call that started
+                // it. A call that joined later may still have time left.
                 Err(error) if self.current.connector.is_login_temporary(&error) => continue,
                 session => session?,
             };
@@ -195,8 +196,8 @@ impl Client {
                 }
                 Some(Err(status)) => status,
                 None => {
-                    // Wait longer next time. The member may have been healthy: on a slow network, a large response can
-                    // delay the reply to the probe.
+                    // Wait longer next time. The member that failed its probe may have been healthy: on a slow network,
+                    // a large response can delay the reply to the probe.
                     patience = (patience * 2).min(self.settings().timeout);
                     continue;
                 }

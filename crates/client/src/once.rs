@@ -41,8 +41,8 @@ impl Attempts {
         Attempts { id, in_doubt: Mutex::default() }
     }
 
-    /// Makes one attempt with the request id. Returns `None` as the response if the id would not prevent a duplicate
-    /// write, or if the cluster has no room to store the id.
+    /// Makes one attempt with the request id. If the id would not prevent a duplicate write, the write is not sent, and
+    /// the response is `None`. The response is also `None` if the cluster has no room to store the id.
     async fn make<Q, R, F>(
         &self,
         session: Session,
@@ -55,8 +55,9 @@ impl Attempts {
         let lifetime = session.request_id_lifetime().await?;
         let sent = Sent { at: uptime(), is_logged_in: session.is_logged_in() };
         let first = self.in_doubt.lock().first().copied().unwrap_or(sent);
-        // Stop retrying after half of the id's lifetime, which leaves the other half for the last attempt to reach the
-        // log. Also stop if authentication was enabled or disabled meanwhile, because ids are scoped to a user.
+        // The cluster remembers an id for `lifetime`. Stop retrying after half of that time, which leaves the other
+        // half for the last attempt to reach the Raft log. Also stop if authentication was enabled or disabled
+        // meanwhile, because ids are scoped to a user.
         if sent.at - first.at >= lifetime / 2 || sent.is_logged_in != first.is_logged_in {
             return Ok(Response::new(None));
         }

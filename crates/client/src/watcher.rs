@@ -31,7 +31,7 @@ use crate::transport::status;
 /// Capacity of a stream's queue of create and progress requests. Requests that do not fit are dropped.
 const REQUESTS_MAX: usize = 16;
 
-/// A watcher ends if this many new tokens in a row are refused.
+/// A watcher ends if the cluster still refuses its auth token after this many new logins in a row.
 const LOGINS_MAX: usize = 3;
 
 /// Whether a watcher requires a leader.
@@ -189,7 +189,8 @@ impl Watcher {
 }
 
 impl Plan {
-    /// Tries to open a stream until a member accepts it. Notifies the observer if that exceeds the client's timeout.
+    /// Tries to open a stream until a member accepts it. If that takes longer than the client's timeout, passes
+    /// `Notice::WatchDelayed` to the client's observer callback, and keeps trying.
     async fn open(self) -> Result<Box<Open>, Error> {
         let client = self.client.clone();
         let begun = now();
@@ -220,7 +221,7 @@ impl Plan {
             let response = match self.create(&session).await {
                 Ok(Ok(open)) => return Ok(open),
                 Ok(Err(refusal)) => {
-                    // Extract the description: the reason has Go's error format, `rpc error: code = … desc = …`.
+                    // `refusal` has Go's error format, `rpc error: code = … desc = …`. Extract the part after `desc`.
                     let text = refusal.rsplit("desc = ").next().unwrap_or_default();
                     if logins == LOGINS_MAX || !self.client.settings().is_token_expired(text) {
                         return Err(Error::WatchCanceled(refusal));
@@ -285,8 +286,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Whether to retry after a failed login. A watcher that logs in should keep trying in the same situations in which
-    /// a watcher without a login would keep trying.
+    /// Whether to retry after a failed login. The need to log in should not make a watcher give up: it should keep
+    /// trying whenever a watcher without credentials would.
     fn is_login_retried(&self, error: &Error) -> bool {
         if self.client.settings().waits_for_leader && self.leader == Leader::Optional {
             return self.client.current.connector.is_login_temporary(error);

@@ -1,4 +1,4 @@
-//! Times as text in UTC, such as `2026-12-18T17:00:00Z`. The texts sort by time.
+//! Times as text in UTC, such as `2026-12-18T17:00:00Z`. Sorting these texts puts them in chronological order.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -222,7 +222,8 @@ pub(crate) fn verb_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsS
     result.into_iter().chain(moved).chain(words).collect()
 }
 
-/// The command in a command line that [`verb_first`] has ordered; `None` if it is missing or unknown.
+/// Finds the command in `arguments`, which [`verb_first`] must have reordered. Returns `None` if the command is missing
+/// or unknown.
 pub(crate) fn verb<'a>(command: &'a Command, arguments: &[OsString]) -> Option<&'a Command> {
     let mut words = arguments.iter().skip(1);
     while let Some(word) = words.next() {
@@ -282,7 +283,7 @@ fn flag_before_verb(command: &Command, word: &str) -> (bool, bool) {
 /// Prefixes of environment variables, in order of precedence.
 const ENVIRONMENT_PREFIXES: [&str; 2] = ["QUORATECTL_", "ETCDCTL_"];
 
-/// Variables of other programs, which cause no warning.
+/// Variables that set no global flag, but cause no warning about an unknown variable. The names omit the prefix.
 const ENVIRONMENT_IGNORED: [&str; 4] = ["API", "BIN", "WATCH_KEY", "WATCH_RANGE_END"];
 
 /// Environment variables that are valid UTF-8.

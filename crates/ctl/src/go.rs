@@ -45,9 +45,9 @@ fn quote_char(out: &mut String, c: char) {
 
 /// Whether Go prints the character as itself.
 ///
-/// This function relies on `str::escape_debug`, which uses the same table as Go. However, `escape_debug` also escapes
-/// apostrophes, and a combining mark at the start of the string. A letter is therefore prepended, so that the character
-/// is never at the start.
+/// This function relies on `str::escape_debug`, which uses the same table as Go. Unlike Go, `escape_debug` escapes
+/// apostrophes, so they are checked separately. It also escapes a combining mark at the start of a string, so a letter
+/// is put in front of the character.
 fn is_printable(c: char) -> bool {
     let mut text = String::from("a");
     text.push(c);

@@ -12,8 +12,8 @@ use crate::error::{Error, at};
 /// Fails if `path` begins with a URL scheme, such as `s3://`. It also fails for `s3:/`, because tools that normalise
 /// paths collapse the two slashes.
 ///
-/// To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. A backup to it would succeed,
-/// but stay on the local disk.
+/// To the operating system, `s3://bucket/backups` is a path below the directory `s3:`. Without this check, a backup to
+/// that URL would succeed, but stay on the local disk.
 pub(crate) fn check(path: impl AsRef<OsStr>) -> Result<(), Error> {
     let path = path.as_ref().to_string_lossy();
     let is_scheme = |text: &str| {

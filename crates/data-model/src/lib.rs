@@ -41,7 +41,8 @@ pub struct Journal {
 
 /// Data with its own commands, derived deterministically from the log.
 pub trait DataModel: Default {
-    /// An event that describes what happened to the data, for clients that are blocked on the data or watch it.
+    /// An event that describes what happened to the data. It is meant for clients that watch the data, or that are
+    /// blocked until it changes.
     type Notice: std::fmt::Debug;
     /// Rebuilds the model from its records.
     type Loader: Loader<Model = Self>;
@@ -99,7 +100,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Resumes from the next slot and the checksum that the last journal ended with.
+    /// Creates a writer that continues after the last journal. `next_slot` and `sum` are the next slot and the checksum
+    /// at the end of that journal.
     pub fn new(next_slot: u64, sum: u32) -> Writer {
         Writer { next_slot, sum, ..Writer::default() }
     }
@@ -148,7 +150,7 @@ impl Writer {
         }
     }
 
-    /// Removes a record without writing a tombstone. Use this if another record already shows that the record is
+    /// Removes a record without writing a tombstone. Use this if another stored record already shows that `before` is
     /// outdated.
     pub fn remove(&mut self, before: Stored) {
         self.journal.removed.push(before);

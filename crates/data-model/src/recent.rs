@@ -40,7 +40,7 @@ impl<T> RecentRequests<T> {
         self.requests.is_empty()
     }
 
-    /// The value of a request that was executed less than a lifetime before `now_ms`.
+    /// The value of the request `id`; `None` if the request is unknown, or its lifetime has ended by `now_ms`.
     pub fn get(&self, id: &RequestId, now_ms: u64) -> Option<&T> {
         let request = self.requests.get(id)?;
         (!self.is_old(request, now_ms)).then_some(&request.value)

@@ -90,8 +90,8 @@ impl Resolver {
                     services.sort_by_key(|service| service.priority);
                     return Ok(services);
                 }
-                // Continue with the next search domain. The error may only mean that a local name server cannot reach
-                // its upstream servers, and such a server can still answer for its own domains.
+                // Continue with the next search domain. Perhaps a local name server merely cannot reach its upstream
+                // servers. Such a server can still answer for its own domains.
                 Err(error) => reason = reason.or(Some(error)),
             }
         }

@@ -75,7 +75,7 @@ pub struct Log {
     pub cluster: u64,
     /// The term and index of the last entry.
     pub last: (u64, u64),
-    /// The entries after the requested index.
+    /// The entries after the index `applied` that was passed to `Log::read`.
     entries: Vec<Entry>,
     /// The term and index of each snapshot, in the order of the log.
     snapshots: Vec<(u64, u64)>,
@@ -116,7 +116,7 @@ impl Log {
     }
 
     /// The term and index of the newest committed snapshot; zeros if there is none. The database already reflects this
-    /// snapshot, unless etcd was killed while installing it.
+    /// snapshot, unless etcd was killed while installing the snapshot.
     pub fn snapshot(&self) -> (u64, u64) {
         let mut committed = self.snapshots.iter().rev().filter(|(_, at)| *at <= self.committed);
         committed.next().copied().unwrap_or_default()

@@ -136,7 +136,7 @@ impl<S: Source> Reader<S> {
             .collect())
     }
 
-    /// The name of each bucket, and the value that contains its root page.
+    /// The name and the value of each bucket. The value begins with the number of the bucket's root page.
     fn list(&self, visited: &mut VisitedPages) -> Result<Vec<Pair>, BoltError> {
         // Mark the two meta pages as visited.
         visited.mark(0)?;
@@ -382,7 +382,8 @@ mod tests {
         Ok(pairs)
     }
 
-    /// Flips each bit of a file in turn. The damaged file must either be refused, or still yield its pairs in order.
+    /// Flips one bit in each byte of a file in turn. The damaged file must either be refused, or still yield its pairs
+    /// in order.
     #[test]
     fn damaged_files_do_not_panic_or_loop() {
         let pairs: Vec<_> =
@@ -420,7 +421,8 @@ mod tests {
             meta
         };
         for page_bytes in (9..=16).map(|power| 1_u32 << power) {
-            // Regardless of the position of the value, one of these copies is on a page boundary.
+            // Fill the value with copies of the fake meta page, so that one copy is on a page boundary wherever the
+            // value is stored.
             let begin = HEADER_BYTES + ELEMENT_BYTES + 1;
             let mut value = vec![0; 200_000];
             for at in (512 - begin..value.len() - 100).step_by(512) {

@@ -185,8 +185,8 @@ impl Campaign {
             self.predecessor = Predecessor::Running(term.granted.saturating_sub(TERM_MARGIN));
         }
         let mut watcher = self.queue.watch(revision);
-        // The notice `Ended` is attached to the term lease. So once the notice is deleted, assume that the lease is
-        // gone, and skip reading it. This is safe: if the lease does still exist, the grant in `begin_term` fails.
+        // The notice `Ended` is attached to the term lease. So once the notice is deleted, assume without a request
+        // that the lease is gone. This is safe: if the lease does still exist, the grant in `begin_term` fails.
         let mut is_released = false;
         loop {
             let mut patience = Duration::MAX;
@@ -288,8 +288,8 @@ impl Campaign {
                 () = guard => drop(stop.await),
             }
         };
-        // Remove the notice `Began`, if one was posted. Posting is a write, so it makes the term's revision later than
-        // the key's create revision. If the removal fails, the notice is deleted when its lease ends.
+        // Remove the notice `Began`, if one was posted. Posting is a write, so nothing was posted if the term began at
+        // the key's create revision (`ticket.token`). If the removal fails, the notice is deleted when its lease ends.
         let tidy = async {
             if *revision != ticket.token {
                 self.queue.remove_notice(ticket).await.ok();

@@ -83,7 +83,8 @@ impl Election {
         Ok(Some(Guard { queue: self.queue.clone(), term, changes, task }))
     }
 
-    /// Returns the current leader. That leader may still be waiting for its predecessor's deadline.
+    /// Returns the current leader. That leader may not have started its work yet, because it may still be waiting for
+    /// its predecessor's deadline.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         Ok(self.queue.first().await?.0.map(Leader::new))
     }
@@ -169,8 +170,9 @@ impl Guard {
         self.term.expiry.ttl
     }
 
-    /// The time until a successor may start even though this guard was not released. The deadline is measured from when
-    /// the last confirmed renewal was sent. Time in which the machine was suspended counts as elapsed.
+    /// The time until the guard's deadline. After the deadline, a successor may start even if this guard was not
+    /// released. The deadline is measured from when the last confirmed renewal was sent. Time in which the machine was
+    /// suspended counts as elapsed.
     pub fn time_left(&self) -> Duration {
         self.term.expiry.time_left()
     }
@@ -180,8 +182,9 @@ impl Guard {
         self.term.expiry.notice_period()
     }
 
-    /// Completes before the lease can expire, or as soon as a revocation is noticed. The work must stop within
-    /// [`Guard::time_left`]. Cancel-safe.
+    /// Completes when the guard is lost. If renewals fail, that happens before the lease can expire. If the lease is
+    /// revoked, it happens as soon as the revocation is noticed. The work must stop within [`Guard::time_left`].
+    /// Cancel-safe.
     pub async fn lost(&self) -> Loss {
         self.term.expiry.lost().await
     }

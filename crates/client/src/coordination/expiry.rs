@@ -54,7 +54,7 @@ pub(super) struct State {
 }
 
 impl Expiry {
-    /// Tracks a lease whose request was sent at `sent`, a value of [`uptime`].
+    /// Tracks a lease. `sent` is the [`uptime`] at which the request that granted or renewed the lease was sent.
     pub(super) fn new(sent: Duration, ttl: Duration) -> Self {
         Self { ttl, state: watch::Sender::new(State { deadline: sent + ttl, loss: None }) }
     }

@@ -39,7 +39,7 @@ struct Open {
 }
 
 impl<'a> KeepAlive<'a> {
-    /// Prepares renewals of a lease that expires after `ttl`, as far as the client knows.
+    /// Prepares to renew the lease `id`. Until the first response arrives, the lease is assumed to expire after `ttl`.
     pub fn new(client: &'a Client, id: i64, ttl: Duration) -> Self {
         let now = now();
         Self { client, id, ttl, deadline: now + ttl, next_at: now, open: None, failed: None }

@@ -57,8 +57,8 @@ pub async fn time_to_live(
     client.call(Repeat::Safe, &LeaseTimeToLiveRequest { id, keys }, call).await
 }
 
-/// Revokes a lease, and succeeds if the lease is already gone. The ID must never be reused, because a late retry of
-/// this request would revoke the new lease.
+/// Revokes a lease, and succeeds if the lease is already gone. The ID must never be reused for another lease, because a
+/// late retry of this request would revoke that lease.
 pub(super) async fn discard(client: &Client, id: i64) -> Result<(), Error> {
     let call = |session: Session, request| async move {
         LeaseClient::new(session.channel).lease_revoke(request).await

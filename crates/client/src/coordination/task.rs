@@ -1,4 +1,5 @@
-//! The background task of a guard or a lease session. The task cleans up when its owner is released or dropped.
+//! The background task of a guard or a lease session. The task cleans up when that guard or session is released or
+//! dropped.
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;

@@ -152,7 +152,7 @@ impl Connector {
     }
 
     /// Connects to all endpoints, and returns the first that satisfies `choice`. The endpoint `avoided` is tried a
-    /// moment later, so it is used only if no other endpoint succeeds soon.
+    /// moment after the others, so it is used only if no other endpoint succeeds soon.
     async fn connect_first(&self, avoided: Option<usize>, choice: Choice) -> (usize, Channel) {
         let count = self.targets.len();
         let first = fastrand::usize(..count);
@@ -190,9 +190,10 @@ impl Connector {
         }
     }
 
-    /// Probes a new connection. A member that does not respond is reported after the probe timeout, but this function
-    /// keeps waiting for it until the client's timeout. Waiting does not delay failover, because the other members are
-    /// tried concurrently. Waiting is also better than reconnecting, which would only add load if all members are slow.
+    /// Probes a new connection. If the member does not respond within the probe timeout, this function reports the
+    /// failure, but keeps waiting for the member until the client's timeout. Waiting does not delay failover, because
+    /// the other members are tried concurrently. Waiting is also better than reconnecting, which would only add load if
+    /// all members are slow.
     async fn is_healthy(&self, session: &Session) -> bool {
         for limit in [self.settings.probe_timeout, self.settings.timeout] {
             let Err(error) = session.probe(limit).await else { return true };
@@ -225,7 +226,8 @@ impl Connector {
         Ok(Session::new(channel, index, token))
     }
 
-    /// Reports a failed call to the observer. If the connection failed, also records the failure for the endpoint.
+    /// Reports a failed call to the observer callback. If the connection failed, also records the failure for the
+    /// endpoint.
     pub(crate) fn record_call(&self, index: usize, error: &Status) {
         self.notify(index, &error.to_string());
         if status::is_transport(error) {

@@ -79,8 +79,8 @@ impl Current {
     }
 
     /// Probes the member of `session` whenever it has been silent for `interval`. Completes only when the member has
-    /// failed a probe and the client has connected to a healthy member, so that callers do not abandon a request that
-    /// is merely slow.
+    /// failed a probe and the client has connected to a healthy member. This keeps callers from abandoning a request
+    /// that is merely slow.
     pub(crate) async fn replaced(
         self: Arc<Self>,
         session: Session,

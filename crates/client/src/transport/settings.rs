@@ -1,4 +1,4 @@
-//! The settings of a client, and the notices that it sends to its observer.
+//! The settings of a client, and the notices that the client passes to its observer callback (`Builder::observer`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,8 @@ impl Settings {
         }
     }
 
-    /// Whether a new login may resolve `refusal`. Tokens expire, and any change to users or roles invalidates all
-    /// tokens.
+    /// Whether logging in again may fix the error whose message is `refusal`. Tokens expire, and any change to users or
+    /// roles invalidates all tokens.
     ///
     /// As in etcd's client, an invalid or outdated token causes a retry even if the client has no credentials.
     pub(crate) fn is_token_expired(&self, refusal: &str) -> bool {

@@ -98,7 +98,8 @@ impl<T> View<T> {
     }
 
     /// Waits for a snapshot that is newer than the last one this method returned. The first call waits for a snapshot
-    /// newer than the initial one. Revisions in quick succession may be combined. Cancel-safe.
+    /// newer than the initial one. If revisions arrive in quick succession, this may skip to the snapshot of the last
+    /// one. Cancel-safe.
     ///
     /// Fails if the cluster starts to refuse the view's requests, for example because a permission was revoked. The
     /// view keeps retrying, so a later call returns a snapshot once access is restored.

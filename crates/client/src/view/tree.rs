@@ -188,7 +188,7 @@ impl<'a> Deserializer<'a> for Node<'a> {
         self.deserialize_str(visitor)
     }
 
-    /// An option is `None` only if its key is missing.
+    /// Always visits `Some`: an `Option` is `None` only if its key is missing.
     fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Mismatch> {
         self.located(|node| visitor.visit_some(node))
     }
@@ -253,7 +253,8 @@ impl<'a> Deserializer<'a> for Node<'a> {
         self.deserialize_map(visitor)
     }
 
-    /// A unit variant is a key whose text is the variant's name. Other variants are a subdirectory with that name.
+    /// A unit variant is stored as a key whose text is the variant's name. Any other variant is stored as a child node
+    /// that is named after the variant.
     fn deserialize_enum<V: Visitor<'a>>(
         self,
         _: &'static str,

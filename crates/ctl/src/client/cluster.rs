@@ -56,7 +56,8 @@ impl Client {
         Self::build(builder, flags, credentials(flags)?, None)
     }
 
-    /// Creates a client for other endpoints with the same credentials. It does not repeat this client's warnings.
+    /// Creates a client for other endpoints with the same credentials. The new client does not repeat the warnings that
+    /// this client has printed.
     pub(crate) fn like(&self, flags: &GlobalFlags) -> Result<Self, Error> {
         Self::build(builder(flags)?, flags, self.credentials.clone(), Some(&self.warnings))
     }

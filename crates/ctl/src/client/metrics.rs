@@ -15,7 +15,7 @@ use crate::error::NO_LEADER;
 /// The metric whose labels describe a member of Quorate.
 pub(crate) const INFO: &str = "quorate_member_info";
 
-/// Members that take longer to send their page are left out.
+/// The timeout for reading a member's page. Slower members are left out.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum size of an HTTP response in bytes; the rest is cut off.

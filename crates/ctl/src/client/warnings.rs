@@ -12,8 +12,8 @@ use crate::client::tls;
 /// revoked.
 const CLOSED: &str = "the server closed the connection; it may have refused the client certificate";
 
-/// Explains a closed connection if the client has no certificate. The connection may close before the client has read
-/// the server's reason.
+/// Explains a closed connection if the client has no certificate. The explanation is a guess, because the connection
+/// may close before the client has read the server's reason.
 const CLOSED_WITHOUT_CERTIFICATE: &str =
     "the server closed the connection; it may require a client certificate (--cert, --key)";
 

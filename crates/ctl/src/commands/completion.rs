@@ -239,7 +239,7 @@ fn parse(mut command: Command, words: &[String]) -> Line {
     Line { command, path: path.join(" "), flag, arguments, prefix, word }
 }
 
-/// The long name of the flag `word`, if that flag takes a value that may be given as the next word.
+/// The long name of the flag `word`. Returns `None` unless the flag can take its value from the next word.
 fn flag_with_value(command: &Command, word: &str) -> Option<String> {
     let is_named = |arg: &&Arg| match word.strip_prefix("--") {
         Some(long) => arg.get_long() == long.split('=').next(),

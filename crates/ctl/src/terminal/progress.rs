@@ -13,7 +13,7 @@ pub(crate) fn byte_bar() -> ProgressBar {
     ProgressBar::new(0).with_style(style.expect("the template is well formed"))
 }
 
-/// A line with the progress, on a terminal only.
+/// A line of text that reports progress. It is shown only on a terminal.
 pub(crate) struct StatusLine(ProgressBar);
 
 impl StatusLine {

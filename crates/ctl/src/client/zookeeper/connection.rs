@@ -224,8 +224,8 @@ async fn connect(server: &str, uses_tls: bool, flags: &GlobalFlags) -> Result<So
     connected.map_err(|_| failed(&"timed out"))?.map_err(|error| failed(&error))
 }
 
-/// Whether a server is a member of Quorate. Tests this by sending a request that only Quorate supports; other servers
-/// close the connection when they receive it.
+/// Whether a server is a member of Quorate. Looks for Quorate's name in the reply to `srvr`. Check this before sending
+/// a request that only Quorate supports, because other servers close the connection when they receive one.
 pub(crate) async fn is_quorate(server: &str, location: &Location, flags: &GlobalFlags) -> bool {
     ask(server, "srvr", location, flags).await.is_ok_and(|status| status.contains("-quorate-"))
 }

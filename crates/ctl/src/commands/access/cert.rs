@@ -102,7 +102,8 @@ struct InitArgs {
     members: Vec<String>,
 }
 
-/// The secrets with the certificates of members and of clients, in `deploy/kubernetes`.
+/// The names of the two Kubernetes secrets in `deploy/kubernetes`. They hold the certificates of members and of
+/// clients.
 const KUBERNETES_SERVER: &str = "quorate-server";
 const KUBERNETES_CLIENT: &str = "quorate-client";
 
@@ -299,9 +300,9 @@ fn host(text: &str) -> Result<String, Error> {
     Ok(name.to_owned())
 }
 
-/// The DNS names of the services in `deploy/kubernetes/quorate.yaml`. Wildcards are not enough, because they cannot be
-/// resolved. To verify a peer, a member resolves the names in the peer's certificate, and compares the results with the
-/// address of the connection.
+/// The DNS names of the services in `deploy/kubernetes/quorate.yaml`. To verify a peer, a member resolves the names in
+/// the peer's certificate, and compares the results with the address of the connection. So a wildcard name is not
+/// enough, because it cannot be resolved.
 fn kubernetes_hosts(namespace: &str) -> impl Iterator<Item = String> {
     let members = (0..KUBERNETES_MEMBERS).map(|member| format!("quorate-{member}.quorate"));
     members.chain(["quorate-client".to_owned()]).flat_map(move |host| {

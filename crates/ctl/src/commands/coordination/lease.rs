@@ -17,8 +17,8 @@ use crate::flags::{GlobalFlags, only};
 use crate::go;
 use crate::print::{Format, Output};
 
-/// As in etcdctl, the first renewal of `keep-alive` times out after the dial timeout plus this time. The timeout of
-/// later renewals depends on the lease's TTL, which the first response contains.
+/// As in etcdctl, the timeout for the first renewal of `keep-alive` is the dial timeout plus this duration. The timeout
+/// of later renewals depends on the lease's TTL, which the first response contains.
 const FIRST_RENEWAL_EXTRA: Duration = Duration::from_secs(1);
 
 /// `lease` and its subcommand.

@@ -92,8 +92,8 @@ pub(crate) async fn run(
                     choose one";
         return Err(Error::BadArgs(text.to_owned()));
     }
-    // Apply the destination prefix even with --rev. This differs from etcdctl, which ignores the prefix if --rev is
-    // given, and therefore writes to different keys.
+    // Apply the destination prefix even with --rev. etcdctl ignores the prefix if --rev is given, so in that case the
+    // two programs write to different keys.
     let prefix = match args.no_dest_prefix || !args.dest_prefix.is_empty() {
         true => &args.dest_prefix,
         false => &args.prefix,

@@ -34,8 +34,8 @@ pub(super) fn failed(path: &Path, line: Option<usize>, reason: impl std::fmt::Di
 }
 
 /// Returns the data files in `paths`, which are files or directories. If a directory has a manifest, exactly the files
-/// that the manifest lists are verified and returned. `ignore` is called for each file that is not returned, but that a
-/// user might mistake for data.
+/// that the manifest lists are verified and returned. `ignore` is called for each skipped file that a user might
+/// mistake for data.
 pub(super) fn data_files(
     paths: &[PathBuf],
     ignore: &mut dyn FnMut(&Path),

@@ -132,8 +132,8 @@ fn parse(line: &str) -> Result<Value, String> {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
     // Unwrap `{"Item": …}` only if the inner values are all objects. This check distinguishes the wrapper from a bare
-    // item whose only attribute is named `Item`. In such an item, the attribute must be the key, so its value looks
-    // like `{"S": "a"}` and contains no objects.
+    // item whose only attribute is named `Item`. The only attribute of an item must be its primary key, so the
+    // attribute's value looks like `{"S": "a"}` and contains no objects.
     let is_item =
         |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
     let is_alone = object.len() == 1;

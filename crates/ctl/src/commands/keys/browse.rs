@@ -218,9 +218,9 @@ pub(crate) async fn complete(
     Ok(names.filter_map(Result::ok).collect())
 }
 
-/// Lists the entries of `directory`, which is either a path that ends with `/` or a path followed by the beginning of a
-/// name. Reads pages until there are `count` entries. If a page ends within a subdirectory, the rest of that
-/// subdirectory is skipped.
+/// Lists the entries of `directory`, such as `/app/`. If `directory` ends with a partial name, as `/app/co` does, lists
+/// only the entries that begin with that name. Reads pages until there are `count` entries. If a page ends within a
+/// subdirectory, the rest of that subdirectory is skipped.
 async fn entries(client: &Client, directory: &[u8], count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut pages = Pages::of_prefix(client, &OsString::from_vec(directory.to_vec()), 0);

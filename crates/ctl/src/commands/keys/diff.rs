@@ -101,7 +101,8 @@ pub(crate) async fn run(
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
     let mut after = Side::new(&client, prefix, new);
-    // Read the first page now, because it determines the current revision.
+    // Read the first page of the new side now. If no second revision was given, this read fixes it at the current
+    // revision.
     after.peek().await?;
     let mut before = Side::new(&client, prefix, old);
     let mut list = Vec::new();
@@ -240,7 +241,7 @@ pub(crate) fn show(difference: &Difference, out: &mut dyn Write) -> Result<(), E
         }
         return Ok(());
     };
-    // Mention a missing final newline only if the other side ends with a newline, because most values lack one.
+    // Most values have no final newline. So mention a missing one only if exactly one of the two values has it.
     let tells_end =
         !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
     let lines = TextDiff::from_lines(old, new);

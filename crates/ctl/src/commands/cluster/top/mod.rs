@@ -41,7 +41,7 @@ watchers, memory and data directory come from /metrics; a dash means that the me
 clients. A terminal and -w json also show who writes, by API and user; APPLY TIME is the share of the time that the \
 members spend on those writes.";
 
-/// Members that take longer to respond are shown as down.
+/// A member that does not respond within this time is shown as down.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `top`.

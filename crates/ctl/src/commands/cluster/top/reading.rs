@@ -105,7 +105,7 @@ pub(super) async fn status(client: &Client) -> Result<StatusResponse, Error> {
 /// Reads status, latency and metrics.
 pub(super) async fn read(client: &Client) -> Reading {
     let asked = now();
-    // This call also connects, so the latency of the read below does not include connecting.
+    // This call also opens the connection, so the latency that is measured below excludes the time to connect.
     let status = match status(client).await {
         Ok(status) => status,
         Err(error) => {

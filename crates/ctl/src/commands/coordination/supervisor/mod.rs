@@ -61,7 +61,7 @@ pub(super) struct Job<'a> {
     pub(super) ttl_seconds: i64,
     /// The program and its arguments; not empty.
     pub(super) words: &'a [OsString],
-    /// The noun with which messages refer to the lock or the leadership.
+    /// What is held, as a noun for messages: `lock` or `leadership`.
     pub(super) held: &'static str,
     /// What happens to daemons that the program starts.
     pub(super) daemons: Daemons,
@@ -146,7 +146,7 @@ async fn supervise(
             () = sleep(overdue) => break None,
             signal = signals.next() => Message::Signal(signal? as i32),
             _ = children.recv() => {
-                // Resume the watchdog in case it was suspended, or it would notice neither the deadline nor the
+                // The watchdog may have been suspended. Resume it, or it would notice neither the deadline nor the
                 // program's exit.
                 kill_process(watchdog.pid, Signal::CONT).ok();
                 continue;

@@ -12,14 +12,15 @@ use crate::terminal::signals::Signals;
 const FORWARDED: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
 /// The forwarded signals, which are blocked and read from a `signalfd`. A `signalfd` has two advantages over a signal
-/// handler. It reveals the sender of each signal. Also, signals that `nohup` has disabled stay ignored in the program.
+/// handler. It reveals the sender of each signal. It also leaves each signal's action unchanged, so a signal that is
+/// ignored because of `nohup` stays ignored in the program.
 pub(super) struct Forwarded(Readable<SignalFd>);
 
 impl Forwarded {
     /// Blocks the signals. Call this before any thread is started, or that thread would receive the signals.
     pub(super) fn block() -> io::Result<Self> {
-        // Shells start background jobs with SIGINT ignored, and the program would inherit that. Install a handler,
-        // because `exec` resets handled signals to their default action.
+        // Shells start background jobs with SIGINT ignored, and the program would inherit that. To prevent this,
+        // install a handler: `exec` resets handled signals to their default action.
         Signals::install()?;
         let signals: SigSet = FORWARDED.into_iter().collect();
         signals.thread_block()?;

@@ -1,7 +1,8 @@
 //! The watchdog: the parent process of the program. It stops the program on time, whatever happens to `quoratectl`.
 //!
 //! The watchdog uses no network and writes no output, so nothing can block it. It has a session of its own and blocks
-//! all signals, so it is not affected by the signals that a terminal or a shell sends to the job.
+//! all signals, so it is not affected by the signals that a terminal or a shell sends to the process group of
+//! `quoratectl`.
 
 use std::ffi::{CString, OsString};
 use std::fs::File;
@@ -32,14 +33,15 @@ use super::processes::{self, Process};
 /// The first word of the watchdog's command line, and its name in `ps`. `pkill quoratectl` must not match it.
 pub(super) const NAME: &str = "lock-watchdog";
 
-/// How long the children of a program that has exited may take to become daemons.
+/// After the program has exited, its children get this much time to become daemons.
 const DETACH_TIME: Duration = Duration::from_millis(20);
 
 /// How often to check whether the processes that were told to exit are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What happens to daemons (processes in sessions of their own) when the program exits by itself. If the program is
-/// stopped, is asked to stop, or dies of a signal, its daemons are always stopped, too.
+/// What happens to daemons (processes in sessions of their own) when the program exits by itself. Daemons are always
+/// stopped if the watchdog stops the program, if SIGTERM or SIGINT was forwarded to the program, or if the program dies
+/// of a signal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Daemons {
     /// The daemons keep running, because the purpose of the program may be to restart a service under the lock.
@@ -194,7 +196,8 @@ impl Program {
     /// Starts the launcher and the tripwire.
     fn prepare(words: &[OsString]) -> io::Result<Self> {
         let own = processes::adopt_orphans()?;
-        // At a terminal, the program stays in the job's process group, where it can read input and gets Ctrl-C.
+        // At a terminal, the program stays in the process group of `quoratectl`, so that it can read input and gets
+        // Ctrl-C.
         let has_terminal = File::open("/dev/tty").is_ok();
         let tripwire = match has_terminal {
             false => start_tripwire(None),
@@ -314,8 +317,8 @@ impl Program {
 /// The first line of the tripwire's input is the id of the program's main process. The tripwire also kills the group
 /// with that id, because programs such as `timeout` and `setsid` create a group of their own.
 ///
-/// The tripwire is a shell, so that it survives if all processes of this executable are killed. Returns `None` on a
-/// system without a shell.
+/// The tripwire is a shell, so that it survives if every process that runs the `quoratectl` executable is killed.
+/// Returns `None` on a system without a shell.
 fn start_tripwire(quoratectl: Option<Pid>) -> Option<Child> {
     // If the group includes `quoratectl`, pause before killing the group, so that `quoratectl` can clean up and report
     // the error.

@@ -41,8 +41,8 @@ pub(crate) struct MigrateArgs {
     pub(super) force: bool,
 }
 
-/// Refuses an empty source if the target has data. It is more likely that the address is wrong than that the user wants
-/// to delete everything.
+/// Refuses an empty source if the target has data. The source's address is probably wrong: the user is unlikely to want
+/// everything on the target deleted.
 pub(super) fn check_source<N: Default + Display + PartialEq>(
     source: N,
     target: N,

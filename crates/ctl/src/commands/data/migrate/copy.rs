@@ -125,7 +125,8 @@ pub(super) async fn copy(
     let mut seen = 0;
     let mut written = 0;
     while let Some(step) = step(&mut source, &mut target).await? {
-        // Renew first: reading a page can take longer than the TTL of a lease that the pending changes need.
+        // Renew leases first. The pending changes may need a lease whose TTL is shorter than the time it takes to read
+        // a page.
         leases.renew_due().await?;
         seen += 1;
         if seen % CHANGES as u64 == 0 {

@@ -32,9 +32,9 @@ impl<'a> Leases<'a> {
         Leases { from, to, granted: BTreeMap::new(), listed_at: now, renewed_at: now }
     }
 
-    /// Copies the lease `id` if necessary. Returns the lease to use for the copy of a key that has the lease `id` in
-    /// the source. The result is `id` itself, or 0 if the source no longer has the lease. In the latter case, the
-    /// source has also deleted the key, and that deletion is copied later.
+    /// Copies the lease `id` if necessary. Returns the lease ID to attach to the copies of that lease's keys: `id`
+    /// itself, or 0 if the source no longer has the lease. In the latter case, the source has also deleted those keys,
+    /// and their deletion is copied later.
     pub(super) async fn of_copy(&mut self, id: i64) -> Result<i64, Error> {
         if id == 0 || self.granted.contains_key(&id) {
             return Ok(id);
@@ -94,8 +94,8 @@ impl<'a> Leases<'a> {
             let expired = self.to.renew(ids).await?;
             for id in ids {
                 let Some((ttl, renew_at)) = self.granted.get_mut(id) else { continue };
-                // Grant an expired lease again, because pending changes may need it. The keys that were deleted when it
-                // expired are detected by the final comparison.
+                // Grant an expired lease again, because pending changes may need it. Its expiry has deleted its keys at
+                // the target; the final comparison reports them as missing.
                 if expired.contains(id) {
                     self.to.grant(*id, ttl.as_secs().cast_signed()).await?;
                 }

@@ -193,8 +193,8 @@ fn print_differences(compared: &Compared, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// Whether the revision that is being read was compacted. This is common, because Kubernetes compacts every five
-/// minutes.
+/// Whether the revision that is being read was compacted. This is common if the source stores the data of Kubernetes,
+/// which compacts every five minutes.
 fn is_compacted(error: &Error) -> bool {
     let text = "etcdserver: mvcc: required revision has been compacted";
     matches!(error, Error::Rpc(status) if status.message() == text)

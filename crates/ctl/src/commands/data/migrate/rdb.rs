@@ -12,7 +12,8 @@ static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 /// The maximum size of an argument of a Redis command, and therefore of a key or an encoded value.
 const ARGUMENT_BYTES_MAX: usize = 64 << 20;
 
-/// The version that encoded values are labelled with: that of Redis 7.4. Other versions encode the same types alike.
+/// The RDB version that is appended to each value for RESTORE: that of Redis 7.4. It also suits files of other
+/// versions, because a type has the same encoding in each version.
 const DUMP_VERSION: u16 = 12;
 
 /// The first bytes of the records that are not keys.

@@ -1,8 +1,8 @@
 //! `migrate --from=redis://…`: copies the keys of a Redis server to the Redis API of a cluster.
 //!
 //! Keys are read in pieces, using the ordinary commands for each key's type. Every Redis since 6.2 has these commands.
-//! `DUMP` and `RESTORE` are not used, because they would require both sides to have the same file format. Each step
-//! reads many keys in one round trip and writes them in another.
+//! `DUMP` and `RESTORE` are not used, because they would require both sides to have the same file format. Many keys are
+//! read in one round trip to the source, and then written in one round trip to the target.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -75,8 +75,8 @@ pub(super) async fn run(
     }
     let databases = copy.databases(from.database).await?;
     let (source, target) = copy.check_sizes(&databases, args.overwrite, &to.address).await?;
-    // An empty source is an error, unless the URL names a database: that database may have become empty since the last
-    // copy.
+    // Refuse an empty source if the target has keys. Skip this check if the URL names a database, because that database
+    // may have become empty since the last copy.
     if from.database.is_none() {
         check_source(source, target, "key")?;
     }
@@ -124,7 +124,7 @@ fn default_target(flags: &GlobalFlags) -> String {
     format!("redis://{host}")
 }
 
-/// Refuses to write to a database of the target at `address` that has `keys`, unless `overwrites` is set.
+/// Fails if `keys`, the number of keys in the target's `database`, is not 0. Never fails if `overwrites` is set.
 pub(super) fn check_empty(
     database: u64,
     address: &str,

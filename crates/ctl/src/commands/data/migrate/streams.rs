@@ -7,7 +7,8 @@ use crate::error::Error;
 /// Entries that are read at a time.
 const ENTRIES: &[u8] = b"1000";
 
-/// The consumer group with which an empty stream is created. The group is destroyed immediately afterwards.
+/// The name of a consumer group that is created only to bring an empty stream into existence. The group is destroyed
+/// immediately afterwards.
 const TEMPORARY_GROUP: &[u8] = b"quoratectl";
 
 /// Writes the `first` entries of a stream, and then copies the remaining entries. Entries keep their ids. Consumer

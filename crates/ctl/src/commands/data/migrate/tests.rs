@@ -98,7 +98,8 @@ async fn hashes_with_expiring_fields_are_reported() {
     }
 }
 
-/// Regression: a key that failed twice was subtracted from the number of copied keys, although it had not been counted.
+/// Regression: a key failed for two reasons, an expiring field and a refused write. The second failure reduced the
+/// number of copied keys, which had never included that key.
 #[tokio::test]
 async fn key_that_fails_twice_is_counted_once() {
     let source = |command: &str| match command.split(' ').next().unwrap() {
@@ -227,8 +228,8 @@ async fn a_server_without_replies_is_not_waited_for() {
 /// replica.
 struct RedisCluster {
     nodes: [TcpListener; 3],
-    /// The last slot of master 0. The first value is reported by the first `CLUSTER SLOTS`, and the second value by all
-    /// later calls. Master 1 has the slots from 8192 on.
+    /// The last slot of master 0. The first reply to `CLUSTER SLOTS` uses the first value, and all later replies use
+    /// the second. Master 1 has the slots from 8192 on.
     last_slots: [u32; 2],
     was_asked: Cell<bool>,
 }

@@ -228,8 +228,9 @@ fn hash_of<S: Source>(file: &Reader<S>, revision: i64) -> Result<Hash, BoltError
         Ok::<_, BoltError>(())
     })?;
     let revision = if revision == 0 { last.max(requested) } else { revision };
-    // As in etcd, the hash includes a record from before the compaction only if it is still live at the last revision.
-    // If no record at all is live at that revision, the records that were live at the compaction are included instead.
+    // As in etcd, the hash includes a record from before the compaction only if the record is live at `revision`, which
+    // means that it holds its key's value then. If no record at all is live at `revision`, the records that were live
+    // at the compaction are included instead.
     let mut live = live_at(file, revision)?;
     if live.is_empty() {
         live = live_at(file, requested)?;

@@ -143,8 +143,8 @@ pub(crate) fn hashkv(
     file::hashkv(&path, args.rev, Format::parse(&flags.write_out)?, out)
 }
 
-/// Saves a snapshot to `path`, and verifies it by reading it back. The snapshot contains every earlier write. Tries the
-/// endpoints in turn. If all of them fail, no file is left.
+/// Saves a snapshot to `path`, and verifies it by reading it back. The snapshot contains every write that completed
+/// before this call. Tries the endpoints in turn. If all of them fail, no file is left.
 pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<Status, Error> {
     let all = Client::new(flags)?;
     let mut endpoints = all.endpoints().peekable();
@@ -164,7 +164,8 @@ pub(crate) async fn save_verified(flags: &GlobalFlags, path: &Path) -> Result<St
     Err(Error::NoEndpoints)
 }
 
-/// Saves a snapshot of the only member that `client` connects to. Fails if that member's state is stale.
+/// Saves a snapshot of one member; `client` must have only that member's endpoint. Fails if that member's state is
+/// stale.
 async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let part = Part(path.with_added_extension("part"));
     let file = Arc::new(create_private(&part.0)?);
@@ -206,7 +207,8 @@ async fn save(client: &Client, file: &Arc<File>) -> Result<String, Error> {
     receive(client, file).await
 }
 
-/// Writes a snapshot to `file`, and returns the version of the server. Uses the connection of the last call.
+/// Writes a snapshot to `file`, and returns the version of the server. Uses the connection that `client` used for its
+/// most recent request.
 async fn receive(client: &Client, file: &Arc<File>) -> Result<String, Error> {
     let session = client.session(None).await?;
     let request = session.request(SnapshotRequest {});

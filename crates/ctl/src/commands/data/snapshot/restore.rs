@@ -1,7 +1,7 @@
 //! `snapshot restore`: creates the data directory of a member of a new cluster from a snapshot.
 //!
 //! This command only copies and verifies the file. The member imports the copy when it starts. The command therefore
-//! needs no server code, and no member starts with an incomplete copy.
+//! needs no server code. A member refuses to start if the copy is incomplete.
 
 use std::ffi::OsString;
 use std::fs::{self, DirEntry, File};
@@ -137,8 +137,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     Ok(())
 }
 
-/// The owner for new files, if running as root: the user and group of the nearest existing directory. The service is
-/// assumed to run as that user and group.
+/// If this process runs as root, returns the user and group that new files should belong to. They are taken from
+/// `data_dir`, or from its nearest existing ancestor. The service is assumed to run as that user and group.
 fn owner_for(data_dir: &Path) -> Option<(u32, u32)> {
     let parents =
         data_dir.ancestors().map(|path| if path == Path::new("") { Path::new(".") } else { path });

@@ -1,7 +1,7 @@
 //! `rollback`: restores the keys with a prefix to an earlier revision.
 //!
-//! The command first requests a dry run, and shows the changes. It then requests the rollback with the revision of that
-//! dry run, so that the server applies either exactly the changes that were shown, or nothing.
+//! The command first requests a dry run, and shows the changes. It then requests the rollback, and passes the revision
+//! at which the dry run was made. The server therefore applies either exactly the changes that were shown, or nothing.
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -1,9 +1,9 @@
 //! The directory that `sync` maintains. The files of each revision are written to a hidden tree, called a generation.
 //! Then the symbolic link that readers use is switched to that generation.
 //!
-//! A replaced generation stays untouched for [`GRACE`], because readers may still be using it. Then it becomes a spare:
-//! it is reused for a later revision, by replacing only the files that have changed. If there is no spare, a new
-//! generation has to be built, which means creating a hard link for each file.
+//! A replaced generation stays untouched for [`GRACE`], because readers may still be using it. Then it becomes a spare,
+//! which is reused for a later revision. Only the spare's changed files need to be replaced. If there is no spare, a
+//! new generation has to be built, which means creating a hard link for each file.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -114,7 +114,7 @@ impl Directory {
         Ok(generation)
     }
 
-    /// Prepares a spare, so that even the first change is cheap.
+    /// Builds a spare in advance, so that not even the first change has to build a new generation.
     pub(super) fn add_spare(&mut self, files: &Files) -> io::Result<()> {
         if let Some(current) = &self.current {
             let spare = self.build(files, Origin::Current(&current.path, &BTreeSet::new()))?;

@@ -31,8 +31,8 @@ pub(super) struct Effect {
 /// The files of a prefix, by their relative paths.
 pub(super) struct Files {
     prefix: Vec<u8>,
-    /// The value for each path. If the keys `a` and `a/b` both exist, both are included, although `a` has to be a
-    /// directory. `a` gets a file only once no keys below it are left.
+    /// The value for each path. If the keys `a` and `a/b` both exist, this map has both, although `a` has to be a
+    /// directory on disk. `a` becomes a file only once no keys below it are left.
     values: BTreeMap<String, Bytes>,
 }
 

@@ -6,8 +6,8 @@
 //! .app.sync/lock
 //! .app.sync/rev-12-5f3a09c1/color
 //! ```
-//! Replacing a link is atomic, and readers can resolve it to stay at one revision. Nothing that `sync` did not create
-//! is ever replaced, except for an empty directory.
+//! Replacing a link is atomic. To read several files at one revision, a reader can resolve the link once and use its
+//! target. Nothing that `sync` did not create is ever replaced, except for an empty directory.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, Permissions, TryLockError};

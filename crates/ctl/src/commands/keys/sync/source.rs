@@ -1,9 +1,9 @@
 //! Yields the revisions of a prefix one by one, and continues after failovers, compactions and restores.
 //!
-//! A cluster that was restored from a backup accepts a watch from any revision, although its history differs from the
-//! history seen so far. To detect a restore, the keys at the last known revision are read again whenever the watch
-//! breaks. If they are unchanged, the watch continues from that revision. Otherwise all keys are replaced with the
-//! cluster's current keys.
+//! After a restore from a backup, the cluster's history differs from the one that `sync` has seen. The cluster still
+//! accepts a watch from any revision. To detect a restore, the keys at the last known revision are read again whenever
+//! the watch breaks. If they are unchanged, the watch continues from that revision. Otherwise all keys are replaced
+//! with the cluster's current keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -161,8 +161,8 @@ pub(crate) async fn import(
     Ok(())
 }
 
-/// Refuses a `--prune` that would delete all keys with the prefix. A file without any such key is probably the result
-/// of a failed export.
+/// Refuses a `--prune` that would delete all keys with the prefix. That happens if no key in the files has the prefix,
+/// which is probably the result of a failed export.
 fn check_prune(wanted: &BTreeMap<Bytes, Bytes>, prefix: &[u8]) -> Result<(), Error> {
     if wanted.keys().any(|key| key.starts_with(prefix)) {
         return Ok(());

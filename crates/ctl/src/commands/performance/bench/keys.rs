@@ -1,4 +1,4 @@
-//! The keys of a benchmark: a prefix and a number. They are deleted at the end.
+//! The keys of a benchmark. Each consists of a prefix and a number. The keys are deleted at the end.
 
 use std::time::Duration;
 

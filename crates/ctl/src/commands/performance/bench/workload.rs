@@ -10,7 +10,7 @@ use super::keys::KeyArgs;
 use crate::commands::keys::kv::is_serializable;
 use crate::error::Error;
 
-/// Number of offsets in the random block at which values may begin.
+/// Values are slices of `Script::block`. This is the number of different offsets at which a slice may begin.
 const VALUE_OFFSETS: usize = 4096;
 
 /// Maximum number of digits in a key.

@@ -25,7 +25,7 @@ impl Changes {
         if is_root && missing <= 0 {
             return Changes { sets_data: !has_data, sets_acl: !has_acl, ..Changes::default() };
         }
-        // A lower version in the source, or other data at the same version, means that the source node was deleted and
+        // If the source's version is lower, or its data differs at the same version, the source node was deleted and
         // created again since it was copied. Recreate the copy, too.
         if missing < 0 || (missing == 0 && !has_data) {
             return Changes { deletes: true, ..Changes::creation(source) };

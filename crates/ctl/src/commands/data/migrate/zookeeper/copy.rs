@@ -15,7 +15,7 @@ use super::side::{Listing, Node, Side, sequence};
 use crate::error::Error;
 use crate::terminal::progress::StatusLine;
 
-/// Maximum number of directories, and of their children, that are compared at a time.
+/// Limits on the directories that are compared at a time: their number, and the total number of their children.
 const DIRECTORIES: usize = 500;
 const CHILDREN: usize = 100_000;
 /// Limits on the number of znodes and on the bytes of data that are read at a time.
@@ -27,7 +27,7 @@ const WRITE_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of a `multi` that only raises counters. It is kept small, because servers execute a `multi` atomically.
 const RAISE_BYTES: usize = 128 * 1024;
 
-/// The child that is created and deleted within one `multi` to raise a sequence number.
+/// The name of a temporary child. Creating and deleting it within one `multi` raises its parent's sequence number.
 const RAISING: &str = "/.quorate-sequence";
 
 /// The parent of all quotas.
@@ -94,7 +94,8 @@ impl Copy {
             let start = pending.len() - wanted.count();
             let directories = pending.split_off(start).into_iter().map(|(path, _)| path);
             let mut directories: Vec<String> = directories.collect();
-            // Deduplicate: a directory that is empty in the source, but not at the target, may be pending twice.
+            // Remove duplicates. A directory may have been added to `pending` twice if it has children only at the
+            // target.
             directories.sort_unstable();
             directories.dedup();
             self.directories(&directories, &mut pending).await?;
@@ -196,7 +197,7 @@ impl Copy {
             if target.as_ref().is_some_and(|target| target.has_children) && !source.has_children {
                 pending.push((path.clone(), 0));
             }
-            // Do not overwrite the usage of a quota: servers maintain it themselves.
+            // Do not overwrite the znode that holds a quota's current usage: servers maintain it themselves.
             let is_usage = path.starts_with(QUOTAS) && path.ends_with("/zookeeper_stats");
             let is_root = path.is_empty() || path == QUOTAS;
             let changes = Changes::between(&source, target.as_ref(), is_root);

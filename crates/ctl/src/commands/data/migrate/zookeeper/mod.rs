@@ -69,8 +69,8 @@ pub(super) async fn run(
         let before = copy.from.connection.zxid();
         let report = copy.pass().await?;
         copied += report.changed.saturating_sub(report.failed.len() as u64);
-        // Stop if nothing changed. Also stop if a znode still fails after the first pass, because it would only fail
-        // again.
+        // Stop if nothing changed. Also stop if a pass other than the first could not copy a znode, because further
+        // passes would only fail again.
         if report.changed == 0 || (pass > 1 && !report.failed.is_empty()) {
             let is_quiet = copy.from.connection.zxid() == before;
             print(&report, copied, has_kinds, out)?;
@@ -174,7 +174,7 @@ async fn mark(copy: &mut Copy, overwrites: bool) -> Result<(), Error> {
         connection.queue(&delete);
         connection.queue(&create(MARK, Some(root.as_bytes())));
     }
-    // Create the ancestors of the URL's root. The root itself is copied like any other znode.
+    // Create the ancestors of `root`, the path in the target's URL. The root itself is copied like any other znode.
     for (end, _) in root.match_indices('/').skip(1) {
         connection.queue(&create(&root[..end], None));
     }

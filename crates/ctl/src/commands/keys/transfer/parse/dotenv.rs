@@ -64,7 +64,7 @@ fn read_value(text: &str) -> Result<(String, &str), &'static str> {
     let mut rest = skip_spaces(text);
     if !rest.starts_with(['"', '\'']) {
         let (line, rest) = split_line(text);
-        // A comment needs a space before it: `#fff` is a colour.
+        // `#` starts a comment only after a space or a tab, so that `A=#fff` keeps its value.
         let end = [" #", "\t#"].iter().filter_map(|mark| line.find(mark)).min();
         let value = line[..end.unwrap_or(line.len())].trim_matches([' ', '\t']);
         return Ok((value.to_owned(), rest));

@@ -126,7 +126,7 @@ fn is_flow_yaml(text: &str) -> bool {
     !first.starts_with('"') && !text.split([' ', '\t', '\n', '{', ',']).any(is_comment)
 }
 
-/// Adds the keys of documents that may be an export of Consul.
+/// Adds the keys of `documents`. A Consul export is decoded; any other document is flattened.
 fn convert(documents: &[Node], entries: &mut Entries) -> Result<(), Problem> {
     if consul::is_export(documents)? {
         consul::convert(documents, entries)

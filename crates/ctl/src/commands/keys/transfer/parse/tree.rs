@@ -1,4 +1,5 @@
-//! A YAML or JSON document as a tree, and its conversion to keys. Each scalar becomes a key: its path, joined with `/`.
+//! A YAML or JSON document as a tree, and its conversion to keys. Each scalar becomes the value of one key. The key is
+//! the scalar's path in the tree, with `/` as the separator.
 //!
 //! Scalars keep their spelling, so `1.10`, `007` and numbers of any size arrive unchanged.
 

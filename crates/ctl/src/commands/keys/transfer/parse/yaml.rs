@@ -160,7 +160,7 @@ impl<'t> Reader<'t> {
             (Some("binary"), _) => Value::Text(
                 decode_base64(&bytes).ok_or_else(|| self.error("the value is not base64"))?,
             ),
-            // `key:` without a value is not null here: it is how people write an empty value.
+            // The empty string is deliberately not in this list: people write `key:` to mean an empty value.
             (None, "~" | "null" | "Null" | "NULL") if is_plain => Value::Null,
             (None, "true" | "True" | "TRUE" | "false" | "False" | "FALSE") if is_plain => {
                 Value::Literal(bytes)
