@@ -103,9 +103,9 @@ impl DataDir {
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let member = data_dir.join("member");
         create_private(data_dir)?;
-        // If etcd's directory `snap` exists here, etcd's database must be missing: otherwise the data would have been
-        // imported (see `bootstrap/import`). But if IDENTITY exists, ignore `snap`, which then only shows that an etcd
-        // was started here by mistake.
+        // Refuse a directory that has etcd's subdirectory `snap`. etcd's database must be missing from it, or the data
+        // would already have been imported (see `bootstrap/import`). If IDENTITY exists, ignore `snap`: it then only
+        // shows that an etcd was started here by mistake.
         if member.join("snap").exists() && !member.join(IDENTITY).exists() {
             return Err(DataDirError::EtcdData(data_dir.to_owned()));
         }
@@ -136,7 +136,7 @@ impl DataDir {
         self.identity
     }
 
-    /// The cluster version that the files may require.
+    /// The recorded cluster version. No file in the directory requires a later one.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.cluster_version
     }
@@ -273,7 +273,8 @@ impl DataDir {
         self.member.join("state")
     }
 
-    /// Fails if there is a log without an identity, or an identity without a log. Either means that files were lost.
+    /// Fails if there is a log but no IDENTITY file, or an IDENTITY file but no log. Either case means that files were
+    /// lost.
     fn check_log(&self) -> Result<(), DataDirError> {
         let path = self.wal_dir();
         match (self.identity.is_some(), path.exists()) {
@@ -428,7 +429,8 @@ fn read_identity_file(path: &Path) -> Result<Option<StoredIdentity>, DataDirErro
     Ok(Some(stored))
 }
 
-/// Checks only the first three lines, because later feature levels may change the other lines.
+/// Fails if the IDENTITY file `text` requires a feature level that this release does not support. Reads only the first
+/// three lines, because later feature levels may change the other lines.
 fn check_level(path: &Path, text: &str) -> Result<(), DataDirError> {
     let mut lines = text.lines().skip(1);
     let level = field(lines.next(), "level ").and_then(|level| level.parse().ok()).map(Level);

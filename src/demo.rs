@@ -288,7 +288,8 @@ fn ports() -> io::Result<Vec<[u16; 3]>> {
     Ok(ports.chunks_exact(3).map(|ports| [ports[0], ports[1], ports[2]]).collect())
 }
 
-/// The command with which the user can start quoratectl: just its name if that finds the program, otherwise its path.
+/// The command that the user can type to start quoratectl. This is its full path if it is next to this executable but
+/// not in `PATH`, and otherwise just its name.
 fn quoratectl() -> String {
     let name = "quoratectl";
     let folders = env::var_os("PATH").unwrap_or_default();

@@ -63,11 +63,13 @@
 //!
 //! 1. **A write is acknowledged only after a majority has flushed it to disk.** After a failed flush the process exits;
 //!    a flush is never retried ([`wal`]).
-//! 2. **A member applies only entries that its own disk has**, so its state is never ahead of its log ([`raft`]).
+//! 2. **A member applies only entries that are already on its own disk**, so its state is never ahead of its log
+//!    ([`raft`]).
 //! 3. **The same log results in the same state and the same responses on every member**, errors included. Timestamps
 //!    are part of the entries ([`state`]).
-//! 4. **An entry's position is committed in one batch with its changes.** After a crash, the storage holds all batches
-//!    up to some point and none after it, and the member replays the log from that point ([`storage`]).
+//! 4. **An entry's changes and its log position are written to the storage in one atomic batch.** After a crash, the
+//!    storage holds all batches up to some point and none after it, and the member replays the log from that point
+//!    ([`storage`]).
 //! 5. **No write is applied twice**: it is proposed again only if the earlier attempt can no longer take effect
 //!    ([`member`]).
 //! 6. **A linearizable read sees every write that was acknowledged before it started**, on every member ([`member`],

@@ -14,12 +14,12 @@ pub const PROPOSAL_BYTES_MAX: usize = 512 * 1024;
 /// The default of `--max-request-bytes`: larger writes are refused with etcd's error.
 pub const REQUEST_BYTES_MAX_DEFAULT: usize = 1_572_864;
 
-/// The maximum of `--max-request-bytes`. etcd has no maximum. In Quorate, a larger command would not fit into the
-/// proposal queue, and a command above [`LOG_RECORD_BYTES_MAX`] would not fit into the log.
+/// The highest allowed value of `--max-request-bytes`. etcd has no such bound. In Quorate, a larger command would not
+/// fit into the proposal queue, and a command above [`LOG_RECORD_BYTES_MAX`] would not fit into the log.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const _: () = assert!(REQUEST_BYTES_MAX <= PROPOSALS_QUEUED_BYTES_MAX);
-// The largest possible entry is a full entry plus a forwarded group that contains the largest command.
+// At worst, an entry is already almost full when a forwarded group with the largest possible command is added to it.
 const _: () = assert!(PROPOSAL_BYTES_MAX + REQUEST_BYTES_MAX < LOG_RECORD_BYTES_MAX);
 const _: () = assert!(LOG_RECORD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX / 2);
 
@@ -30,8 +30,9 @@ pub const TXN_OPS_MAX_DEFAULT: usize = 128;
 /// stops at 100 levels. Each Txn uses two levels, and a forwarded log entry wraps its request in six more.
 pub const TXN_DEPTH_MAX: usize = 40;
 
-/// A keep-alive is answered from memory if the latest replicated renewal of its lease is not older than this. A new
-/// leader does not know about keep-alives that were answered that way, so it extends all leases by this time.
+/// A keep-alive is answered from memory, without a log entry, if its lease was last renewed through the log at most
+/// this long ago. A new leader does not know about keep-alives that were answered that way, so it extends all leases by
+/// this time.
 pub const LEASE_SLACK: Duration = Duration::from_secs(1);
 
 /// While there are leases, the leader checks at this interval whether it has recently written an entry with a
@@ -42,7 +43,7 @@ pub const LEASE_STAMP_INTERVAL: Duration = Duration::from_secs(1);
 /// If a keep-alive cannot be answered because its lease is about to expire, it is checked again after this delay.
 pub const LEASE_ENDING_POLL: Duration = Duration::from_millis(50);
 
-/// The size that a log entry adds to a command. As in etcd, it counts towards `--max-request-bytes`.
+/// The overhead of each command in a log entry. As in etcd, it counts towards `--max-request-bytes`.
 pub const COMMAND_OVERHEAD_BYTES: usize = 16;
 
 /// The maximum number of entries that a member proposes concurrently. Other commands are queued and share the next
@@ -58,7 +59,7 @@ pub const PROPOSALS_QUEUED_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// The interval at which requests are checked for timeouts.
 pub const TIMEOUT_POLL: Duration = Duration::from_millis(250);
 
-/// How long a write that has not reached any log waits for a new leader before it is proposed again.
+/// If a write has not reached any log, it waits this long for a new leader and is then proposed again.
 pub const PROPOSE_RETRY: Duration = Duration::from_millis(100);
 
 /// The maximum size of a message between members. It has room for a full entry with the largest request.
@@ -70,7 +71,7 @@ pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 /// The timeout for the requests that a joining member sends to its peers, for example to ask whether it has run before.
 pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a new member waits until the host names in its peer URLs can be resolved, as in etcd.
+/// How long a new member keeps trying to resolve the host names in its peer URLs, as in etcd.
 pub const PEER_NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The delay before a joining member repeats a request.
@@ -123,7 +124,7 @@ pub const MAINTENANCE_BACKLOG_BYTES_MAX: usize = 1024 * 1024;
 /// The interval at which the size of unwritten data is checked.
 pub const MAINTENANCE_BACKLOG_POLL: Duration = Duration::from_millis(2);
 
-/// The number of records per step of a hash, during which the state is locked.
+/// The number of records that are hashed in one step. The state is locked during each step.
 pub const HASH_STEP_RECORDS: usize = 1000;
 
 /// The maximum size of the recent events that are kept in memory for watchers that have fallen behind. Older events are
@@ -189,7 +190,8 @@ pub const WAL_SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// The maximum of `--quorate-serving-threads`.
 pub const WORKER_THREADS_MAX: u64 = 1024;
 
-/// The maximum size of a request of a ZooKeeper client, `jute.maxbuffer`. The default is ZooKeeper's, 1 MiB.
+/// The highest allowed value of `jute.maxbuffer`, which limits the size of a ZooKeeper client's requests. As in
+/// ZooKeeper, that setting defaults to 1 MiB.
 pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const _: () = assert!(ZOOKEEPER_REQUEST_BYTES_MAX <= REQUEST_BYTES_MAX / 2);
@@ -214,8 +216,8 @@ pub const REDIS_UNAUTHENTICATED_OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// not counted.
 pub const REDIS_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The maximum size of a request to the DynamoDB API, as in AWS, and of the resulting command. Larger requests
-/// are refused.
+/// The maximum size of a request to the DynamoDB API, as in AWS. Larger requests are refused. The same limit applies to
+/// the resulting command.
 pub const DYNAMODB_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(DYNAMODB_REQUEST_BYTES_MAX <= REDIS_REQUEST_BYTES_MAX);

@@ -162,7 +162,8 @@ where
         LogLevel::Error => (LevelFilter::ERROR, LevelFilter::ERROR),
         LogLevel::Panic | LogLevel::Fatal => (LevelFilter::OFF, LevelFilter::OFF),
     };
-    // Hide openraft's warning for each undelivered message: Quorate logs once that a member is unreachable.
+    // Hide openraft's warnings, because it logs one for each undelivered message. Quorate instead logs once that a
+    // member is unreachable.
     let raft = if level == LogLevel::Debug { foreign } else { foreign.min(LevelFilter::ERROR) };
     let targets = Targets::new().with_default(foreign);
     let targets = targets.with_target("openraft", raft).with_target("quorate", ours);

@@ -8,8 +8,9 @@ use tokio::sync::watch;
 
 /// Notifies one connection that the member is stopping.
 ///
-/// At shutdown, the server waits until all receivers of a watch channel are dropped. The future `stopped` returns one
-/// such receiver. This value keeps it for as long as the connection lives, so that the server waits for the connection.
+/// At shutdown, the server waits until all receivers of a watch channel are dropped. The future that is passed to `new`
+/// returns one such receiver. `Shutdown` holds that receiver for as long as the connection lives, so that the server
+/// waits for the connection.
 pub(crate) struct Shutdown(MaybeDone<BoxFuture<'static, watch::Receiver<bool>>>);
 
 impl Shutdown {

@@ -29,14 +29,14 @@ use crate::tasks;
 /// may not vote without those entries; see `raft/recovery/rejoin.rs`.
 const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
-/// A member that was stopped during its first start waits this many election timeouts for requests from other members
-/// before it forms a cluster alone. The wait is long enough because a member without a leader sends a request at least
-/// every 1.2 election timeouts.
+/// If a member was stopped during its first start, it waits this many election timeouts before it forms a cluster
+/// alone. The wait gives other members, if there are any, time to contact it. The wait is long enough because a member
+/// without a leader sends a request at least every 1.2 election timeouts.
 const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 
-/// The timeout for [`find_replacement`] is the election timeout divided by this number. That search detects whether a
-/// member without data was added as a replacement, in which case the running cluster lists a new member with the same
-/// URLs. The timeout is short because in a new cluster no member can respond yet.
+/// The timeout for [`find_replacement`] is the election timeout divided by this number. A member without data calls
+/// that function to find out whether it was added as a replacement. If so, the running cluster lists a new member with
+/// this member's URLs. The timeout is short because in a new cluster no member can respond yet.
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// The files of a member, which may not exist yet.
@@ -47,7 +47,7 @@ pub trait MemberFiles: Send {
     /// The member that the files belong to; `None` if there are none.
     fn owner(&self) -> Option<Identity>;
 
-    /// Creates files for `identity`, starting at the given version of its cluster.
+    /// Creates the files, and records `identity` as their owner and `cluster_version` as the version that they require.
     ///
     /// # Errors
     /// When the disk fails.
@@ -65,7 +65,8 @@ pub trait MemberFiles: Send {
         None
     }
 
-    /// Turns the imported data into the state of `identity`, in a cluster with `members`, and claims the files.
+    /// Turns the imported data into this member's state, for a cluster with `members`. Then records `identity` as the
+    /// owner of the files, as `claim` does.
     ///
     /// # Errors
     /// When the data cannot be used, or the disk fails.
@@ -139,8 +140,9 @@ impl InitialMembership {
     }
 
     /// Enables the detection of a disk that was restored from an old copy. From here on, each peer that sends a request
-    /// is checked against the membership in `log`. A copy from before the first vote contains no membership yet. In
-    /// that case, a single-member cluster takes the membership from the flags.
+    /// is checked against the membership in `log`. If the copy was made before the member first voted, it contains no
+    /// membership yet. In that case, the membership is taken from the flags, provided that they describe a
+    /// single-member cluster.
     fn detect_stale_disk(&self, peers: &Peers, log: &LogStore, identity: Identity) {
         let me = identity.member_id.0;
         let is_alone = !self.joins && self.identity == identity && self.members.keys().eq([&me]);
@@ -233,7 +235,7 @@ pub enum BootError<E: std::error::Error + 'static> {
     Raft(#[from] StartError),
 }
 
-/// A member whose data is opened and verified, and that does not take part in its cluster yet.
+/// A member that has opened and verified its data, but does not take part in its cluster yet.
 pub struct PreparedMember {
     identity: Identity,
     is_new: bool,
@@ -325,7 +327,8 @@ impl<P: MemberFiles> Boot<P> {
         })
     }
 
-    /// The cluster of a member without data: the one that it was added to, or a new one.
+    /// Finds the cluster of a member that has no data. This is either the running cluster to which the member was
+    /// added, or a new cluster.
     async fn find_own_cluster(&self) -> Result<FoundCluster, BootError<P::Error>> {
         let connector = &*self.connector;
         let name = &self.options.name;
@@ -345,9 +348,9 @@ impl<P: MemberFiles> Boot<P> {
         Ok(replacement.ok().flatten().unwrap_or(initial))
     }
 
-    /// Creates the files of a member that has no files yet. Fails if the member has run before, or if its cluster is
-    /// already running without the data that this member was to import. A new cluster starts with the newest data that
-    /// any of its members has imported.
+    /// Creates the files of a member that has no files yet. Fails if the member has run before. Also fails if the
+    /// member has data to import, but its cluster is already running with other data. A new cluster starts with the
+    /// newest data that any of its members has imported.
     async fn create_files(
         &mut self,
         identity: Identity,

@@ -251,8 +251,8 @@ fn check_same_member(
     Err(DataDirError::OtherOwner { path, found, expected }.into())
 }
 
-/// Checks that no entries are missing between the state and the log, and that an existing state has a log. A member
-/// that has lost its log has also lost its vote and the entries that it acknowledged.
+/// Checks that no entries are missing between the state and the log, and that the log was not lost while the state
+/// remained. A member that has lost its log has also lost its vote and the entries that it acknowledged.
 fn check_no_gap(data_dir: &DataDir, log: &LogStore, at: Position) -> Result<(), OpenError> {
     let applied = at.index;
     // A state with term 0 is exempt: it comes from a backup, so the log is expected to be empty.

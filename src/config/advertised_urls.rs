@@ -1,7 +1,7 @@
 //! Compares `--initial-advertise-peer-urls` with the URLs of the member in `--initial-cluster`.
 //!
-//! As in etcd, a host name and its address are equivalent, except for `localhost`, which is not resolved. The id of the
-//! member depends on the URLs in `--initial-cluster`. The error texts are etcd's.
+//! As in etcd, a host name matches the address that it resolves to. The exception is `localhost`, which is not
+//! resolved. The id of the member depends on the URLs in `--initial-cluster`. The error texts are etcd's.
 
 use std::net::{IpAddr, SocketAddr};
 

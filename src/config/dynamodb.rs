@@ -11,9 +11,9 @@ pub struct DynamoDbFlags {
     pub listen_urls: Vec<Url>,
     /// `--quorate-dynamodb-protected-mode`: whether clients on other hosts have to authenticate.
     pub is_protected: bool,
-    /// `--quorate-dynamodb-memory-bytes`: above this size of the tables, requests that add data are refused.
+    /// `--quorate-dynamodb-memory-bytes`: if the tables exceed this size, requests that add data are refused.
     pub memory_bytes_max: u64,
-    /// `--quorate-dynamodb-stream-bytes`: above this size of all streams, old changes are removed.
+    /// `--quorate-dynamodb-stream-bytes`: if all streams together exceed this size, old changes are removed.
     pub stream_bytes_max: u64,
 }
 

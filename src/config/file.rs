@@ -1,9 +1,9 @@
 //! `--config-file`: etcd's YAML file with the values of flags.
 //!
 //! Settings are named after their flags. The TLS and socket settings are in sections of their own. Lists are YAML
-//! lists, and durations are integers in nanoseconds. As in etcd, names are case-insensitive, a setting without a value
-//! counts as missing, and type errors are reported before strings that fail to parse. Unlike in etcd, unknown settings
-//! cause a warning.
+//! lists, and durations are integers in nanoseconds. As in etcd, names are case-insensitive, and a setting without a
+//! value counts as missing. Also as in etcd, the types of all settings are checked before any string value is parsed.
+//! Unlike in etcd, unknown settings cause a warning.
 
 use serde_json::Value as Json;
 
@@ -252,8 +252,8 @@ fn type_error(found: &str, place: &str, wanted: &'static str) -> ConfigError {
     ConfigError::FileType { found: found.to_owned(), place: place.to_owned(), wanted }
 }
 
-/// Returns the JSON name of the value's type. If a number was expected and the value is a number, the result also
-/// includes that number.
+/// Returns the JSON name of the value's type. For a number, the value is appended, as in `number 1.5`, if
+/// `is_number_wanted` is set.
 fn kind_of(value: &Json, is_number_wanted: bool) -> String {
     match value {
         Json::Null => "null".to_owned(),

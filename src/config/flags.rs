@@ -238,7 +238,8 @@ impl Values {
         Ok(())
     }
 
-    /// Whether the feature gate is enabled, individually or together with all gates of the same maturity.
+    /// Whether the feature gate is enabled. Its own setting takes precedence over `AllAlpha` or `AllBeta`, which in
+    /// turn takes precedence over the default.
     pub(super) fn gate(&self, gate: &str) -> bool {
         let gates = values::gates(&self.text("feature-gates"));
         let find = |wanted| gates.iter().rfind(|(name, _)| name == wanted).map(|(_, is_on)| *is_on);

@@ -59,12 +59,12 @@ pub(super) fn compaction_pace(values: &Values) -> CompactionPace {
     }
 }
 
-/// `--auto-compaction-mode` and `--auto-compaction-retention`: the history that automatic compactions keep.
+/// `--auto-compaction-mode` and `--auto-compaction-retention`: how much history automatic compactions keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// The history of this period; zero keeps everything.
+    /// Keep the history for this long; zero keeps everything.
     Periodic(Duration),
-    /// This number of revisions; 0 keeps everything.
+    /// Keep this many revisions; 0 keeps everything.
     Revisions(i64),
 }
 

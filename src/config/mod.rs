@@ -145,7 +145,7 @@ pub struct Config {
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
     pub force_new_cluster: bool,
-    /// `--quorate-skip-entry`: the commands of a log entry to skip, because applying them crashes members.
+    /// `--quorate-skip-entry`: which commands of a log entry are skipped, because applying them crashes members.
     pub skip_entry: Option<SkipEntry>,
     /// `--snapshot-count`: the number of log entries between snapshots, never 0.
     pub snapshot_count: u64,
@@ -333,7 +333,7 @@ impl Config {
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,
-            // As in etcd, 0 means the default where 0 would make no sense.
+            // As in etcd, if 0 makes no sense for a flag, it selects the flag's default.
             snapshot_count: nonzero(values.uint("snapshot-count"), SNAPSHOT_COUNT_DEFAULT),
             snapshot_catchup_entries: snapshot_catchup_entries(values),
             max_request_bytes: size(values.uint("max-request-bytes")),

@@ -197,7 +197,7 @@ fn names(url: &Url) -> Result<Vec<SocketAddr>, String> {
 fn initial_cluster_is_checked_at_bootstrap_only() {
     let bootstrap = |line: &str| config(line).check_bootstrap(&names).map_err(|e| e.to_string());
     let me = "--name=n1 --initial-advertise-peer-urls=http://127.0.0.1:1";
-    // Regression: such a member started, and `etcdctl member list` showed it as not started.
+    // Regression: a member with an empty name did start, but `etcdctl member list` showed it as not started.
     assert_eq!(bootstrap("--name="), missing_name(""));
     let unusable =
         "error setting up initial cluster: URL scheme must be http, https, unix, or unixs: ";
@@ -243,7 +243,7 @@ fn initial_cluster_is_checked_at_bootstrap_only() {
     let text = "--initial-advertise-peer-urls has http://127.0.0.1:2 but missing from \
                 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2";
     assert_eq!(bootstrap(&two), Err(text.to_owned()));
-    // Regression: two advertised URLs with the same address matched both listed URLs.
+    // Regression: two advertised URLs that resolve to the same address were accepted for two different listed URLs.
     let same = format!(
         "{me},http://one.example:1 --initial-cluster=n1=http://127.0.0.1:1,n1=http://127.0.0.1:2"
     );

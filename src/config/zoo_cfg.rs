@@ -81,7 +81,7 @@ const INERT: &[(&str, &str)] = &[
     ("ipReachableTimeout", "--listen-peer-urls replaces it"),
 ];
 
-/// The flags that are equivalent to a file.
+/// The flag values that a `zoo.cfg` was converted to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ZooCfg {
     /// For `--quorate-zookeeper-urls`.
@@ -265,7 +265,8 @@ fn check(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Refuses a TLS setting that admits fewer clients or members than the flags do.
+/// Refuses a TLS setting that is stricter than the flags. Ignoring it would admit clients or members that ZooKeeper
+/// refuses.
 fn check_tls(file: &Settings, protection: Protection) -> Result<(), ConfigError> {
     let has_tls_clients = file.port("secureClientPort").is_some();
     for (prefix, is_used, has_crl) in [
@@ -311,7 +312,8 @@ fn check_tls(file: &Settings, protection: Protection) -> Result<(), ConfigError>
     Ok(())
 }
 
-/// Refuses a setting that gives clients other identities than they get here. Their ACLs would no longer match.
+/// Refuses a setting under which ZooKeeper gives clients different identities than Quorate does. Existing ACLs would no
+/// longer match those clients.
 fn check_identities(file: &Settings) -> Result<(), ConfigError> {
     const BUILT_IN: [&str; 4] = ["Digest", "IP", "SASL", "X509"];
     for (name, (_, value)) in &file.by_name {
@@ -354,7 +356,7 @@ fn address_in_servers(file: &Settings) -> Option<(Option<&str>, &str)> {
     addresses.first().copied().filter(|_| addresses.len() == 1)
 }
 
-/// Parses Java's properties, in order, each with the number of its first line.
+/// Parses a Java properties file. Returns the properties in order, each with the number of the line on which it starts.
 fn properties(text: &str) -> Vec<(usize, (String, String))> {
     let mut properties = Vec::new();
     let mut line = String::new();

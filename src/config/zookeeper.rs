@@ -24,7 +24,7 @@ pub struct ZooKeeperFlags {
     pub settings: ZooKeeperSettings,
     /// `--quorate-zookeeper-protected-mode`: whether clients on other hosts have to authenticate.
     pub is_protected: bool,
-    /// `--quorate-zookeeper-quota-bytes`: above this size of the tree, writes that make it larger are refused.
+    /// `--quorate-zookeeper-quota-bytes`: if the tree exceeds this size, writes that make it larger are refused.
     pub bytes_max: u64,
 }
 

@@ -94,7 +94,7 @@ fn newer_format_is_refused() {
     assert!(text.contains("data format 3") && text.contains("start a newer Quorate"), "{text}");
 }
 
-/// Older releases must not change such a directory.
+/// A release must not change a directory whose feature level it does not support.
 #[test]
 fn unsupported_level_is_refused_by_name() {
     let dir = TempDir::new().unwrap();

@@ -6,8 +6,8 @@
 //!
 //! If authentication is disabled, protected mode refuses clients on other machines. That does not stop web pages. A
 //! browser on this machine sends requests on behalf of any page that it shows, including pages whose host name resolves
-//! to this machine. All requests from web pages have the header `Origin`, and they are refused unless `--cors` lists
-//! the page's origin.
+//! to this machine. Web pages always send the header `Origin`, so a request with that header is refused unless `--cors`
+//! lists the origin.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -59,7 +59,7 @@ const ATTEMPT_HEADERS: [&str; 3] = ["amz-sdk-request", "amz-sdk-retry", "aws-sdk
 const REGION: &str = "us-east-1";
 /// The accepted content types of requests. The AWS SDKs send the first type.
 const JSON_TYPES: [&str; 2] = ["application/x-amz-json-1.0", "application/json"];
-/// The maximum size of a body that is received before any part of its signature is checked.
+/// For a body above this size, the access key and the date of the signature are checked before the body is received.
 const UNVERIFIED_BYTES_MAX: u64 = 64 * 1024;
 const UNKNOWN: &[u8] = b"<UnknownOperationException/>\n";
 

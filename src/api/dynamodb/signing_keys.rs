@@ -19,7 +19,7 @@ struct Derived {
     key: SigningKey,
 }
 
-/// The signing keys with which a signature has been verified successfully, by access key id.
+/// The cached signing keys, by access key id. A key is added only after it has verified a signature successfully.
 #[derive(Default)]
 pub(super) struct SigningKeys(Mutex<HashMap<String, Derived>>);
 

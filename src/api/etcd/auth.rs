@@ -22,8 +22,8 @@ use crate::pb::etcdserverpb::{
 use crate::pb::quorate::command::auth_change::Change;
 use crate::state::{Access, Auth, AuthError, Caller};
 
-/// The maximum size of a request from a client without a valid login. Every RPC that can have larger requests requires
-/// a login anyway.
+/// The maximum size of a request from a client without a valid login. Only RPCs that require a login can have larger
+/// requests.
 const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 
 /// The timeout for receiving a request without a valid login. As in etcd, there is no time limit for other requests.
@@ -93,8 +93,8 @@ impl Api {
         received.map_err(|status| limit.refusal(status))
     }
 
-    /// Authenticates a call of the JSON gateway before its body is received, as for gRPC calls. Returns the maximum
-    /// size of its messages.
+    /// Authenticates a call of the JSON gateway. Like a gRPC call, it is authenticated before its body is received.
+    /// Returns the size limit for the call's messages.
     pub(super) async fn admit(&self, head: &Parts) -> Result<RequestLimit, Status> {
         let Some(method) = Method::find(head.uri.path()) else { return Ok(self.request_limit()) };
         if !self.member.is_auth_enabled() {

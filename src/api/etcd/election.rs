@@ -44,8 +44,8 @@ impl Api {
             joined.entry.delete_on_drop();
             self.announce(&leader, value).await?;
         }
-        // As in etcd, a candidate remains in the queue if waiting fails, unless the client has disconnected. Unlike in
-        // etcd, a candidate that has lost its key while waiting gets an error.
+        // As in etcd, a candidate remains in the queue even if `wait_for_turn` fails. It is removed if the client
+        // disconnects while it waits. Unlike in etcd, a candidate that has lost its key while waiting gets an error.
         let wait_for_turn = self.wait_for_turn(&queue, &mut joined.entry, NOT_LEADER).await;
         joined.entry.keep();
         wait_for_turn?;

@@ -132,7 +132,7 @@ pub(crate) fn range_part(header: Option<&ResponseHeader>, result: &RangeResult) 
     frame.finish()
 }
 
-/// Appends the fields of a WatchResponse between header and events.
+/// Appends the fields that come after the header and before the events in a WatchResponse.
 pub(super) fn put_watch(out: &mut impl BufMut, watch_id: i64, is_fragment: bool) {
     put_int(out, 2, watch_id);
     put_int(out, 7, i64::from(is_fragment));
@@ -155,7 +155,7 @@ pub(crate) fn split_pairs(kvs: &mut Bytes, bytes_max: usize) -> Bytes {
     kvs.split_to(taken)
 }
 
-/// The last key of a response, after which the next part starts.
+/// The last key in `result`. The next part of a RangeStream starts after this key.
 pub(crate) fn last_key(result: &RangeResult) -> Option<Bytes> {
     let mut rest = result.kvs.clone();
     let mut last = Bytes::new();

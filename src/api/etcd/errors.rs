@@ -34,8 +34,8 @@ impl From<Error> for Status {
             // Keep etcd's code and text here: clientv3 tries the next endpoint only if both match.
             | Error::NotSupportedForLearner
             | Error::Members(_) => Code::FailedPrecondition,
-            // etcd's `rpctypes` declares these errors with other codes or without a code, but the etcd server sends
-            // them as Unknown.
+            // The etcd server sends these errors as Unknown, although etcd's `rpctypes` gives them another code or
+            // none.
             Error::TooManyRequests | Error::TimeoutLeaderTransfer | Error::Password(_) => {
                 Code::Unknown
             }

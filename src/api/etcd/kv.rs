@@ -153,7 +153,7 @@ impl Api {
             let (mut result, _) =
                 self.member.range_local(&self.client, &request, part, &mut memory).await?;
             sent += i64::try_from(result.len).unwrap_or(i64::MAX);
-            // Reuse the count of the first part, which counts all keys of the range.
+            // Only the read of the first part counts all keys of the range. Later parts reuse that count.
             result.count = *total.get_or_insert(result.count);
             let last = request.count_only || !result.more || limit == Some(sent);
             responses.send_reserved(&encode::range_part(last.then_some(&header), &result), memory);

@@ -91,8 +91,8 @@ struct KeepAliveStream {
 
 /// A response that is not sent yet.
 struct PendingResponse {
-    /// The response header. As in etcd, its revision is read before the renewal. The revision therefore never exceeds
-    /// the revision at which the lease later expires.
+    /// The response header. As in etcd, its revision is read before the renewal. If the lease expires later, the
+    /// header's revision is therefore never higher than the revision of the expiry.
     header: ResponseHeader,
     id: i64,
     keep_alive: KeepAlive,

@@ -27,8 +27,8 @@ use crate::pb::quorate::command::command::Body;
 use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::state::check;
 
-/// etcd's error for a waiter whose key was deleted, either explicitly or together with its lease, and was not created
-/// again.
+/// etcd's error for a waiter whose key no longer exists. The key was deleted explicitly or together with its lease, and
+/// has not been created again.
 const EXPIRED: &str = "mutex: session is expired";
 
 impl Api {

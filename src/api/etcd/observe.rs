@@ -2,7 +2,7 @@
 //!
 //! The stream sends the current leader, then each new value of the leader's key until the key is deleted, and then the
 //! next leader. As in etcd, a leader may be skipped if it resigns before the stream reads it. Also as in etcd, the
-//! stream ends without an error if a lost quorum or a missing permission prevents reading the leader.
+//! stream ends without an error if the leader cannot be read because the quorum is lost or a permission is missing.
 
 use bytes::Bytes;
 use prost::Message;

@@ -20,7 +20,7 @@ use crate::metrics::{Kind, MethodNumber};
 use crate::pb::etcdserverpb::RangeRequest;
 use crate::{clock, limits};
 
-/// The size of queued responses at which the handler of a stream pauses.
+/// The handler of a stream pauses once its queued responses reach this size.
 const STREAM_RESPONSES_BYTES_MAX: usize = 128 * 1024;
 
 /// The memory of a call besides its messages: its task, and its stream in the connection.
@@ -167,7 +167,7 @@ impl Api {
     }
 
     /// Completes when a stream must be aborted. That happens when its deadline has passed, or when the stream requires
-    /// a leader and this member is out of service.
+    /// a leader and this member is out of service (it has stalled, or has had no leader for a while).
     pub(super) fn interrupted(&self, call: &Call) -> impl Future<Output = Status> + Send + use<> {
         let member = Arc::clone(&self.member);
         let deadlines = Arc::clone(&self.deadlines);

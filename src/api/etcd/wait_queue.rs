@@ -86,7 +86,7 @@ pub(super) struct QueueEntry {
     pub(super) create_revision: i64,
     deletes_on_drop: bool,
     follows_new_key: bool,
-    /// Whether the client had lost its permission for the queue by the time its entry became first.
+    /// Set if the entry has reached the front of the queue, but the client is no longer permitted to read the queue.
     is_denied: bool,
 }
 
@@ -96,15 +96,16 @@ impl QueueEntry {
         self.deletes_on_drop = true;
     }
 
-    /// Makes a waiting Lock call continue if its key is deleted and then recreated by another call with the same lease.
-    /// etcd does not fail such a call either. But unlike in etcd, the call then waits until the new entry is first in
-    /// the queue.
+    /// Keeps a waiting Lock call from failing if its key is deleted and another call with the same lease then recreates
+    /// the key. etcd does not fail the waiting call either. But unlike in etcd, the call then waits until the new entry
+    /// is first in the queue.
     pub(super) fn follows_new_key(&mut self) {
         self.follows_new_key = true;
     }
 
-    /// Keeps the key until it is deleted explicitly or together with its lease. As an exception, the key of a waiter
-    /// that has lost its permission is deleted, because it would block all other waiters.
+    /// Prevents the deletion on drop, so the key stays until it is deleted explicitly or together with its lease. As an
+    /// exception, the key of a waiter that has lost its permission is deleted, because it would block all other
+    /// waiters.
     pub(super) fn keep(mut self) {
         self.deletes_on_drop &= self.is_denied;
     }
@@ -201,8 +202,8 @@ impl Api {
         Ok(Joined { entry, revision, found })
     }
 
-    /// Waits until `entry` is the first one. Returns a revision at which it is first, or an error with the text
-    /// `deleted` if its key has been deleted.
+    /// Waits until `entry` is the first one. Returns a revision at which it is first. Fails if the entry's key has been
+    /// deleted; the parameter `deleted` is the text of that error.
     pub(super) async fn wait_for_turn(
         &self,
         queue: &WaitQueue,
@@ -231,8 +232,8 @@ impl Api {
                     needs_barrier = false;
                 }
                 QueuePosition::Behind { key, revision } => {
-                    // Enable deletion on drop only here, where the entry is known not to be first. If an earlier call
-                    // created the entry and the entry is first, it holds the lock and must outlive this call.
+                    // Enable deletion on drop only here, where the entry is known not to be first. An entry from an
+                    // earlier call may already be first. Such an entry holds the lock, so it must outlive this call.
                     entry.delete_on_drop();
                     self.deleted_after(&key, revision).await;
                     needs_barrier = true;

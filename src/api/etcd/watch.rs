@@ -25,7 +25,7 @@ use crate::state::{Access, AuthError, Caller, RequestError};
 use crate::tasks;
 use crate::watch::{self, Delivery, Frame, Keys, SharedEvent, WatchStream};
 
-/// The id of a watcher that was not created, as in etcd.
+/// The watch id in the response if a watcher could not be created, as in etcd.
 const INVALID_ID: i64 = -1;
 
 impl Api {
@@ -68,7 +68,7 @@ struct WatchHandler {
     memory: Charge,
 }
 
-/// The encoded header of the last response. Watchers of the same event share it.
+/// The encoded header of the last response. It is reused when the same event is sent to several watchers.
 struct Header {
     revision: i64,
     bytes: Vec<u8>,

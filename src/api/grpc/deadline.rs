@@ -2,8 +2,8 @@
 //!
 //! Most calls complete long before their deadline, so a deadline must cost next to nothing. Calls do not create runtime
 //! timers of their own, because each timer could require a system call to wake the thread. Instead, one task per worker
-//! thread sleeps until the earliest registered deadline. A call registers its deadline only if it is still pending
-//! after its first poll. When a call completes, the task's timer is not reset.
+//! thread sleeps until the earliest registered deadline. A call that completes at its first poll never registers its
+//! deadline. When a registered call completes, the task's timer is not reset.
 //!
 //! When a deadline expires, grpc-go resets the stream. This server ends the call with a status instead. Every client
 //! then reports `DeadlineExceeded`, even a client that does not track the deadline itself.

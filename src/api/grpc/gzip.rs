@@ -49,7 +49,7 @@ fn header_problem(message: &[u8]) -> Option<&'static str> {
     (!message.starts_with(&MAGIC)).then_some("gzip: invalid header")
 }
 
-/// Go's text for an error that occurs after the header, in the cases where that text is known.
+/// The text for an error that occurs after the header: Go's text if it is known, otherwise the error's own text.
 fn problem(error: &Error) -> String {
     if error.kind() == ErrorKind::UnexpectedEof {
         return "unexpected EOF".to_owned();

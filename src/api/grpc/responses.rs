@@ -23,7 +23,7 @@ use crate::clock;
 use crate::memory::{Charge, Consumer};
 use crate::metrics::{MethodNumber, Metrics};
 
-/// Size at which the buffer of small messages becomes a chunk.
+/// Once the buffered small messages reach this size, they are queued as one chunk.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Shared bytes of at least this size are sent without a copy.
@@ -85,7 +85,7 @@ struct Buffer {
     message_bytes_max: usize,
     is_gzip: bool,
     status: Option<Status>,
-    /// Whether the connection has taken the status, or has been closed.
+    /// Whether the connection has taken the final status, or has dropped its side of the stream.
     is_closed: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -136,7 +136,8 @@ impl ResponseSender {
         buffer.put_message(frame, memory);
     }
 
-    /// Like [`ResponseSender::send`], for a message whose memory is reserved.
+    /// Like [`ResponseSender::send`], but the caller has already reserved memory for the message, and passes that
+    /// reservation as `memory`.
     pub(crate) fn send_reserved(&self, frame: &Bytes, memory: Charge) {
         self.buffer.lock().put_message(frame, memory);
     }

@@ -1,8 +1,9 @@
 //! Decodes messages that Go's parser accepts and prost rejects.
 //!
-//! Go treats protobuf groups, and fields with an unexpected wire type, as unknown fields. This module rewrites such
-//! fields in place with an unused field number, so that prost skips them when the message is decoded again. Only
-//! messages that prost has rejected take this path, so it adds no cost to other messages.
+//! Go treats protobuf groups, and fields with an unexpected wire type, as unknown fields. This module changes the
+//! number of each such field, in place, to a number that the message does not use. prost then skips the field when the
+//! message is decoded again. Only messages that prost has rejected take this path, so it adds no cost to other
+//! messages.
 
 use bytes::Bytes;
 use prost::encoding::WireType;

@@ -1,8 +1,9 @@
 //! Access from web pages: CORS (`--cors`) and the host whitelist (`--host-whitelist`).
 //!
 //! Any web page can make a browser send requests to a member. `--cors` lists the origins whose pages may use the JSON
-//! gateway and read responses. etcd only hides the responses from other origins, which is not enough. Browsers send a
-//! plain-text POST without a preflight request, so a page of any origin could still write.
+//! gateway and read responses. etcd executes requests from other origins too, and only keeps those pages from reading
+//! the responses. That is not enough. Browsers send a plain-text POST without a preflight request, so a page of any
+//! origin could still write.
 //!
 //! A page can bypass the origin check by making its own host name resolve to a member's address (DNS rebinding), so
 //! that its requests count as same-origin. The browser still sends the page's host name in `Host`, so
@@ -158,7 +159,8 @@ mod tests {
         assert_eq!(host(&request.body(()).unwrap()), "b.example");
     }
 
-    /// Regression test: `--cors` only withheld the responses, so that a page of any origin could write.
+    /// Regression test: `--cors` only kept other origins from reading responses, so a page of any origin could still
+    /// write.
     #[test]
     fn other_origins_cannot_use_the_gateway() {
         let origins = ["http://a.example:8080", "https://b.example:443"].map(Url::parse);

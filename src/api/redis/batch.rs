@@ -31,16 +31,16 @@ use crate::{clock, limits};
 /// run to completion, because some clients half-close right after sending.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
-/// A reply that is known already, or a command to execute.
+/// One item of a batch: either a reply that is already known, or a command to execute.
 enum Step {
     Reply(Reply),
     Call { call: Call, database: usize },
 }
 
-/// Commands to execute together, with replies that are already known in between.
+/// Commands to execute together. Replies that are already known, such as errors, keep their place between the commands.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// Each step, with whether its reply is sent.
+    /// The steps in order. The flag says whether the step's reply is sent to the client (see CLIENT REPLY).
     steps: Vec<(Step, bool)>,
     calls: usize,
     /// Total size of the calls' arguments.
@@ -79,8 +79,8 @@ impl Batch {
     }
 }
 
-/// The replies to a pipeline that is executed in parts. The size limit for the replies of one part also applies to the
-/// replies of all parts together.
+/// The replies to a pipeline that is executed in parts. The replies of all parts together have the same size limit as
+/// the replies of a single part.
 #[derive(Default)]
 struct PipelineReplies {
     all: Vec<Reply>,
@@ -391,7 +391,8 @@ impl Session {
         Ok(reserve(&replies).then_some(replies))
     }
 
-    /// Makes scripts record their commands if a client uses MONITOR. Must be called before scripts are executed.
+    /// If any client uses MONITOR, makes scripts record the commands that they call. Must be called before scripts are
+    /// executed.
     pub(super) async fn trace_scripts(&self, mut commands: impl Iterator<Item = &'static str>) {
         let registry = &self.api.registry;
         let is_on = registry.monitor_count.load(Relaxed) > 0;
@@ -405,9 +406,9 @@ impl Session {
         drop(self.api.member.redis_read(&self.client, 0, true, set).await);
     }
 
-    /// Removes the records of executed commands from `reply`. Commands called by a script are sent to MONITOR clients,
-    /// and slow commands are added to SLOWLOG. If `is_single` is set, the client's own command is skipped here: the
-    /// caller adds it to SLOWLOG with the total time that the client has waited.
+    /// Takes the records of executed commands that are attached to `reply`, and passes them on. Commands called by a
+    /// script are sent to MONITOR clients, and slow commands are added to SLOWLOG. If `is_single` is set, the client's
+    /// own command is skipped here: the caller adds it to SLOWLOG with the total time that the client has waited.
     pub(super) fn show_recorded(&self, reply: &mut Reply, is_single: bool) {
         let registry = &self.api.registry;
         for RecordedCall { database, arguments, took, is_in_script } in reply.take_calls() {
@@ -420,7 +421,7 @@ impl Session {
         }
     }
 
-    /// Counts a command, and sends it to clients that use MONITOR unless it is administrative, as in Redis.
+    /// Counts a command, and sends it to clients that use MONITOR. As in Redis, administrative commands are not sent.
     pub(super) fn show_to_monitors(&self, database: usize, call: &Call) {
         self.api.registry.counts.commands.fetch_add(1, Relaxed);
         if !call.spec.is(flag::ADMIN) {

@@ -22,7 +22,7 @@ use crate::member::{AwaitedKeys, Error, Message};
 enum Wakeup {
     /// A key was written; the command can be tried again.
     Ready {
-        /// Whether all clients that are blocked on the key try again.
+        /// Whether all clients that are blocked on the key were woken, not just this one.
         is_for_all: bool,
     },
     Timeout,
@@ -163,10 +163,10 @@ impl Session {
         reply
     }
 
-    /// Retries a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting. The client keeps
-    /// waiting if the error persists and none of `keys` has the type that the command expects. If one of `keys` does
-    /// have that type, the client gets the error, as in Redis. This happens, for example, when only the destination of
-    /// BLMOVE has the wrong type.
+    /// Retries a `call` that has failed with WRONGTYPE. Returns its reply and whether to keep waiting. If the error
+    /// persists, the client keeps waiting as long as none of `keys` has the type that the command expects. If one of
+    /// them does have that type, the client gets the error, as in Redis. That happens, for example, when only the
+    /// destination of BLMOVE has the wrong type.
     async fn retry_with_types(&mut self, call: &Call, keys: &[Data]) -> (Option<Reply>, bool) {
         let awaited = match call.spec.name {
             "xread" => "stream",

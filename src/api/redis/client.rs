@@ -115,7 +115,7 @@ fn ids(arguments: &[Bytes]) -> Result<(Vec<u64>, usize), Error> {
     Ok((ids, left))
 }
 
-/// The suffix of `all` that consists of `rest` and the `more` arguments before it.
+/// Returns `rest`, which is a suffix of `all`, extended at the front by `more` further arguments from `all`.
 fn tail(all: &[Bytes], rest: &[Bytes], more: usize) -> Vec<Bytes> {
     all[all.len() - rest.len() - more..].to_vec()
 }

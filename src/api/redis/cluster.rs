@@ -47,7 +47,7 @@ fn node_id(id: u64) -> String {
     format!("{id:040x}")
 }
 
-/// The members that serve Redis and have just responded.
+/// The cluster's only shard. It consists of the members that serve Redis and have just responded to this member.
 struct Shard {
     master: RedisMember,
     replicas: Vec<RedisMember>,
@@ -181,7 +181,8 @@ impl Session {
         replicas.sort_by_key(|replica| replica.id);
         let own_id = member.identity().member_id.0;
         let position = |id| replicas.iter().position(|replica| replica.id == id);
-        // Without a leader that responds, name this member: it holds writes until there is a new leader.
+        // If no leader has responded, report this member as the master: it keeps writes waiting until there is a new
+        // leader.
         let master = member.node().leader().and_then(position).or(position(own_id));
         let master =
             master.ok_or(Error::new("CLUSTERDOWN this member has no TCP port for Redis"))?;

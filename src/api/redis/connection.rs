@@ -24,7 +24,7 @@ use crate::memory::{Charge, Consumer};
 use crate::tls::{READ_BYTES, Socket};
 use crate::{clock, limits};
 
-/// Largest output buffer that is kept for the next replies.
+/// Once all replies are sent, an output buffer up to this size is kept for reuse. A larger one is freed.
 const KEPT_BYTES: usize = 16 * 1024;
 /// Replies up to this size are encoded on the worker thread, in at most a few milliseconds.
 const INLINE_BYTES_MAX: usize = 1 << 20;
@@ -55,7 +55,8 @@ pub(crate) struct Connection {
     pub(super) last_active: Instant,
     shutdown: Shutdown,
     traffic: Arc<Traffic>,
-    /// Accounts for the memory of both buffers: `input` is charged as held memory, `output` as reserved memory.
+    /// Accounts for the memory of both buffers. `input` counts as *held*, and a large `output` as *reserved*; see
+    /// `crate::memory` for these terms.
     memory: Charge,
 }
 
@@ -81,7 +82,7 @@ impl Connection {
         }
     }
 
-    /// The connection as a consumer of memory.
+    /// The connection's handle in the member's memory accounting.
     pub(super) fn consumer(&self) -> &Consumer {
         self.memory.consumer()
     }
@@ -109,7 +110,7 @@ impl Connection {
         self.output.len() - self.sent
     }
 
-    /// Appends `replies` to the output. `memory` is their reservation. Not cancel-safe.
+    /// Appends `replies` to the output. `memory` holds the memory that was reserved for them. Not cancel-safe.
     pub(super) async fn write(&mut self, version: Version, replies: Vec<Reply>, memory: Charge) {
         let bytes = replies.iter().map(Reply::bytes).sum();
         let mut output = std::mem::take(&mut self.output);

@@ -60,8 +60,8 @@ impl Session {
         connection: &mut Connection,
     ) -> Vec<Reply> {
         let arguments = &call.arguments;
-        // Wait again until the state is unlocked, because many commands read it. Another client's script may have
-        // locked the state since the pipeline was received.
+        // Many commands read the state, so wait until it is unlocked. `execute_pipeline` has waited already, but
+        // another client's script may have locked the state since then.
         self.api.member.wait_apply_idle().await;
         let began = clock::now();
         let replies = match call.spec.name {

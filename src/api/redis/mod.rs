@@ -104,7 +104,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Refuses a connection for which the member has no memory or file descriptor to spare.
+/// Refuses a connection because the member is short of memory or file descriptors.
 pub(crate) async fn refuse_excess(api: Arc<RedisApi>, mut socket: Socket) {
     api.registry.counts.refused.fetch_add(1, Relaxed);
     // This write does not wait, because a new connection's send buffer is empty. It fails if the client is gone.
@@ -368,8 +368,8 @@ impl Session {
     }
 
     /// Whether other clients of this member are blocked on a key of `call`. Those clients have to be served before
-    /// `call` runs. A call with many arguments is assumed to have such a key, because checking all its keys would block
-    /// the thread.
+    /// `call` runs. If any client is blocked and `call` has many arguments, returns true without checking the keys,
+    /// because that check would block the thread.
     fn has_waiters(&self, call: &Call) -> bool {
         let pubsub = self.api.member.pubsub();
         let has_blocked = |key: &Bytes| pubsub.has_blocked(self.database, key);

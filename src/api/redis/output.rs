@@ -1,4 +1,4 @@
-//! Writes replies to a connection once there is memory for them.
+//! Encodes replies into a connection's output, and first waits for memory if necessary.
 //!
 //! A reply shares most of its data with the stored values, so it needs little memory until it is encoded. Reads reserve
 //! the memory for the encoding before they return (see `batch`). For all other commands, this module waits for the

@@ -84,9 +84,9 @@ impl Session {
         replies
     }
 
-    /// Starts the subscriptions that are queued in a transaction, before the transaction is executed. Otherwise the
-    /// client would miss messages that the transaction publishes, and messages from other clients that react to the
-    /// transaction's changes.
+    /// Starts the subscriptions of a transaction's queued SUBSCRIBE and PSUBSCRIBE commands early, before the
+    /// transaction is executed. Otherwise the client would miss messages that the transaction publishes, and messages
+    /// from other clients that react to the transaction's changes.
     pub(super) async fn subscribe_early(&mut self, calls: &[Call]) {
         let pubsub = self.broker();
         for call in calls.iter().filter(|it| matches!(it.spec.name, "subscribe" | "psubscribe")) {

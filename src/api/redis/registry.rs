@@ -97,8 +97,8 @@ pub(super) struct ClientInfo {
     pub(super) subscriptions: [usize; 3],
     /// Whether the connection is executing a blocking command.
     pub(super) may_block: bool,
-    /// Whether the blocking command has found no data. Once this is set, the command's first attempt is complete, so
-    /// any write that is sent afterwards is ordered after that attempt.
+    /// Whether the blocking command has found no data. It is set only after the command's first attempt is complete. A
+    /// write that is sent after that point is therefore ordered after the attempt.
     pub(super) is_blocked: bool,
     pub(super) is_monitor: bool,
     /// CLIENT NO-TOUCH: reads do not count for eviction.
@@ -113,7 +113,7 @@ pub(super) struct ClientInfo {
 /// The options of CLIENT TRACKING that CLIENT LIST shows.
 pub(super) struct TrackingInfo {
     pub(super) is_broadcast: bool,
-    /// The id and the queue of the connection that gets the messages instead.
+    /// Set by the option REDIRECT: the id and the queue of the connection that receives this client's invalidations.
     pub(super) redirect: Option<(u64, Arc<InvalidationQueue>)>,
 }
 
@@ -418,8 +418,8 @@ impl ClientRegistry {
             .publish(&Subscription::Channel(Data::default()), &Data::from(line.as_bytes()));
     }
 
-    /// Pauses the commands of this member's clients for `time`, or only writes if `is_for_writes`. As in Redis, this does
-    /// not shorten or relax a pause that is in effect.
+    /// Pauses the commands of this member's clients for `time`. If `is_for_writes` is set, pauses only writes. As in
+    /// Redis, this does not shorten or relax a pause that is in effect.
     pub(super) fn pause(&self, time: Duration, is_for_writes: bool) {
         let now = clock::now();
         let new = Pause { until: now + time, is_for_writes };

@@ -3,7 +3,8 @@
 //! Each member replies like a sentinel that monitors a single master, which stands for the whole cluster. The master is
 //! known by the names in `--quorate-redis-master-name`, and by any other name that a client asks for.
 //!
-//! No replicas are listed. Every member reports itself as a master, and clients refuse a replica that does so.
+//! No replicas are listed. Clients refuse a replica that reports itself as a master, and every member reports itself as
+//! one.
 //!
 //! SENTINEL works on the ordinary Redis port. The optional Sentinel port is for clients that check the kind of server: it
 //! has only a sentinel's commands, and its subscribers receive only Sentinel's events.
@@ -140,7 +141,8 @@ impl Session {
         Some(Reply::Map(fields.0))
     }
 
-    /// The other members, each with the same kind of port as the client uses here.
+    /// The other members. Each is listed with its Sentinel port if this client is connected to the Sentinel port, and
+    /// with its ordinary Redis port otherwise.
     async fn other_sentinels(&self) -> Vec<RedisMember> {
         let member = &self.api.member;
         let port = if self.mode == ServerMode::Sentinel {

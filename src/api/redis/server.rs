@@ -44,7 +44,8 @@ fn parse_wait(arguments: &[Bytes]) -> Result<(i64, u64), Error> {
 /// The line of ACL LIST while authentication is disabled.
 const OPEN_USER: &str = "user default on nopass ~* &* +@all";
 
-/// The line of ACL LIST for a user. It names the user's roles, because Redis's rules cannot express their key ranges.
+/// The line of ACL LIST for a user. It lists the user's roles by name, because Redis's ACL rules cannot express the key
+/// ranges of a role.
 fn acl_line(name: &str, roles: &[String]) -> String {
     let rules = if roles.iter().any(|role| role == "root") { " ~* &* +@all" } else { "" };
     format!("user {} on{rules} roles={}", one_word(name), one_word(&roles.join(",")))

@@ -101,7 +101,7 @@ impl Transaction {
 pub(super) struct SeenKey {
     /// The key's version; 0 if it did not exist.
     pub(super) version: u64,
-    /// A lower bound for the version of any later change.
+    /// If the key changes after WATCH, it gets this version or a higher one.
     pub(super) next_version: u64,
 }
 
@@ -133,7 +133,7 @@ impl Watched {
         self.keys.is_empty()
     }
 
-    /// The keys that did not exist, each with its database and a lower bound for the version of any later change.
+    /// The keys that did not exist at the time of WATCH, each with its database and its `SeenKey::next_version`.
     pub(super) fn missing(&self) -> impl Iterator<Item = (usize, &Bytes, u64)> {
         let missing = self.keys.iter().filter(|(_, seen)| seen.version == 0);
         missing.map(|((database, key), seen)| (*database as usize, key, seen.next_version))
@@ -245,7 +245,8 @@ pub(super) struct Session {
     pub(super) memory: Charge,
     /// The size of the commands in progress.
     request_bytes: usize,
-    /// The reservation for the replies of reads, until they are written.
+    /// The memory that reads have reserved for their replies. It is kept here until the replies are written to the
+    /// output.
     pub(super) reply_memory: Option<Charge>,
 }
 
@@ -376,8 +377,8 @@ impl Session {
             || subscribers.any(|subscriber| subscriber.is_slow(unsent_bytes))
     }
 
-    /// Marks the connection for closing if the permissions have changed and now forbid one of the client's
-    /// subscriptions, or its use of MONITOR.
+    /// If the permissions have changed, checks the client's subscriptions and its use of MONITOR again. Marks the
+    /// connection for closing if any of them is no longer allowed.
     pub(super) fn recheck_permissions(&mut self) {
         let mark = self.api.member.permissions_version();
         if std::mem::replace(&mut self.permissions_version, mark) == mark

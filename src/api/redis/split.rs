@@ -49,8 +49,9 @@ impl Session {
             let part = RedisCommands { commands, ..RedisCommands::default() };
             match self.api.member.redis_write(&self.client, part).await {
                 Ok(replies) => replies.into_iter().flatten().for_each(|reply| split.add(reply)),
-                // If an earlier part has already run, return the elements popped so far, or else a timeout error. The
-                // actual error might wrongly tell the client that the command was not executed and is safe to retry.
+                // An earlier part has already run. Return the elements popped so far or, if there are none, a timeout
+                // error. Returning the actual error might wrongly tell the client that the command was not executed and
+                // is safe to retry.
                 Err(_) if split.has_begun() => {
                     return split.into_popped().map(Some).ok_or(Error::Timeout);
                 }

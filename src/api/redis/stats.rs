@@ -168,8 +168,8 @@ impl Stats {
         }
     }
 
-    /// Adds the commands that scripts have called since the previous call of this function. `totals` returns the
-    /// current totals.
+    /// Updates the statistics with the commands that scripts have called since the last update. `totals` returns the
+    /// cumulative statistics of all scripts.
     pub(super) fn add_scripts(&self, totals: impl FnOnce() -> ScriptStats) {
         // Take the lock before calling `totals`. Otherwise two clients could race, and older totals could be recorded
         // after newer ones.

@@ -77,8 +77,8 @@ impl Options {
     }
 }
 
-/// Returns a prefix in `known` that starts with `prefix`, or with which `prefix` starts. The prefixes in `known` do not
-/// overlap each other, so only the two neighbours of `prefix` have to be compared.
+/// Returns an element of `known` that overlaps `prefix`, meaning that one of the two starts with the other. The
+/// prefixes in `known` do not overlap each other, so only the two neighbours of `prefix` have to be compared.
 fn overlapping<'a>(known: &'a BTreeSet<Data>, prefix: &Data) -> Option<&'a Data> {
     let before = known.range::<Data, _>((Unbounded, Included(prefix))).next_back();
     let after = known.range::<Data, _>((Excluded(prefix), Unbounded)).next();
@@ -154,7 +154,7 @@ impl Session {
         Ok(options)
     }
 
-    /// The connection `id`, if this client may redirect its messages there.
+    /// Returns the connection `id`. Fails unless this client may redirect its invalidations to that connection.
     fn redirect_target(&self, id: i64) -> Result<Arc<ClientEntry>, Error> {
         let target = u64::try_from(id).ok().and_then(|id| self.api.registry.entry(id));
         let target = target.ok_or(refusal("The client ID you want redirect to does not exist"))?;
@@ -172,7 +172,8 @@ impl Session {
         if mode == Mode::Broadcast && options.prefixes.is_empty() {
             options.prefixes.push(Data::default());
         }
-        // The id is random, because it must differ from the ids on other members and from those before a restart.
+        // The id is random, because it must differ from the ids that other members use, and from those that this member
+        // used before a restart.
         let id = self.tracking.as_ref().map_or_else(|| fastrand::u64(1..), |tracking| tracking.id);
         let redirect = options.redirect.map(|it| (it.id, Arc::clone(&it.invalidations)));
         let delivery = TrackingOptions {
@@ -258,9 +259,9 @@ impl Session {
         }
     }
 
-    /// Prepares for a transaction with `calls`. Its commands on keys run before its CLIENT commands, so a queued
-    /// CLIENT CACHING YES has to take effect now. Returns whether reads may follow a queued CLIENT TRACKING, which
-    /// takes effect too late for them.
+    /// Prepares for a transaction with `calls`. EXEC runs all commands on keys before any CLIENT command, so a queued
+    /// CLIENT CACHING YES has to take effect now. A queued CLIENT TRACKING takes effect too late for the reads that are
+    /// queued after it. Returns whether there may be such reads.
     pub(super) fn begin_tracked_transaction(&mut self, calls: &[Call]) -> bool {
         let is_opt_in = self.tracking.as_ref().is_some_and(|it| it.mode == Mode::OptIn);
         if is_opt_in && calls.iter().any(|call| is_subcommand(call, "caching")) {
@@ -352,7 +353,7 @@ impl Session {
             }
             names.push(Reply::Bulk(key));
         }
-        // A name is repeated if it has changed in several databases.
+        // A name occurs several times if keys with that name have changed in several databases.
         names.dedup();
         (!names.is_empty()).then_some(Reply::Array(names))
     }

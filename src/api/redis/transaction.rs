@@ -108,8 +108,8 @@ impl Session {
         }
     }
 
-    /// Returns the keyspace commands among `calls`, and for each of them whether it counts as an access to its keys. A
-    /// queued SELECT or CLIENT NO-TOUCH applies to the commands after it.
+    /// Returns the keyspace commands among `calls`, and a flag for each: whether eviction counts the command as an
+    /// access to its keys. A queued SELECT or CLIENT NO-TOUCH applies to the commands after it.
     fn commands_on_keys(&self, calls: &[Call]) -> (Vec<RedisCommand>, Vec<bool>) {
         let mut database = self.database;
         let mut is_no_touch = self.entry.info.lock().is_no_touch;
@@ -234,7 +234,7 @@ impl Session {
         replies
     }
 
-    /// Checks, against this member's local state, that a queued command is permitted and that there is memory for it.
+    /// Checks that a queued command is permitted and that there is memory for it, using only this member's local state.
     /// Every member repeats both checks when it applies the transaction.
     fn check_queued(&mut self, call: &Call) -> Result<(), Error> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
@@ -289,9 +289,9 @@ impl Session {
         self.api.member.redis_write(&self.client, commands).await
     }
 
-    /// Whether a key that did not exist at WATCH has been created since. The check in `apply` compares only versions,
-    /// and a missing key has no version, so it overlooks a key that was created and then deleted again. This member can
-    /// detect that case, because it has applied all entries since WATCH.
+    /// Whether a key that did not exist at WATCH has been created since. When the transaction is applied, only versions
+    /// are compared, and a missing key has no version. That comparison therefore overlooks a key that was created and
+    /// then deleted again. This member can detect that case, because it has applied all entries since WATCH.
     async fn has_created(&self, watched: &Watched) -> Result<bool, crate::member::Error> {
         if watched.missing().next().is_none() {
             return Ok(false);

@@ -18,8 +18,8 @@ const COPIED_BYTES_MAX: u64 = 1 << 20;
 /// This factor is enough for a client with several identities to create znodes in a `multi` of any size.
 const COPIED_PER_REQUEST_BYTE: u64 = 16;
 
-/// Whether protected mode admits a client because of this identity. The scheme `digest` proves nothing, because it
-/// accepts any password.
+/// Whether this identity is enough for a client to be admitted in protected mode. The scheme `digest` proves nothing,
+/// because it accepts any password.
 fn is_trusted(id: &Id) -> bool {
     match id.scheme.as_str() {
         "ip" => id.id.parse().is_ok_and(|address: IpAddr| address.is_loopback()),

@@ -17,7 +17,7 @@ use crate::api::shutdown::Shutdown;
 use crate::memory::{Charge, Consumer};
 use crate::tls::Socket;
 
-/// Largest output buffer that is kept for the next replies.
+/// Once all output is sent, an output buffer up to this size is kept for reuse. A larger one is freed.
 const KEPT_BYTES: usize = 16 * 1024;
 
 /// A client's socket with its input and output buffers.
@@ -36,8 +36,8 @@ pub(crate) struct Connection {
     /// Sending has failed. The client may have sent requests before it disconnected, so reading continues.
     cannot_send: bool,
     shutdown: Shutdown,
-    /// Accounts for the connection's memory: `input` and `session_bytes` are charged as held memory, `output` as
-    /// reserved memory.
+    /// Accounts for the connection's memory. `input` and `session_bytes` count as *held*, and a large `output` as
+    /// *reserved*; see `crate::memory` for these terms.
     memory: Charge,
     session_bytes: usize,
 }
@@ -64,7 +64,7 @@ impl Connection {
         }
     }
 
-    /// The connection as a consumer of memory.
+    /// The connection's handle in the member's memory accounting.
     pub(super) fn consumer(&self) -> &Consumer {
         self.memory.consumer()
     }
@@ -76,7 +76,8 @@ impl Connection {
         self.memory.fill(self.output.len());
     }
 
-    /// Takes over the reservation of a reply that was appended to the output.
+    /// Call this after appending a reply to `output`. Moves the memory that was reserved for the reply to the
+    /// connection's charge.
     pub(super) fn appended(&mut self, reply: Charge) {
         self.memory.append(reply, self.output.len());
     }

@@ -21,7 +21,8 @@ use crate::member::{ConnectionStatistics, Error, Registration, Rejection};
 /// How long a client may take to send its first message, as in ZooKeeper.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The client's certificate, if `--client-cert-auth` makes it an identity. Its subject need not have a common name.
+/// The client's certificate, or `None` without `--client-cert-auth`. With that flag, the certificate's subject is an
+/// identity of the client, even if the subject has no common name.
 fn trusted_certificate<'c>(api: &ZooKeeperApi, connection: &'c Connection) -> Option<&'c [u8]> {
     connection.certificate().filter(|_| api.config.trusts_certificates)
 }

@@ -5,7 +5,8 @@
 //! - Events and replies are sent in zxid order: an event precedes the first reply that reflects the event's change.
 //! - A connection has at most one log command in flight, and a read waits for the writes before it. A read between two
 //!   writes can be included in the same log command as those writes.
-//! - Pings are exempt from this ordering: they overtake a delayed request, or else the client would disconnect.
+//! - Pings are exempt from this ordering. They are answered even while an earlier request is delayed, because the
+//!   client would otherwise disconnect.
 //! - If the outcome of a write is unknown, the connection is closed.
 //! - Requests that arrived before the client disconnected are executed.
 
@@ -87,12 +88,12 @@ pub(super) struct Session {
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
     arrived_at: Instant,
-    /// Requests that arrive up to this time need no new session renewal, because an already scheduled renewal covers
-    /// them.
+    /// The time at which the last scheduled renewal of the session is due. Requests that arrive up to this time need no
+    /// further renewal.
     renewed_until: Instant,
     statistics: Arc<ConnectionStatistics>,
-    /// Whether a command was refused for lack of space. Until there is space again, writes that add data are not
-    /// batched with writes that do not.
+    /// Whether a command was refused for lack of space. Until there is space again, writes that add data go into
+    /// different batches than all other writes.
     lacks_space: bool,
 }
 
@@ -213,8 +214,8 @@ impl Session {
         Ok(())
     }
 
-    /// Schedules a renewal of the session, unless a renewal is already due at or after the arrival of the latest
-    /// request.
+    /// Schedules a renewal of the session if the latest request arrived after `renewed_until`. Otherwise, the renewal
+    /// that was scheduled last already covers the request.
     fn renew(&mut self) {
         if self.arrived_at > self.renewed_until {
             let due = self.arrived_at.max(self.renewed_until + self.timeout / 6);

@@ -14,8 +14,8 @@ use crate::member::{Member, Registration};
 use crate::metrics::open_files;
 use crate::release::{QUORATE_VERSION, ZOOKEEPER};
 
-/// The version in ZooKeeper's form. Monitoring agents fail without a build date, so a constant one is appended, in the
-/// older format that all of them accept.
+/// The version in ZooKeeper's form. A constant build date is appended, because monitoring agents fail without one. The
+/// date has ZooKeeper's older format, which all agents accept.
 fn version() -> String {
     format!("{ZOOKEEPER}-quorate-{QUORATE_VERSION}, built on 01/01/2026 00:00 GMT")
 }

@@ -1,8 +1,8 @@
 //! The four-letter words: commands with which monitoring tools request the state of a member. Words that would change
 //! something are refused.
 //!
-//! A word carries no credentials. While authentication is enabled or clients need a login, the words that list paths
-//! are therefore allowed only for clients that are on this machine or have a certificate.
+//! A word carries no credentials. So the words that list paths are restricted while authentication is enabled or
+//! clients need a login: only clients on this machine and clients with a certificate may use them.
 
 use std::net::SocketAddr;
 

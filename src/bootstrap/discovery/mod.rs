@@ -20,8 +20,8 @@ pub(crate) async fn find_cluster(config: &mut Config) -> Result<(), ConfigError>
         // As in etcd, a member with data skips discovery. Its identity comes from the data, because the flags may have
         // been removed or changed.
         return match saved_cluster(config) {
-            // Use the cluster that was discovered earlier. The member still needs it if it was stopped before that
-            // cluster had started.
+            // Use the cluster that was discovered earlier. A member that was stopped before its cluster had started
+            // still needs this list of members.
             Some((token, cluster)) => {
                 config.initial_cluster_token = token;
                 adopt(config, cluster)

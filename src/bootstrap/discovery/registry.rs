@@ -126,8 +126,8 @@ struct RegistryClient<'r> {
     network: TcpConnector,
     /// The connection in use, with the token of the authenticated user.
     session: Option<(PeerConnection, Option<String>)>,
-    /// Failed attempts since the last successful read or write. Logins do not count, because they can succeed while all
-    /// other requests fail.
+    /// Failed attempts since the last successful read or write. A successful login does not reset this count, because
+    /// logins can succeed while all other requests fail.
     failures: u32,
 }
 

@@ -29,7 +29,8 @@ pub(crate) struct DataImport {
     pub(crate) cleanup: Cleanup,
 }
 
-/// How the source files are disposed of once the member has data of its own, so that they are not imported again.
+/// What happens to the source files once the member has data of its own. Both variants ensure that the files are not
+/// imported again.
 #[derive(Debug)]
 pub(crate) enum Cleanup {
     /// Deletes the copy made by `quoratectl snapshot restore`.

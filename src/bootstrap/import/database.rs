@@ -118,7 +118,8 @@ impl Backup {
         self.applied
     }
 
-    /// The voters of the cluster that wrote the file, with the changes in `tail`. A new cluster has no learners.
+    /// The voters of the cluster that wrote the file, after applying the membership changes in `tail`. Learners are
+    /// left out, because a new cluster has none.
     ///
     /// # Errors
     /// When the file is damaged.
@@ -141,7 +142,8 @@ impl Backup {
     }
 
     /// Imports the file and then `tail`, the log entries that follow it, into the empty `backend`. `members` is the new
-    /// cluster. The file determines the remaining `options`.
+    /// cluster. The fields `membership` and `compacted` of `options` are replaced by values from `members` and from the
+    /// file.
     ///
     /// # Errors
     /// When the file is damaged, or the disk fails.
@@ -174,7 +176,8 @@ impl Backup {
     fn alarms_before(&self, tail: &LogTail) -> Vec<AlarmMember> {
         match self.applied {
             // A database without a term comes from etcd 3.4, which stores alarm changes without updating the applied
-            // index. Such a database may already reflect a deactivation in `tail`, so add those alarms back.
+            // index. Such a database may already lack alarms that entries in `tail` deactivate, so add those alarms
+            // back.
             (0, 1..) => tail.alarms_before(&self.alarms),
             // Later releases update the applied index together with the alarms, so the stored alarms are correct. They
             // are also correct if nothing was applied yet, because `tail` is then the whole log.

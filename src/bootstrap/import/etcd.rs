@@ -102,7 +102,8 @@ impl EtcdFiles {
         let log = Log::read(wal_dir, backup.applied().1)?;
         let (_, snapshot) = log.snapshot();
         if snapshot > backup.applied().1 {
-            // etcd was stopped after it had logged a snapshot from the leader, and before it replaced its database.
+            // etcd had recorded a snapshot from the leader in its log, but was stopped before it replaced its database
+            // with that snapshot.
             file = member.join(format!("snap/{snapshot:016x}.snap.db"));
             backup = Backup::open(&file).map_err(|error| {
                 format!(
@@ -152,8 +153,8 @@ fn wait_until_stopped(urls: Vec<&str>, tls: &Tls) {
     }
 }
 
-/// Returns the evidence that an etcd runs at a peer URL, if any. A server also counts as running if it accepts the
-/// connection but does not respond, or if the TLS handshake with it fails.
+/// If an etcd seems to run at the peer URL `url`, returns the reason for assuming so. A server also counts as running
+/// if it accepts the connection but does not respond, or if the TLS handshake with it fails.
 fn running_etcd(url: &str, tls: &Tls) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let address = rest.trim_end_matches('/');

@@ -123,8 +123,8 @@ impl Paths {
         sync(wal_dir)
     }
 
-    /// Creates the archive directory for etcd's files, and does all archiving steps that need disk space. Returns the
-    /// path of the archive.
+    /// Creates the archive directory for etcd's files, and its marker file. The later archiving steps need no disk
+    /// space. Returns the path of the archive.
     fn create_archive(&self) -> io::Result<PathBuf> {
         let archive = first_free(&self.data_dir.join("etcd"), |dir| dir.join("member").exists());
         if archive.join(TAKEN).exists() {
@@ -350,7 +350,7 @@ fn lock(file: &Path) -> Result<File, DataImportError> {
     }
 }
 
-/// Writes a guard file into `dir`. The file makes etcd refuse to start if it finds no log of its own there.
+/// Writes a guard file into `dir`. If etcd finds this file there but no log of its own, it refuses to start.
 fn write_guard(dir: &Path) -> io::Result<()> {
     fs::write(dir.join(GUARD), "This folder has a log of Quorate.\n")?;
     File::open(dir.join(GUARD))?.sync_all()?;

@@ -153,7 +153,8 @@ struct Translation {
 }
 
 impl Translation {
-    /// Translates a zxid. On both sides, system nodes have the zxid 0, and events from before a reconnect have -1.
+    /// Translates a zxid. The zxids 0 (system nodes) and -1 (events from before a reconnect) are the same on both
+    /// sides, so they stay unchanged.
     fn zxid(&self, zxid: i64) -> i64 {
         if zxid <= 0 { zxid } else { zxid - self.zxid_offset }
     }
@@ -182,7 +183,7 @@ impl Translation {
     }
 }
 
-/// Removes what may differ between the two sides: times, and the order of names.
+/// Clears timestamps and sorts names, because the tree and the real server may differ in both.
 fn normalize(response: &mut Response<'_>) {
     let clear = |stat: &mut Stat| (stat.ctime_ms, stat.mtime_ms) = (0, 0);
     match response {

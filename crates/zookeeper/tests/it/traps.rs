@@ -63,7 +63,7 @@ fn t3_zxids_rise_by_one_and_never_go_back() {
     let writes = [create("/a"), create("/a"), set("/a", b""), delete("/missing"), delete("/a")];
     let zxids: Vec<_> = member.write_all(&caller, &writes).iter().map(|it| it.zxid).collect();
     assert_eq!(zxids, (first + 1..first + 6).collect::<Vec<_>>());
-    // An earlier backup is restored, and a new leader begins its term.
+    // Simulate restoring an earlier backup: a member without these writes starts a new leader's term.
     let mut restored = Member { clock_ms: 1_700_000_000_000, ..Member::default() };
     let unix_ms = 1_700_000_001_000;
     restored.entry(&[Command::StartTerm { unix_ms }]);
@@ -307,7 +307,8 @@ fn t4_a_read_between_writes_sees_only_those_before_it() {
     let writes = [set("/a", &large), read(), read(), read(), set("/a", b"")];
     assert_eq!(member.write_all(&caller, &writes).len(), 3);
     assert_eq!(member.stat("/a").unwrap().data_length, 600_000);
-    // Regression: ACLs in replies did not count, so a thousand short requests took a gigabyte on every member.
+    // Regression: ACLs did not count towards the size limit for replies, so a thousand short requests took a gigabyte
+    // of memory on every member.
     let id = format!("user:{}", "x".repeat(600_000));
     let mut acl = open_acl();
     acl.push(Acl { permissions: permission::READ, id: Id::new("digest", &id) });
@@ -732,7 +733,7 @@ fn a_tree_is_unused_until_its_first_command() {
     assert!(!tree.is_unused() && journal.added.is_empty() && notices.is_empty());
 }
 
-/// Regression: after an entry had created and deleted many nodes, the high index of the one remaining node was mistaken
+/// Regression: a log entry created many nodes and deleted all but the last. That node's high index was then mistaken
 /// for damage, and the member could not restart.
 #[test]
 fn nodes_may_be_created_and_deleted_by_one_entry() {

@@ -21,7 +21,7 @@ use crate::memory::{Charge, Consumer};
 use crate::pb::describe;
 
 /// The maximum size of a JSON body, as a multiple of the maximum message size. JSON is longer than protobuf because of
-/// base64 and field names. Above this limit, the request is refused or the stream is closed.
+/// base64 and field names. Above this limit, a unary request is refused, and a stream is closed.
 const JSON_BYTES_PER_BYTE: usize = 4;
 
 /// The maximum size in bytes of a JSON value on a stream whose call is going to be refused.
@@ -91,8 +91,8 @@ impl Gateway {
                 }
                 Err(_) => {
                     body.discard(DISCARDED_BYTES_MAX).await;
-                    // Make the call without a message. The API refuses the call for the same reason as `admit` did, and
-                    // so never tries to read the message.
+                    // `admit` has refused the call. Make the call anyway, without a message: the API refuses it for the
+                    // same reason, before it tries to read the message.
                     CallBody::One(None)
                 }
             }

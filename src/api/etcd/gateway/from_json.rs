@@ -64,7 +64,8 @@ impl<'j> Reader<'j> {
         if !self.consume(b'{') {
             return Err(self.unexpected());
         }
-        // Two bit sets of fields: `seen` has the fields that have occurred, and `set` has the fields that have a value.
+        // Bit sets with one bit per field. `seen` has the fields that have occurred so far. `set` has only those that
+        // are neither `null` nor repeated.
         let mut seen = 0_u64;
         let mut set = 0_u64;
         loop {

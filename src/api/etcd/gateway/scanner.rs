@@ -120,7 +120,7 @@ enum State {
     ExponentDigits,
 }
 
-/// What encloses the current value.
+/// Where the scanner is in an enclosing object or array: at an object's key, at an object's value, or in an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Container {
     Key,

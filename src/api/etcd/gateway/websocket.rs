@@ -44,7 +44,7 @@ const BEARER: &str = "Bearer";
 /// many megabytes long, so with a longer queue, a client that stops reading could tie up a lot of memory.
 const QUEUED_MAX: usize = 1;
 
-/// How long a client that has sent a Close frame may take to read the Close frame sent in reply.
+/// After a client sends a Close frame, it has this long to read the server's Close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the request asks for an upgrade to WebSocket.
@@ -227,8 +227,8 @@ async fn receive(
             let is_taken = match taken {
                 Ok((Opcode::Text | Opcode::Binary | Opcode::Continuation, payload, is_last)) => {
                     // As in etcd, append a line feed to each message. The line feed also terminates a trailing JSON
-                    // number. If the call has ended, ignore further messages until the client has received the call's
-                    // result.
+                    // number. If the call has ended, `send` fails. Discard the message then, but keep the connection
+                    // open until the client has received the call's result.
                     if sender.send(payload).await.is_ok() && is_last {
                         sender.send("\n".into()).await.ok();
                     }

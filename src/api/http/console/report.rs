@@ -19,7 +19,7 @@ use crate::{release, tasks};
 /// The path of the report on the peer port.
 pub(crate) const PATH: &str = "/console/report";
 
-/// A read that takes longer counts as failed, as in `quoratectl top`.
+/// The timeout for the read whose latency is reported. A slower read counts as failed, as in `quoratectl top`.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Metrics that are reported as they are, with all their labels.
