@@ -6,7 +6,7 @@
 //! level 1 and above   0x00 <level: varint> <Proposal>
 //! ```
 //! No protobuf message starts with a zero byte. So the first release, which does not know feature levels, cannot
-//! misinterpret such an entry: it stops there.
+//! misinterpret a prefixed entry: it fails to decode the entry, and the member stops.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;

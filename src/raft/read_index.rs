@@ -7,9 +7,10 @@
 //!
 //! 1. This member is the only member and has applied everything that it acknowledged. No round is needed; see
 //!    [`SoleMember`](super::SoleMember).
-//! 2. A majority of the voters still holds the leader's vote, so there is no later leader. Members check that with
-//!    [`ConfirmRequest`]s, which cost two small frames on a stream that stays open. A follower's request to the leader
-//!    also counts as that follower's confirmation. So with three members, every read needs one round trip.
+//! 2. A majority of the voters confirms that their latest vote is still the one for this leader, so there is no later
+//!    leader. Members check that with [`ConfirmRequest`]s, which cost two small frames on a stream that stays open. A
+//!    follower's request to the leader also counts as that follower's confirmation. So with three members, every read
+//!    needs one round trip.
 //! 3. Otherwise the leader confirms its leadership with a round of heartbeats.
 //!
 //! **Invariant:** each voter looks up its vote after the read began. The leader reads the vote and the committed index
@@ -62,7 +63,7 @@ impl UnconfirmedIndex {
     }
 }
 
-/// Returns the first index that either future yields. `second` starts only if `first` fails or takes longer than
+/// Returns the index from whichever future yields one first. `second` starts only if `first` fails or takes longer than
 /// `hedge_delay`.
 async fn first_index(
     first: impl Future<Output = Option<u64>>,

@@ -114,8 +114,8 @@ impl Replica {
         self.backlog_limit.wait(|| self.state.backlog_bytes()).await;
     }
 
-    /// Marks the files with `cluster_version`. Must be called before any data that requires this version is written or
-    /// sent.
+    /// Records `cluster_version` in the data directory, and switches the log to the format of that version. Must be
+    /// called before any data that requires this version is written or sent.
     pub(crate) async fn record_version(
         self: &Arc<Self>,
         cluster_version: ClusterVersion,
@@ -153,7 +153,7 @@ impl Replica {
         );
     }
 
-    /// Whether a member that acknowledged entry `index` certainly belongs to this incarnation of the cluster.
+    /// Whether an acknowledgement of entry `index` proves that its sender belongs to this incarnation of the cluster.
     ///
     /// The first entries of two incarnations can have the same leader, term and index. A member of the other
     /// incarnation would acknowledge such entries, believing that it already has them. So an acknowledgement counts as

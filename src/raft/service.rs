@@ -42,8 +42,8 @@ use crate::pb::quorate::peer::{
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
 pub trait PeerRequestHandler: Send + Sync + 'static {
-    /// Proposes a follower's group while this member leads in `term`; 0 means the current term. Completes once the
-    /// group is applied on this member.
+    /// Proposes a follower's group, provided that this member is the leader of `term`; 0 means the current term.
+    /// Completes once the group is applied on this member.
     fn propose(&self, group: Group, term: u64) -> BoxFuture<'_, Result<(), WriteError>>;
     /// A read index for a follower. Concurrent requests share a read round.
     fn read_index(&self) -> BoxFuture<'_, Option<u64>>;
@@ -196,7 +196,8 @@ impl Peer for PeerService {
             Ok(result) => Ok(wire::append_result_to_pb(&result)),
             Err(fatal) => Err(Status::unavailable(fatal.to_string())),
         });
-        // Sent after the responses to earlier requests, to report to the leader why the stream ends.
+        // If this member refused a request, send the refusal after the responses to all earlier requests, so that the
+        // leader learns why the stream ends.
         let end = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
         let mut response: Response<Self::AppendStream> =
             Response::new(Box::pin(responses.chain(end)));
@@ -534,7 +535,8 @@ impl AppendRequests {
             Ok(message) => message?,
             Err(status) => {
                 self.peers.metrics_of(self.sender).received_failures.inc();
-                // Tell decoding errors from network errors, which have a source or a different code.
+                // Report only decoding errors to the leader. A network error can be recognized by its `source` or by a
+                // different status code.
                 let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
                 if is_undecodable && status.source().is_none() {
                     self.refuse(status.message());
@@ -556,9 +558,9 @@ impl AppendRequests {
         let log = &self.node.replica().log;
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if !self.has_committed {
-            // Cap the commit index, because openraft adopts it even if openraft refuses the request's entries. If the
-            // leader's disk is old, this member's log may end before the leader's commit index. Entries that are later
-            // appended up to that index would then never be applied.
+            // Cap the leader's commit index at this member's own. openraft adopts the index even if it refuses the
+            // request's entries. If the leader's disk is old, this member's log may end before the leader's commit
+            // index. Without the cap, entries that are later appended up to that index would never be applied.
             request.leader_commit = request.leader_commit.min(log.committed());
         }
         self.node.leader_contact().record();

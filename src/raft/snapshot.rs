@@ -35,7 +35,7 @@ use crate::storage::Backend;
 use crate::storage::sled::FileBlock;
 use crate::{clock, limits, tasks};
 
-/// What openraft handles as a snapshot.
+/// The data of a snapshot, as passed to and from openraft.
 pub enum SnapshotData {
     /// A checkpoint. The log may be purged up to its position, and there is no data to send.
     Checkpoint,
@@ -61,7 +61,8 @@ pub struct ReceivedSnapshot(DropInBackground<StagedState>);
 /// A verified and opened state.
 struct StagedState {
     state: Store,
-    // Declared after the storage, which must be closed before its directory is deleted.
+    // Declared after `state`, so that it is dropped last: dropping `adopt` deletes the storage's directory, and the
+    // storage must be closed by then.
     adopt: Adopt,
 }
 

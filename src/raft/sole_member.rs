@@ -17,8 +17,8 @@ use crate::state::Position;
 #[derive(Debug)]
 pub struct SoleMember {
     member_id: u64,
-    /// The term of the vote that was stored when the process started. Once this member has applied an entry that it
-    /// wrote as the leader of a later term, it has applied every earlier entry, too.
+    /// The term of the vote that was stored when the process started. Local reads wait until this member has applied an
+    /// entry that it wrote as the leader of a later term, because only then is every earlier entry known to be applied.
     term_at_start: AtomicU64,
     membership: Mutex<EffectiveMembership>,
     can_read: AtomicBool,
@@ -54,7 +54,7 @@ impl SoleMember {
         self.term_at_start.store(term, Ordering::Release);
     }
 
-    /// Sets the membership that openraft recovered at start, unless the log has already reported a newer one.
+    /// Sets the membership that openraft recovered at startup, unless the log store has already reported a newer one.
     pub(super) fn membership_recovered(&self, stored: &StoredMembership) {
         if !self.membership.lock().is_known {
             self.membership_changed(stored);

@@ -5,8 +5,8 @@
 //! read lock for a long time. Heartbeats, votes and read confirmations continue in both cases, because code on the raft
 //! thread takes the lock with [`StateLock::read_async`] and [`StateLock::write_async`], or uses the [`StateSummary`].
 //!
-//! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. To prevent
-//! that, once the writer has waited for a while, new client reads wait for the writer; see
+//! Client reads can be slow and can overlap, so a writer on the raft thread might never find the lock free. So a writer
+//! that has waited for a while counts as *starved*, and new client reads wait until it has the lock; see
 //! [`StateLock::read_for_client`].
 //!
 //! | thread | lock the state with |
@@ -293,7 +293,7 @@ impl StateLock {
         Arc::clone(&self.backend.lock())
     }
 
-    /// Calls `of_summary` with the summary while the state is busy, and otherwise `of_state` with the state itself.
+    /// If the state is busy, calls `of_summary` with the summary. Otherwise, calls `of_state` with the state itself.
     /// Never waits for an expensive entry.
     pub fn summarize<T>(
         &self,
@@ -342,7 +342,7 @@ impl StateLock {
     }
 }
 
-/// Keeps the state busy.
+/// A guard that keeps the state busy until it is dropped.
 pub(super) struct LongApply<'s>(&'s StateLock);
 
 impl Drop for LongApply<'_> {

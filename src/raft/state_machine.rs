@@ -44,7 +44,8 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Reports the entry in which the last process has crashed, and agrees with the other members on `skip`.
+    /// Creates the state machine. If the previous process crashed while applying an entry, logs that entry. If `skip`
+    /// is set, first reaches an agreement with the other members on whether to skip its commands.
     pub(crate) async fn open(
         replica: Arc<Replica>,
         status: &EntryStatus,
@@ -145,7 +146,8 @@ impl StateMachine {
         state.apply_blank(at).map_err(to_io_error)
     }
 
-    /// Marks the files with the new version before `raise` is applied: older releases must not open data written later.
+    /// Records the new cluster version in the data directory before `raise` is applied. Older releases then refuse the
+    /// directory, so they never open data that is written at the new level.
     async fn prepare_version(&self, raise: &RaiseLevel) -> io::Result<()> {
         let (before, cluster_version) = {
             let state = self.replica.state.read_async().await;

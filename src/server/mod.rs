@@ -55,8 +55,9 @@ use signals::Signals;
 /// How long a removed member continues to run, so that its clients get their responses.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a stopping member waits for client connections to close. It waits twice: before it refuses writes, and
-/// again before it exits. Watches never end on their own, so an open watch delays a shutdown by twice this time.
+/// How long a stopping member waits for client connections to close. The member waits twice: once before it starts to
+/// refuse writes, and once before it exits. Watches never end on their own, so an open watch delays a shutdown by twice
+/// this time.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum number of threads for blocking tasks, per runtime.
@@ -348,8 +349,8 @@ fn initial_membership(config: &Config) -> InitialMembership {
     let joins = config.initial_cluster_state == ClusterState::Existing;
     match InitialMembership::from_flags(&config.initial_cluster, token, &config.name) {
         Some(membership) => InitialMembership { joins, ..membership },
-        // The flags do not list this member, so use a placeholder. If the member has data, the data determines its
-        // identity. Otherwise its start will be refused.
+        // The flags do not list this member, so use a placeholder identity. A member with data takes its identity from
+        // that data. A member without data will refuse to start.
         None => InitialMembership {
             identity: Identity { cluster_id: config.initial_cluster_id(), member_id: MemberId(0) },
             members: BTreeMap::new(),

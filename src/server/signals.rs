@@ -1,6 +1,7 @@
 //! Signals. SIGTERM, SIGINT and SIGHUP stop the member. Most other signals are ignored.
 //!
-//! A process begins with [`block`], so that an early signal waits for its handler instead of terminating the process.
+//! The process calls [`block`] first of all, so that an early signal waits for its handler instead of terminating the
+//! process.
 
 use std::fs;
 use std::io;
@@ -52,8 +53,8 @@ pub fn unblock() {
     SigSet::all().thread_unblock().ok();
 }
 
-/// Installs handlers so that signals can stop a member that runs as PID 1 of a container and is still waiting for other
-/// members. The kernel delivers a signal to PID 1 only if the process has a handler for it.
+/// If this process is PID 1 of a container, installs handlers so that signals can stop it while it is still waiting for
+/// other members. The kernel delivers a signal to PID 1 only if the process has a handler for it.
 pub(super) fn handle_signals_as_pid_1() {
     if std::process::id() != 1 {
         return;

@@ -213,7 +213,8 @@ impl Ciphers {
         warn_of_other_purpose(&certificates, Purpose::Server, pair);
         let certified = quorate_tls::certified(certificates, key).map_err(unusable(pair))?;
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-        // Like Go's servers, accept clients that support only HTTP/1.1, although etcd does not offer it in ALPN.
+        // Accept clients that support only HTTP/1.1. etcd does not offer HTTP/1.1 in ALPN, but like all Go servers it
+        // accepts such clients.
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -260,9 +261,9 @@ impl Ciphers {
     }
 }
 
-/// Whether the certificates of connecting members need the extended key usage `serverAuth`, which distinguishes them
-/// from client certificates. The usage is not required if flags list the names that members may have. Nor is it
-/// required if this member's own certificate for outgoing connections lacks the usage.
+/// Whether a member that connects to this one must present a certificate with the extended key usage `serverAuth`. That
+/// usage distinguishes member certificates from client certificates. The usage is not required if flags list the names
+/// that members may have. Nor is it required if this member's own certificate for outgoing connections lacks the usage.
 fn requires_server_usage(side: &TlsInfo, files: &mut Files) -> Result<bool, TlsError> {
     if !side.allowed_cns.is_empty() || !side.allowed_hostnames.is_empty() {
         return Ok(false);

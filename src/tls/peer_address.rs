@@ -1,7 +1,8 @@
 //! Compares the address of a connecting member with its certificate.
 //!
-//! As in etcd, the certificate must contain the address, or the name of a host with this address. A certificate without
-//! any names and addresses is valid for all addresses. `--peer-skip-client-san-verification` disables this check.
+//! As in etcd, the certificate must contain either the member's IP address, or a host name that belongs to this
+//! address. A certificate that has neither host names nor IP addresses is valid for every address.
+//! `--peer-skip-client-san-verification` disables this check.
 
 use std::fs;
 use std::net::{IpAddr, ToSocketAddrs};

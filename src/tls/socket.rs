@@ -115,7 +115,8 @@ impl DetachedSocket {
 pub struct Established(TlsStream<MovableStream>);
 
 impl Established {
-    /// Waits until the client has sent either `preface` or bytes that differ from it.
+    /// Reads until the client has sent all of `preface`, or a byte that does not match it. Later reads return these
+    /// bytes again.
     ///
     /// # Errors
     /// If the client closes the connection first.

@@ -173,7 +173,8 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     let ca = Authority::new();
     ca.issue("one", 1);
     ca.issue_for("ann", 2, &[ClientAuth]);
-    // kubeadm issues certificates with both usages, like `member`. Plain openssl sets no usages, like `plain`.
+    // The certificate `member` has both usages, like those of kubeadm. The certificate `plain` has none, like those of
+    // plain openssl.
     ca.issue_for("member", 3, &[ServerAuth, ClientAuth]);
     ca.issue("plain", 4);
     ca.issue_for("any", 5, &[Any]);
@@ -194,7 +195,7 @@ fn client_certificates_are_refused_on_the_port_for_members() {
     connects_with("ann", own).unwrap();
 }
 
-/// `openssl req -x509` creates such certificates, and many etcd clusters use them.
+/// `openssl req -x509` creates CA certificates, and many etcd clusters use one as their server certificate.
 #[test]
 fn trusted_ca_certificate_is_accepted_as_server_certificate() {
     let ca = Authority::new();

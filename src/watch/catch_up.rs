@@ -23,8 +23,8 @@ const LINEAR_SEARCH_MAX: usize = 8;
 
 /// Reads past events.
 pub trait HistorySource: Send + Sync + 'static {
-    /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. Events whose key matches
-    /// `needs_prev_kv` include the previous pair.
+    /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. If `needs_prev_kv` returns true
+    /// for an event's key, the event includes the key's previous key-value pair.
     ///
     /// Must be called where blocking is allowed.
     ///
@@ -53,7 +53,8 @@ pub enum HistoryRead {
     Compacted {
         /// The compact revision: the lowest one from which a new watcher can start.
         revision: i64,
-        /// The lowest revision that can still be read. It is below `revision` until the deletion begins.
+        /// The lowest revision that can still be read. After a compaction, it stays below `revision` until the member
+        /// begins to delete the compacted history.
         oldest: i64,
     },
 }
@@ -155,8 +156,8 @@ impl Inner {
     /// Plans a read from the storage for watchers that the window cannot serve.
     ///
     /// The caller toggles `highest_first`, so reads alternate between the watcher that is furthest behind and the
-    /// watcher that is least behind. That way, one watcher's long replay does not delay another watcher that needs the
-    /// storage for only a single previous pair.
+    /// watcher that is least behind. That way, a watcher that needs only one previous pair from the storage does not
+    /// wait for another watcher's long replay.
     pub(super) fn plan_read(&mut self, highest_first: bool) -> Option<ReadPlan> {
         let first = self.feed.first();
         let registry = &self.registry;
@@ -253,7 +254,8 @@ impl Inner {
         }
     }
 
-    /// Advances one watcher to `end`, unless there are events for it and its stream's queue is full.
+    /// Passes `events` to one watcher and advances it to `end`. Does nothing if `events` is not empty and the queue of
+    /// the watcher's stream is full.
     fn advance(&mut self, slot: u32, events: Vec<SharedEvent>, end: i64) {
         let registry = &mut self.registry;
         if registry.watcher(slot).next >= end {

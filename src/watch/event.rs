@@ -21,8 +21,8 @@ const TYPE_DELETE: u8 = 1;
 /// Memory use of an event in addition to its pairs: the struct and the reference counts.
 const EVENT_BYTES: usize = size_of::<Event>() + 2 * size_of::<usize>();
 
-/// The maximum size of the bytes before an event's pair: the event's tag, length and type, and the pair's tag and
-/// length.
+/// The maximum size of the header that precedes an event's key-value pair. The header consists of the event's tag,
+/// length and type, and the pair's tag and length.
 const HEAD_BYTES_MAX: usize = 1 + 10 + 2 + PAIR_HEAD_BYTES_MAX;
 
 /// Tag and length of a pair.
@@ -66,7 +66,8 @@ impl SharedEvent {
     }
 }
 
-/// An encoded event: the stored pairs unchanged, each with the few bytes that precede it.
+/// An encoded event. It borrows the key-value pairs in their stored encoding, and adds a short protobuf header before
+/// each.
 #[derive(Debug)]
 pub struct Frame<'a> {
     head: Head<HEAD_BYTES_MAX>,
@@ -206,7 +207,7 @@ impl PastEvents {
     }
 
     /// Adds an event. If the watcher filters the event out, only the event's revision is counted. Returns the number of
-    /// bytes added. Only the `until` of the first call is stored.
+    /// bytes added. The first call sets the field `until`; later calls ignore that argument.
     pub(super) fn add(&mut self, event: SharedEvent, is_wanted: bool, until: i64) -> usize {
         let main = event.event().revision.main;
         if self.revisions == 0 {

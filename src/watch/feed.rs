@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use super::event::Batch;
 use crate::state::Event;
 
-/// The maximum size of the window while there are no watchers. In that case, the window is only useful to a new watcher
-/// that starts at the revision of a recent read.
+/// The maximum size of the window while there are no watchers. The window's only use then is for a client that has just
+/// read keys and starts a watcher at the revision of that read.
 const UNWATCHED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 
 /// An update for a hub. Updates arrive in the order in which they were published.
@@ -65,7 +65,7 @@ struct Window {
 struct Inbox {
     /// Memory use of the queued events.
     bytes: usize,
-    /// Events below this revision were skipped; set while a [`FeedUpdate::Skipped`] is queued.
+    /// While a [`FeedUpdate::Skipped`] is queued: the first revision after the skipped events.
     skipped: Option<i64>,
 }
 

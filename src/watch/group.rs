@@ -1,4 +1,5 @@
-//! Finds the watchers of a key: watchers of single keys in a hash map, watchers of ranges in an interval tree.
+//! Finds the watchers of a key. Watchers of single keys are indexed in a hash map, and watchers of ranges in an
+//! interval tree.
 
 use std::collections::HashMap;
 

@@ -62,7 +62,8 @@ pub(super) struct Registry {
     pub(super) unsynced: BTreeSet<u32>,
     /// Synced watchers have received all events below this revision.
     pub(super) next: i64,
-    /// The highest [`Watcher::next_at_creation`] above `next`; 0 if there is none.
+    /// When `next` reaches this revision, the catch-up task is woken. It is the highest [`Watcher::next_at_creation`]
+    /// above `next`; 0 if there is none.
     awaited_next: i64,
     /// Streams with a pending progress request.
     pub(super) progress: Vec<StreamSlot>,
@@ -80,8 +81,9 @@ pub(super) struct Watcher {
     /// Distinguishes this watcher from earlier ones in its slot.
     pub(super) generation: u64,
     pub(super) keys: Keys,
-    /// Events after this revision include previous pairs. If the watcher requested previous pairs, this is the compact
-    /// revision at its creation. As in etcd, a pair that was replaced at or below that revision is omitted.
+    /// Events after this revision include previous pairs. This is the compact revision at the watcher's creation, or
+    /// `i64::MAX` if the watcher did not request previous pairs. As in etcd, a pair that was replaced at or below that
+    /// revision is omitted.
     pub(super) prev_after: i64,
     /// The start revision of the request; 0 means the next revision.
     pub(super) start: i64,
@@ -105,7 +107,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Whether the watcher was created with a past start revision below `revision`, and has received no events yet.
+    /// Whether the watcher is still at its start revision, and that revision is below `revision`. Applies only to
+    /// watchers whose start revision was in the past when they were created.
     pub(super) fn starts_below(&self, revision: i64) -> bool {
         self.next == self.start && self.start < self.next_at_creation.min(revision)
     }
@@ -200,9 +203,9 @@ impl Hub {
         });
     }
 
-    /// Whether any watcher still has to receive events between the revisions `oldest` and `revision`, and may have to
-    /// read them from the storage. Watchers that are behind `oldest` are ignored. Watchers of blocked streams are
-    /// ignored unless `with_blocked` is set. Any thread may call this.
+    /// Whether any watcher may still have to read events between the revisions `oldest` and `revision` from the
+    /// storage. Watchers whose next revision is below `oldest` are ignored. Watchers of blocked streams are ignored
+    /// unless `with_blocked` is set. Any thread may call this.
     pub fn needs_history(&self, oldest: i64, revision: i64, with_blocked: bool) -> bool {
         let inner = self.inner.lock();
         let registry = &inner.registry;

@@ -11,9 +11,14 @@
 //!                            unsynced watchers ─────┘ └── window, or storage on a blocking thread (catch-up)
 //! ```
 //! A watcher is *synced* if it has received all events below the hub's next revision; new events then reach it as
-//! they are published. It is *unsynced* if it starts in the past, its stream's queue was full, it needs a previous
-//! pair that is not in memory, its worker thread was so late that updates were skipped, or a snapshot replaced the
-//! state. Unsynced watchers catch up together, in bounded chunks, and become synced again.
+//! they are published. A watcher is *unsynced* in any of these cases:
+//! - It starts at a past revision.
+//! - Its stream's queue was full.
+//! - It needs a key's previous key-value pair (the *previous pair*), and that pair is not in memory.
+//! - Its worker thread fell so far behind that updates were skipped.
+//! - A snapshot replaced the state.
+//!
+//! Unsynced watchers catch up together, in bounded chunks, and become synced again.
 //!
 //! **Invariants:**
 //! - From its start revision on, a watcher receives every event in its range exactly once, in the order of revisions,

@@ -18,7 +18,8 @@ enum Position {
 }
 
 impl Registry {
-    /// Requests progress for a whole stream, sent once the stream has received all events up to `revision`.
+    /// Requests a progress notification for a whole stream. It is sent once the stream has received all events up to
+    /// `revision`.
     pub(super) fn request_progress(&mut self, at: StreamSlot, revision: i64) {
         let stream = self.stream_mut(at);
         // As in etcd, a stream without watchers reports no progress.
@@ -37,9 +38,9 @@ impl Registry {
         self.send_progress();
     }
 
-    /// Withdraws queued progress notifications at or after revision `from`, and requests them again. `from` is the
-    /// start revision of a new watcher. That watcher's events are not queued yet, so the notifications would overtake
-    /// them.
+    /// Called for a new watcher that starts at revision `from`. Removes the queued progress notifications for that or a
+    /// later revision, and requests progress again. That watcher's events are not queued yet, so the notifications
+    /// would overtake them.
     pub(super) fn withdraw_progress(&mut self, at: StreamSlot, from: i64) {
         let stream = self.stream_mut(at);
         let mut bytes = 0;

@@ -1,8 +1,8 @@
 //! The delivery queue of a stream, and past events that are collected before they are queued.
 //!
 //! As in etcd, an unsynced watcher (one that is catching up) receives many revisions in one response. Its events are
-//! read chunk by chunk. They are collected until the response is full, or until the watcher has reached the revision
-//! that the hub was at when the collection started.
+//! read chunk by chunk. They are collected until the response is full, or until the watcher has reached its target
+//! revision. The target is the hub's revision at the start of the collection.
 //!
 //! **Invariant:** a blocked stream (one whose queue is full) has no collected events. Collected events count towards
 //! the size of the queue, but the client cannot read them, so they could keep the stream blocked forever.
@@ -56,9 +56,9 @@ impl Registry {
 
     /// Queues the collected events of a watcher. They must include all of the watcher's events up to `revision`.
     ///
-    /// The response header carries `revision`. etcd, in contrast, sends the store's revision, even if earlier events
-    /// are still to come. With etcd, a client that resumes after the revision in the header therefore misses those
-    /// events.
+    /// The response header carries `revision`. etcd, in contrast, sends the store's current revision, even if it has
+    /// not sent all events up to that revision yet. A client of etcd that resumes after the header's revision therefore
+    /// misses those events.
     pub(super) fn flush_past_events(&mut self, slot: u32, revision: i64) {
         let events = self.take_past_events(slot);
         if !events.is_empty() {

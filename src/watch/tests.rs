@@ -98,7 +98,7 @@ impl Member {
         self.feed.resync(self.now().current, |_, update| self.post(update));
     }
 
-    /// Applies a compaction. Its history is deleted later.
+    /// Applies a compaction. The compacted history stays until `delete_history` is called.
     fn compact(&self, revision: i64) {
         self.apply(vec![Body::Compact(CompactionRequest { revision, physical: false })]);
     }
@@ -153,7 +153,8 @@ fn delete(key: &str, end: &str) -> Body {
     })
 }
 
-/// All queued deliveries, each as watcher id, revision of the header and revisions of the events.
+/// Takes all queued deliveries. Returns for each the watcher id, the revision of the header and the revisions of the
+/// events. For a cancellation, the second value is the negated compact revision.
 fn deliveries(stream: &WatchStream) -> Vec<(i64, i64, Vec<i64>)> {
     let mut deliveries = Vec::new();
     while let Some(delivery) = stream.try_next() {

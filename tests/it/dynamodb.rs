@@ -104,7 +104,7 @@ impl Workers {
         found["Item"]["owner"]["S"].as_str().map(str::to_owned)
     }
 
-    /// Returns the numbers that this client has counted.
+    /// Runs one client until `stops` is set. Returns the counter values that its increments produced.
     async fn run(&self) -> Vec<u64> {
         let mut counted = Vec::new();
         let increment = json!({
@@ -352,7 +352,7 @@ async fn all_members_have_the_same_stream_after_a_restart() {
     let mut clients = join_all(cluster.members.iter().map(DynamoDb::to)).await;
     let arn = &create_with_stream(&mut clients[0]).await;
     for number in 0..30 {
-        // The items grow, because the stream records of long items are stored in several pieces.
+        // Let the items grow, to also cover long items, whose stream records are stored in several pieces.
         let text = "x".repeat(100 * number);
         let item = json!({"id": {"S": (number % 7).to_string()}, "text": {"S": text}});
         let put = json!({"TableName": "items", "Item": item});
@@ -540,7 +540,8 @@ async fn an_export_is_imported_into_a_new_table() {
     }
 }
 
-/// Regression: the list was scanned from its beginning for each path of a projection, which blocked writes.
+/// Regression: a projection with many paths into one list scanned that list from its beginning for each path. Writes
+/// were blocked meanwhile.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn many_paths_into_long_lists_take_no_longer_than_one() {

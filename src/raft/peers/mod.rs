@@ -70,7 +70,7 @@ pub(crate) const NOT_APPENDED: &str = "quorate-not-appended";
 /// Status metadata key that marks a snapshot or append as refused because it contradicts the receiver's committed log.
 pub(crate) const CONFLICTING_HISTORY: &str = "quorate-conflicting-history";
 
-/// The other members, and connections for calls that openraft does not make.
+/// Tracks the other members, and holds the connections for calls that this member makes outside of openraft.
 pub struct Peers {
     cluster_id: u64,
     member_id: u64,
@@ -306,7 +306,8 @@ impl Peers {
         }
     }
 
-    /// The shared connection for single calls to `target`. After a failed call, the connection uses the next URL.
+    /// The connection that all single calls to `target` share. After a failed call, it is replaced by a connection to
+    /// the next URL, if `target` has several.
     pub(crate) fn channel(&self, target: u64) -> Result<PeerChannel, PeerError> {
         let urls = self.urls(target)?;
         let current = self.channels.read().get(&target).cloned();
@@ -358,8 +359,8 @@ impl Peers {
         self.version.write_metadata(metadata);
     }
 
-    /// Refuses the `message` of `leader` because it contradicts the entry that this member has committed at `index`.
-    /// Logs the reason.
+    /// Refuses a log or snapshot from `leader` because it contradicts the entry that this member has committed at
+    /// `index`. Logs the reason, in which `message` names what was refused.
     pub(in crate::raft) fn refuse_history(
         &self,
         leader: u64,
@@ -445,7 +446,8 @@ mod tests {
     use crate::level;
     use crate::metrics::Gauges;
 
-    /// A network that records the created connections. URLs with "dead" fail, and the page `/starting` is unavailable.
+    /// A network that records the created connections. Calls fail if the URL contains "dead". The page `/starting`
+    /// returns status 503.
     #[derive(Default)]
     struct RecordingNetwork(Mutex<Vec<String>>);
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a member is skipped after a failed call, unless that member calls this member in the meantime. A leader
-/// detects an unacknowledged append in less than this time. So on a leader, the next failed append restarts the period
-/// before it ends, and a silent member stays skipped.
+/// How long a member is skipped after a failed call, unless that member calls this member in the meantime. On a leader,
+/// a silent member stays skipped: an unacknowledged append fails in less than this time, and each failure restarts the
+/// period.
 const SKIP_TIME: Duration = Duration::from_secs(5);
 
 /// The members whose last call failed, with the time until which they are skipped.

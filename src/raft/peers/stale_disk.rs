@@ -26,7 +26,7 @@ pub(crate) fn remedy(member: u64) -> String {
     )
 }
 
-/// Compares callers with the members in this member's log.
+/// Detects a stale disk by checking whether this member's log has ever listed each calling member.
 pub(crate) struct StaleDisk {
     member_id: u64,
     /// Set before the member takes part in the cluster, if it has data.

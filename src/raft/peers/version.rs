@@ -43,7 +43,7 @@ pub struct PeerVersion {
 }
 
 impl PeerVersion {
-    /// For a release that supports feature levels up to `supported`.
+    /// Creates the instance for a member whose release supports feature levels up to `supported`.
     pub(crate) fn new(supported: Level) -> PeerVersion {
         let others = Mutex::default();
         let logged = Mutex::default();

@@ -1,4 +1,4 @@
-//! Gets a cluster past a log entry that crashes its members.
+//! Gets a cluster past a log entry that crashes its members. To *crash in* an entry is to crash while applying it.
 //!
 //! A member that crashed while replaying an entry reports that entry in a log message at its next start, and tries
 //! again. If the operator starts the members with `--quorate-skip-entry`, each member asks all other members what
@@ -9,9 +9,8 @@
 //! - If **every** member has either crashed in the entry or never received it, no client got a response. All members
 //!   skip the same commands.
 //!
-//! If a member has the entry, but no record of having crashed in it, the member first tries to apply the entry. The
-//! reason is that it may have applied and acknowledged the entry earlier, and then been killed before its state was
-//! flushed.
+//! If a member has the entry, but no record of having crashed in it, the member first tries to apply the entry. Such a
+//! member may have applied and acknowledged the entry earlier, and then been killed before its state was flushed.
 //!
 //! **Invariant:** after a member has skipped an entry, it makes its state durable before it applies any later entry.
 //! The log is then purged beyond the skipped entry, so that no member ever replays it, not even a member that joins
@@ -63,7 +62,8 @@ impl EntryStatus {
     }
 }
 
-/// Logs where the last process crashed, and how to get past that entry. `skip` is the current value of the flag.
+/// Logs where the last process crashed, and how to get past that entry. `skip` is the current value of
+/// `--quorate-skip-entry`.
 pub(in crate::raft) fn report_crash(crash: Crash, skip: Option<&SkipEntry>) {
     let Crash { entry, command } = crash;
     // Keep the commands that are already skipped. An entry may contain several commands that crash, and they are found
@@ -100,8 +100,9 @@ enum Decision {
     WaitFor(Vec<u64>),
 }
 
-/// Determines the fate of the entry on this member, which may depend on the `replies` of the other members. `in_log` is
-/// the id of the entry that this member's log has at the index to be skipped.
+/// Determines whether this member has crashed in the entry, lacks it, or has not tried it yet. The answer may depend on
+/// the `replies` of the other members. `in_log` is the id of the entry that this member's log has at the index to be
+/// skipped.
 fn own_fate(
     has_crashed: bool,
     in_log: Option<LogId>,
@@ -110,7 +111,7 @@ fn own_fate(
     match (in_log, crashed_entry(replies)) {
         _ if has_crashed => EntryFate::Crashed,
         (None, _) => EntryFate::Missing,
-        // This member has a deposed leader's entry at this index.
+        // This member's entry at this index comes from a deposed leader, so the committed entry is missing here.
         (Some(own), Some(committed)) if own != committed => EntryFate::Missing,
         (Some(_), _) => EntryFate::Untried,
     }
@@ -145,8 +146,9 @@ fn decide(own: EntryFate, replies: &[(u64, EntryFateReply)]) -> Decision {
     }
 }
 
-/// Agrees with all other members on what happens to the entry `skip`, and installs another member's snapshot if
-/// necessary. Returns whether the entry's commands are skipped. `crash` is where the previous process crashed.
+/// Reaches an agreement with all other members on what happens to the entry `skip`, and installs another member's
+/// snapshot if necessary. Returns whether the entry's commands are skipped. `crash` is where the previous process
+/// crashed.
 pub(in crate::raft) async fn agree(
     replica: &Arc<Replica>,
     status: &EntryStatus,

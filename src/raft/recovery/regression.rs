@@ -1,16 +1,16 @@
 //! Detects log regressions: a running follower lacks entries that it had acknowledged.
 //!
-//! Normally, the rejoin check (`rejoin`) detects lost entries when a member restarts. That check fails if the member's
-//! request to the leader is lost, or if the member's release does not support it. The leader then notices the loss at
-//! the first append that does not match the follower's log. openraft assumes that acknowledged entries are never lost,
-//! and would repeat the same append forever. So the node calls `Node::allow_shorter_log` before openraft sees the
-//! conflict. That call makes openraft search for the end of the follower's log again.
+//! Normally, the rejoin check (`rejoin`) detects lost entries when a member restarts. That check misses the loss if the
+//! member's request does not reach the leader, or if the member runs a release without the check. The leader then
+//! notices the loss at the first append that does not match the follower's log. openraft assumes that acknowledged
+//! entries are never lost, and would repeat the same append forever. So the node calls `Node::allow_shorter_log` before
+//! openraft sees the conflict. That call makes openraft search for the end of the follower's log again.
 
 use tokio::sync::{mpsc, oneshot};
 
 use crate::raft::types::LogId;
 
-/// A follower lacks the entry that an append builds on.
+/// Reports that a follower refused an append because it lacks the entry that precedes the appended entries.
 pub(in crate::raft) struct Conflict {
     pub(in crate::raft) follower: u64,
     pub(in crate::raft) missing: LogId,
@@ -23,7 +23,7 @@ pub(in crate::raft) struct Conflict {
 pub(in crate::raft) struct ConflictReporter(mpsc::UnboundedSender<Conflict>);
 
 impl ConflictReporter {
-    /// The reporter and the receiver for the node.
+    /// Returns a reporter, and the receiver from which the node reads the reported conflicts.
     pub(in crate::raft) fn new() -> (ConflictReporter, mpsc::UnboundedReceiver<Conflict>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (ConflictReporter(sender), receiver)

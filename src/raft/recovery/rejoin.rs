@@ -3,15 +3,15 @@
 //! If a disk was restored from an older copy or lost the end of its log, the member has forgotten votes and entries
 //! that it acknowledged. It could then help to elect a leader that lacks acknowledged writes. So before the member
 //! takes part in the cluster, it asks every other member for that member's saved vote and last committed entry. The
-//! leader also reports the last entry that the restarted member had acknowledged. The highest of these entries is the
-//! restarted member's *minimum log id*. The member votes only for candidates whose log reaches this entry. Every
-//! restarted member runs the check, so there is no need to know which disks were restored.
+//! leader also reports the last entry that the restarted member had acknowledged. The highest log id among all reported
+//! entries becomes the restarted member's *minimum log id*. The member votes only for candidates whose log reaches this
+//! id. Every restarted member runs the check, so there is no need to know which disks were restored.
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
 //! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
 //!
-//! **Limit:** the member waits for silent members no longer than an election timeout. If it starts with an old disk and
-//! without a response from the leader, it does not notice that the disk is old.
+//! **Limit:** the member waits at most an election timeout for responses. If its disk is old and the leader does not
+//! respond in that time, the member does not notice that the disk is old.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -84,8 +84,8 @@ pub(in crate::raft) fn newest_membership(
     Ok(log.membership().unwrap_or(applied))
 }
 
-/// Skips a random number of terms, so that a sole voter whose disk may be an old copy does not lead again in a term in
-/// which it led before. If it reused a term, its learners would mistake new entries for entries that they already have.
+/// Skips a random number of terms, so that a sole voter does not lead twice in the same term, even if its disk is an
+/// old copy. If the voter reused a term, its learners would mistake new entries for entries that they already have.
 async fn skip_terms(log: &LogStore, me: u64) -> io::Result<()> {
     let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
     let term = voted + fastrand::u64(1..=TERMS_SKIPPED_MAX);
@@ -194,8 +194,8 @@ impl Node {
         }
         let acknowledged = self.acknowledged_by(from);
         if acknowledged > last {
-            // This call allows only one conflict, which is enough. The restarting member accepts no appends yet, so the
-            // first conflict will be caused by its lost entries.
+            // `allow_shorter_log` lets openraft accept a shorter log only at the next conflict. That is enough. The
+            // restarting member accepts no appends yet, so the first conflict will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
         let mut reply = rejoin_reply(log, self.member_id());
@@ -304,10 +304,10 @@ impl Node {
 
 /// Builds the rejoin reply of the member `me` from its `log` alone.
 ///
-/// A sole voter reports nothing. If its log is current, the other members are learners, which need no report because
-/// they do not vote before they have caught up. If they are in fact voters, the disk of `me` is an old copy, and `me`
-/// may have committed entries on its own since the restore. If `me` reported those entries, the other members would
-/// wait to receive them, and could never vote again.
+/// If the log lists `me` as the sole voter, the reply is empty. If that log is current, the other members are learners,
+/// which need no report because they do not vote before they have caught up. If the other members are in fact voters,
+/// the disk of `me` is an old copy, and `me` may have committed entries on its own since the restore. If `me` reported
+/// those entries, the other members would wait to receive them, and could never vote again.
 pub(in crate::raft) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
     if log.is_stale() || log.is_sole_voter(me) {
         return RejoinReply::default();

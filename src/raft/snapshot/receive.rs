@@ -129,7 +129,8 @@ async fn blocking<T: Send + 'static>(
 /// A snapshot that is being received.
 pub(super) struct SnapshotReceiver {
     pub(super) target: Target,
-    // Declared after the storage, which must be closed before its directory is deleted.
+    // Declared after `target`, so that it is dropped later: dropping `adopt` deletes the storage's directory, and the
+    // storage must be closed by then.
     pub(super) adopt: Adopt,
     /// The totals of the frames so far.
     pub(super) footer: SnapshotFooter,

@@ -1,10 +1,10 @@
 //! Turns the leader's state into the frames of a snapshot.
 //!
-//! If the state is sent as records, they are read at the log position that was reported to openraft, while the history
-//! is pinned against compaction. If it is sent as files, they are captured later, once the receiver is connected. The
-//! reason is that capturing files requires a flush, which would otherwise be repeated every second while the leader
-//! retries an unreachable receiver. Because of the delay, the files may contain more entries than openraft assumes.
-//! openraft then sends those entries again, as it does after a lost response.
+//! If the state is sent as records, the records are read at the log position that was reported to openraft, while the
+//! history is pinned against compaction. If the state is sent as files, the files are captured later, once the receiver
+//! is connected. The reason is that capturing files requires a flush, which would otherwise be repeated every second
+//! while the leader retries an unreachable receiver. Because of the delay, the files may contain more entries than
+//! openraft assumes. openraft then sends those entries again, as it does after a lost response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 const FILES_BYTES_MIN: u64 = 16 << 20;
 
 /// Streams the frames of `snapshot` as fast as the `receiver` reads them. The state is sent as files only if
-/// `accepts_files` is set, and otherwise as records. The returned transfer must be kept until the receiver has
-/// responded.
+/// `accepts_files` is set, and otherwise as records. Dropping the returned `SnapshotTransfer` ends the transfer, so
+/// keep it until the receiver has responded.
 pub(crate) fn send_snapshot(
     receiver: u64,
     vote: Vote,

@@ -40,8 +40,8 @@ impl SnapshotSpace {
         SnapshotSpace { volume, last: Mutex::default() }
     }
 
-    /// Begins a transfer. Returns false if the previous snapshot did not fit, unless enough space has been freed since
-    /// or the retry delay has passed.
+    /// Begins a transfer. Returns false to refuse it. After a snapshot that did not fit, transfers are refused until
+    /// enough space has been freed or the retry delay has passed.
     pub(super) fn begin(&self) -> bool {
         let free_bytes = self.volume.measure();
         let mut last = self.last.lock();

@@ -190,7 +190,7 @@ fn check_transfers(state: &Store, files: Option<FileExport>) {
     let nothing = ["CURRENT", "state-1"];
 
     for _ in 0..2 {
-        // Simulate a stream that breaks on a thread that must not block.
+        // Simulate a broken stream: drop the receiver on a thread that must not block.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let receiver = DropInBackground::new(receive());
         assert_eq!(names(), ["CURRENT", "state-1", "state-2"]);

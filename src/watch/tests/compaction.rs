@@ -24,8 +24,8 @@ fn compaction_cancels_watchers_that_need_removed_events() {
     assert_eq!(member.feed.totals().watchers, 1);
 }
 
-/// Regression: a member that was behind delivered compacted events to a new watcher, although the client had waited for
-/// the compaction on another member.
+/// Regression: a client waited for a compaction on one member, and then created a watcher on a lagging member. That
+/// member delivered the compacted events.
 #[test]
 fn new_watcher_below_a_compaction_is_canceled_before_the_deletion() {
     let member = Member::new(0, 1 << 20);
@@ -39,8 +39,8 @@ fn new_watcher_below_a_compaction_is_canceled_before_the_deletion() {
     assert_eq!(deliveries(&stream), [(late, -4, vec![])]);
 }
 
-/// Regression: after a deletion whose events were omitted, the watchers caught up in groups, and a compaction canceled
-/// all groups but the first.
+/// Regression: a large deletion of keys was published without its events, so the watchers had to catch up in groups. A
+/// compaction then canceled the watchers of all groups but the first.
 #[test]
 fn deletion_of_history_waits_for_all_watchers() {
     const KEYS: i64 = 20_001;

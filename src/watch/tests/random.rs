@@ -9,8 +9,9 @@ use crate::state::{Event, EventKind};
 use crate::watch::{Delivery, Keys, WatchRequest, WatchStream};
 
 /// Runs random changes, watchers, slow readers, compactions, snapshots and a busy worker thread. Every watcher must
-/// receive exactly the events in the list, each before the progress notification that covers it. In scenarios that
-/// delete history only when no watcher needs it, a watcher that started at a readable revision is never canceled.
+/// receive exactly the applied events that match it, each before the progress notification that covers it. Some
+/// scenarios delete history only when no watcher needs it. In those, a watcher that started at a readable revision must
+/// never be canceled.
 #[test]
 fn random_watchers_receive_every_event_once_and_in_order() {
     let seed = std::env::var("QUORATE_SEED")

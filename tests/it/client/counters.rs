@@ -20,8 +20,8 @@ use crate::support::{BUSY, seed};
 const CLIENTS: usize = 64;
 const COUNTERS: usize = 16;
 
-/// The number of increments per kill, which bounds the load on a busy machine. The leader is killed once a third of
-/// these increments have finished.
+/// The number of increments per kill. A fixed number bounds the load on a busy machine. The leader is killed once a
+/// third of these increments have finished.
 const INCREMENTS_PER_KILL: usize = 400;
 
 /// What a client was told about an increment.

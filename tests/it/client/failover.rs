@@ -15,8 +15,8 @@ async fn requests_and_watches_leave_a_member_that_hangs() {
     for program in programs() {
         let cluster = Cluster::start(&program, 3);
         let hanging = &cluster.members[(cluster.leader().await + 1) % 3];
-        // Each client must notice the failure by itself. So the healthy member is hidden behind a closed proxy at
-        // first, which makes all clients start on the member that will hang.
+        // Hide the healthy member behind a closed proxy at first, so that all clients start on the member that will
+        // hang. Each client must then notice the failure by itself.
         let healthy = cluster.members[cluster.leader().await].endpoint();
         let proxy = Proxy::start(healthy, 0).await;
         proxy.set(Mode::Closed);

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of one member, which loses responses and connections.
+//! A TCP proxy in front of one member. The proxy can drop responses and close connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! Fault tests: three and five members as real processes, under every kind of machine, network and disk fault, with a
-//! workload whose history is checked.
+//! Fault tests. Clusters of three and of five real processes run a workload under every kind of machine, network and
+//! disk fault. The history of the workload is then checked.
 //!
 //! Each phase injects faults that are chosen from the seed. Most phases mix several kinds of fault, and some use only
 //! one kind. After the faults have ended, each member must accept a write within a time limit, and all members must
@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `QUORATE_FAULT_MINUTES` | total minutes, half with three members and half with five; by default a few seconds |
 //! | `QUORATE_FAULTS` | only faults whose names contain one of these, as in `clock,full disk` |
-//! | `QUORATE_SEED` | the seed that a failed run printed: the same faults and clients, not the same moments |
+//! | `QUORATE_SEED` | the seed that a failed run printed; repeats its faults and clients, but not their timing |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::cell::{Cell, RefCell};
@@ -43,7 +43,7 @@ use crate::support::{BUSY, number, seed};
 /// How long after the end of all faults each member may take to accept a write.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
-/// How long a single fault that leaves a healthy majority may keep all clients from writing.
+/// The longest allowed time without any write during a single fault that leaves a healthy majority.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of attempts to get a hash at the same revision from all members while compactions go on.

@@ -100,8 +100,8 @@ fn by_name(addresses: &MemberAddresses) -> MemberAddresses {
     MemberAddresses { peer_url, ..addresses.clone() }
 }
 
-/// As in etcd, a member listed by host name can be started with its address, both in a new cluster and when it joins
-/// one. With `ETCD_SERVER`, etcd is tested as well.
+/// As in etcd, a member can be started with its IP address although the cluster lists it by host name. That holds for a
+/// member of a new cluster and for a member that joins. With `ETCD_SERVER`, etcd is tested as well.
 #[tokio::test]
 async fn member_listed_by_host_name_starts_by_address() {
     let etcd = oracle("ETCD_SERVER").map(PathBuf::from);
@@ -171,7 +171,8 @@ async fn first_member_without_its_data_forms_no_new_cluster() {
     assert_eq!(until_ended(&mut one).await, Some(1));
 }
 
-/// A member in a Kubernetes StatefulSet returns this way, because its flags always describe a new cluster.
+/// In a Kubernetes StatefulSet, a member's flags always describe a new cluster, even when the member restarts after it
+/// was replaced.
 #[tokio::test]
 async fn replaced_member_returns_with_the_flags_of_a_new_cluster() {
     let mut cluster = Cluster::start(&program_under_test(), 3);

@@ -3,9 +3,9 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_CHANGES` | how many members are replaced; 3 |
+//! | `QUORATE_CHANGES` | how many members are replaced (default: 3) |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
-//! | `QUORATE_STRICT=1` | hold the cluster to [`PLANNED_MAX`] and [`UNPLANNED_MAX`] |
+//! | `QUORATE_STRICT=1` | enforce the limits [`PLANNED_MAX`] and [`UNPLANNED_MAX`] |
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
-//! A member that has been down for too long catches up by a streamed snapshot, under load, even if the sender or the
-//! receiver is killed during the transfer. The memory that either side needs does not grow with the state.
+//! A member that has been down for too long catches up by a streamed snapshot while clients write. That works even if
+//! the sender or the receiver is killed during the transfer. The memory that either side needs does not grow with the
+//! state.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_SNAPSHOT_MIB` | size of the state in MiB; 64 |
+//! | `QUORATE_SNAPSHOT_MIB` | size of the state in MiB (default: 64) |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
@@ -38,8 +39,8 @@ const VALUE_BYTES: usize = 64 << 10;
 /// Concurrent writes while the state is created.
 const WRITERS: usize = 8;
 
-/// How long writing or sending the state, or purging the log, may take: a minute plus a second per MiB, to allow for a
-/// busy machine.
+/// The time limit for writing the state, sending it, or purging the log. It is a minute plus a second per MiB of state,
+/// to allow for a busy machine.
 fn time_limit() -> Duration {
     Duration::from_secs(60 + state_mib())
 }

@@ -238,8 +238,8 @@ fn fields(value: &Value, path: &str, found: &mut Names) {
     }
 }
 
-/// Collects the files below `folder`, with `N` in place of each number. Skips the contents of sled's directory, because
-/// sled chooses those names.
+/// Collects the paths of the files below `folder`, with `N` in place of each number in a path. Skips the contents of
+/// sled's directory, because sled chooses those names.
 fn files(folder: &Path, path: &str, found: &mut Names) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

@@ -10,7 +10,7 @@
 //! | `QUORATE_OLD_SERVER` | the binary of an earlier release |
 //! | `QUORATE_NEXT_SERVER` | the binary of the next release |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
-//! | `QUORATE_STRICT=1` | hold the cluster to [`UNAVAILABLE_MAX`] |
+//! | `QUORATE_STRICT=1` | enforce the limit [`UNAVAILABLE_MAX`] |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::fs;
@@ -122,8 +122,8 @@ async fn until_level(cluster: &Cluster, level: Level) {
     }
 }
 
-/// Panics unless `release` refuses the data of `member` with a message that contains all `words`, and leaves every file
-/// unchanged. The member then continues with its own program.
+/// Starts `release` on the data of `member`. Panics unless the start is refused with a message that contains all
+/// `words`, and every file stays unchanged. Then restarts the member with its previous program.
 async fn assert_refuses_newer_data(member: &mut Server, release: &Release, words: &[&str]) {
     stop(member).await;
     let dir = member.launched().data_dir.clone();
@@ -304,15 +304,16 @@ async fn write(endpoint: &str, prefix: &str) {
 /// An action of Downgrade that exists only in the next release.
 const MARK: i32 = 99;
 
-/// Sends the command that only the next release has; returns the number of marks on the member at `endpoint`.
+/// Sends a *mark*, the command that only the next release has. Returns the number of marks that the member at
+/// `endpoint` has counted.
 async fn mark(endpoint: &str) -> Result<u64, Status> {
     let request = DowngradeRequest { action: MARK, ..DowngradeRequest::default() };
     let answer = maintenance(channel(endpoint, TIMEOUT)).downgrade(request).await?.into_inner();
     Ok(answer.version.parse().expect("the next release answers with a count"))
 }
 
-/// Panics unless `members`, which run the next release, refuse that release's new command while the whole cluster keeps
-/// working. Checks for as long as it could take the cluster to raise its feature level.
+/// `members` run the next release. Panics unless they refuse its new command, and the whole cluster keeps working.
+/// Checks for as long as it could take the cluster to raise its feature level.
 async fn assert_not_capable(cluster: &Cluster, load: &Load, members: &[Server]) {
     let deadline = clock::now() + LEVEL_TIME;
     while clock::now() < deadline {
@@ -334,7 +335,7 @@ async fn downgrade(endpoint: &str, action: DowngradeAction, version: &str) {
     answer.expect("a cluster with a leader holds its level");
 }
 
-/// Panics unless the count of marks rises by one at each member, starting from `counted`.
+/// Sends a mark through each member. Panics unless each mark raises the count by one, starting from `counted`.
 async fn assert_counts(cluster: &Cluster, counted: u64) {
     for (member, expected) in cluster.members.iter().zip(counted + 1..) {
         assert_eq!(mark(member.endpoint()).await.expect("all know marks"), expected);

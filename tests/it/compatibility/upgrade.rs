@@ -1,8 +1,9 @@
 //! Data directories written by earlier releases: this release opens them with all their data.
 //!
-//! `fixtures/format-N/` holds, for each cluster, a packed data directory per member, and a text that describes their
-//! contents at the time the members were killed. A real cluster started on the unpacked directories must yield the same
-//! text. The files are also read without starting a member, which checks lease times to the millisecond.
+//! A fixture in `fixtures/format-N/` comes from a cluster whose members were killed. It consists of each member's
+//! packed data directory, and a text that describes the data at the time of the kill. A real cluster started on the
+//! unpacked directories must yield the same text. The files are also read without starting a member, which checks lease
+//! times to the millisecond.
 //!
 //! A member's ID is derived from its peer URL, so a fixture must always use the same URLs. In the single-member
 //! fixture, the peer URL is never dialed. In the three-member fixture, the members dial each other, so their URLs use

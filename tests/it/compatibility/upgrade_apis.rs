@@ -101,7 +101,7 @@ impl<'m> Clients<'m> {
         result.unwrap_or_else(|error| panic!("{operation} {parameters}: {error}"))
     }
 
-    /// Writes data of every kind. The ephemeral znode belongs to the session of these clients.
+    /// Writes data of every kind. That includes an ephemeral znode, which belongs to the session of `self.zookeeper`.
     pub(crate) async fn fill(&mut self) {
         let granted: Value =
             serde_json::from_str(&self.ctl("lease grant 1000000 -w json")).unwrap();

@@ -1,5 +1,5 @@
-//! Broken environments: a member either refuses to start, with one sentence that names the file and the remedy, or
-//! starts with everything it acknowledged.
+//! Broken environments: a member either starts with all the writes that it acknowledged, or refuses to start. A refusal
+//! is one sentence that names the file and the remedy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -428,7 +428,7 @@ enum Tail {
     Cut,
 }
 
-/// The log is purged up to a checkpoint, so a missing file of the state cannot be rebuilt from the log.
+/// The log is purged up to a checkpoint, so a missing state file cannot be rebuilt from the log.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn missing_state_file_is_refused_or_harmless() {
@@ -454,8 +454,8 @@ async fn missing_state_file_is_refused_or_harmless() {
     refuses_or_has(&home, 1500, "with an empty state").await;
 }
 
-/// Writes five times `count` keys with checkpoints in between, so that the log before the first checkpoint is purged.
-/// `count` must be at least `--snapshot-count`.
+/// Writes five rounds of `count` keys and waits for a checkpoint after each, so that the log before the first
+/// checkpoint is purged. `count` must be at least `--snapshot-count`.
 async fn write_past_checkpoints(server: &Server, count: usize) {
     for round in 0..5 {
         let before = checkpoints(server).await;
@@ -585,7 +585,7 @@ async fn write_until_full(server: &mut Server) -> usize {
     panic!("the disk is never full: {}", server.recent_log());
 }
 
-/// Regression: a takeover that ran out of disk space left etcd with an empty directory.
+/// Regression: when the takeover of etcd's data directory ran out of disk space, etcd was left with an empty directory.
 #[tokio::test]
 async fn takeover_without_disk_space_changes_nothing() {
     let Some(disk) = SmallDisk::mount(24) else {

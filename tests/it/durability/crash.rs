@@ -3,9 +3,9 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_KILLS` | number of kills; 5 |
+//! | `QUORATE_KILLS` | number of kills (default: 5) |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
-//! | `QUORATE_STRICT=1` | hold the cluster to [`UNAVAILABLE_MAX`] after each kill |
+//! | `QUORATE_STRICT=1` | enforce the limit [`UNAVAILABLE_MAX`] after each kill |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::time::{Duration, Instant};

@@ -14,7 +14,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 const FLAG: &str = "--quorate-skip-entry=";
 
-/// Starts three members. Each member for which `is_affected` is set crashes in a put of the key `poison`.
+/// Starts three members. Each member for which `is_affected` is set crashes when it applies a put of the key `poison`.
 fn start(is_affected: [bool; 3]) -> (Cluster, TempDir) {
     let scratch = tempfile::tempdir().unwrap();
     let all: Vec<MemberAddresses> = ["a", "b", "c"].map(MemberAddresses::free).into();

@@ -1,5 +1,5 @@
-//! Crashes before and after each durable step: the member aborts there, its disk loses power, and after a restart the
-//! member has everything it acknowledged.
+//! Crashes a member at the failpoints before and after each step that makes data durable. The member aborts at the
+//! failpoint, and its disk loses power. After a restart, the member must have everything it acknowledged.
 //!
 //! The crashes need `cargo test --features failpoints --test it failpoints`. Without the feature only
 //! the list of failpoints is checked.
@@ -308,7 +308,8 @@ mod crashes {
         }
     }
 
-    /// Changes the files of the killed member so that its next start has to recover from `scenario`.
+    /// Puts the files of the killed member into the state that `scenario` describes. Its next start has to recover from
+    /// that state.
     fn prepare(stage: &mut Stage, scenario: Scenario) {
         let data = stage.cluster.members[0].launch.data_dir.join("member");
         let mut image = stage.cluster.members[0].disk.image();
@@ -371,8 +372,8 @@ mod crashes {
         prepare(stage, Scenario::BetweenLogs);
     }
 
-    /// Under load, makes the leader append entries that no other member has. Then lets the other members elect a new
-    /// leader, and resumes the old leader.
+    /// Stops the followers while the load runs, so that the leader appends entries that no other member has. Then lets
+    /// the other members elect a new leader, and resumes the old leader.
     async fn depose(cluster: &mut Cluster) {
         let Some(leader) = leader(&cluster.endpoints()).await else { return };
         let others: Vec<usize> = (0..cluster.members.len()).filter(|at| *at != leader).collect();

@@ -3,7 +3,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_KILLS` | number of kills; 12 |
+//! | `QUORATE_KILLS` | number of kills (default: 12) |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const FLAGS: [&str; 3] =
     ["--quorate-wal-segment-bytes=1048576", "--snapshot-count=1", "--snapshot-catchup-entries=1"];
 
-/// A record is a 32-byte header, no payload, and a checksum, padded to a multiple of eight bytes.
+/// A forged record has no payload. It is a 32-byte header and a checksum, padded to a multiple of eight bytes.
 const RECORD_BYTES: usize = 40;
 
 /// The sequence numbers of the segments.

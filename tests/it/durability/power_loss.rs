@@ -6,8 +6,8 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_POWER_CYCLES` | power cuts per test; 8 |
-//! | `QUORATE_SEED` | the seed that a failed run printed; each cycle draws from it and its number |
+//! | `QUORATE_POWER_CYCLES` | power cuts per test (default: 8) |
+//! | `QUORATE_SEED` | the seed that a failed run printed; each cycle adds its own number to this seed |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 //!
 //! After a failure, the members' files, their journals and the disk images they were started on are kept, and their
@@ -371,9 +371,9 @@ fn run_small_store(root: &Path, checkpoints: usize) -> String {
     }
 }
 
-/// Regression: after a failed flush of the state, the member exited and was restarted. It then read data that existed
-/// only in the page cache. ext4 also lost later writes to the same blocks, although their flushes succeeded. So a power
-/// loss damaged the state.
+/// Regression: a power loss damaged the state if a flush of the state had failed earlier. After that failure, the
+/// member exited, was restarted, and read data that existed only in the page cache. ext4 also lost later writes to the
+/// same blocks, although their flushes succeeded.
 #[test]
 #[ignore = "slow: tests/long.sh runs it"]
 fn data_of_a_failed_state_flush_is_not_used() {

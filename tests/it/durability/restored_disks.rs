@@ -80,9 +80,9 @@ async fn member_of_another_incarnation_is_refused() {
     assert_eq!(count(third).await, 100);
 }
 
-/// Regression: a member returned with an older copy of its disk, which lacked its votes and entries that it had
-/// acknowledged. The leader sent it the same entries in a loop. Also, this member and a lagging third member elected a
-/// leader that lacked acknowledged writes.
+/// Regression: a member returned with an older copy of its disk. The copy lacked the member's later votes, and entries
+/// that the member had acknowledged. The leader sent the member the same entries in a loop. Also, this member and a
+/// lagging third member elected a leader that lacked acknowledged writes.
 #[tokio::test]
 #[ignore = "slow: tests/long.sh runs it"]
 async fn restored_disk_causes_no_data_loss() {
@@ -124,8 +124,9 @@ async fn restored_disk_causes_no_data_loss() {
     }
 }
 
-/// Regression: a cluster grew from one member, whose disk was then restored from a copy made before the cluster grew.
-/// That copy named no other member, so the restored member became leader again and served stale data.
+/// Regression: a cluster started with one member and grew. The first member's disk was then restored from a copy made
+/// while that member was alone. That copy named no other member, so the restored member became leader again and served
+/// stale data.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn first_member_with_an_old_disk_stops() {
@@ -182,7 +183,8 @@ async fn stops_with_disk_from_before_its_first_vote(others_have_leader: bool) {
     assert!(!first.until_exit(TIMEOUT).await.success());
 }
 
-/// Regression: the restored member notified the others that they had been removed, and they exited.
+/// Regression: a member's disk was restored from a copy made after `--force-new-cluster`. The member then notified the
+/// others that they had been removed, and they exited.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn old_disk_of_a_recovered_member_does_not_stop_the_others() {

@@ -11,7 +11,8 @@ use super::contest::{Candidate, Contest, LONG_TTL, POLITE, SHORT_TTL, STUBBORN, 
 use super::relay::Relay;
 use crate::support::program::quoratectl;
 
-/// A program that ignores SIGTERM, and whose children have left its process group and its session.
+/// A program that ignores SIGTERM. One of its children has left the program's process group, and another has left its
+/// session.
 const ESCAPING: &str = "trap '' TERM; timeout 600 sleep 600 & (setsid sleep 600 &); started; wait";
 
 fn lost(what: &str, reason: &str) -> (Option<i32>, String) {

@@ -16,7 +16,8 @@ use crate::support::{BUSY, is_strict, number, seed};
 
 const TTL_SECONDS: u64 = 3;
 
-/// The median time from a program's exit to the start of the next one, on an idle machine.
+/// The limit for the median time from a program's exit to the start of the next program. It is enforced only on an idle
+/// machine.
 const HANDOVER_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

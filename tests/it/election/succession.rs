@@ -26,7 +26,8 @@ fn confirmed_exits_hand_over(contest: &Contest) {
     assert_eq!(contest.leases(), [""; 0]);
 }
 
-/// The holder is paused and loses its lease. Its successor has a shorter TTL and arrives when the queue is empty.
+/// The holder is paused and loses its lease. Its successor has a shorter TTL and finds the queue empty, but must still
+/// wait for the holder's deadline.
 fn late_successor_waits(contest: &Contest) {
     let number = contest.terms().len();
     let first = contest.elect("a", 6, STUBBORN);
@@ -95,7 +96,7 @@ fn waiting_candidates_wait_even_if_every_lease_is_revoked() {
     contest.queue_of(2);
     let _third = contest.elect("c", LONG_TTL, POLITE);
     contest.queue_of(3);
-    // The second term begins while the third candidate is waiting already.
+    // Let the second candidate start its program while the third is already waiting.
     kill_process(first.program, Signal::USR1).unwrap();
     contest.term(1);
     link.set_cut(true);

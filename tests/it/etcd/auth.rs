@@ -80,7 +80,7 @@ fn of_b() -> Option<Permission> {
     Some(Permission { perm_type: Type::Readwrite.into(), key, range_end })
 }
 
-/// Creates `root` and `user`, who may read and write keys that begin with `b`, and enables authentication.
+/// Creates the users `root` and `user`, and enables authentication. `user` may read and write keys that begin with `b`.
 async fn enable(endpoint: &str) {
     add_user(endpoint, "root", "root-password", "root").await;
     add_user(endpoint, "user", "user-password", "role").await;

@@ -39,7 +39,8 @@ struct TargetServer {
 }
 
 impl TargetServer {
-    /// The server at the URL in the variable `endpoint`, or else a new process of `program`.
+    /// Returns the server at the URL in the environment variable that `endpoint` names. If that variable is not set,
+    /// starts `program`.
     fn find(endpoint: &str, program: impl FnOnce() -> Option<PathBuf>) -> Option<TargetServer> {
         if let Ok(endpoint) = env::var(endpoint) {
             return Some(TargetServer { endpoint, _process: None });

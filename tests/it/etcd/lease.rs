@@ -2,9 +2,9 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_KILLS` | how many leaders are killed after keep-alives; 2 |
-//! | `QUORATE_LEASES` | how many leases expire at once; 1000 |
-//! | `QUORATE_STRICT=1` | many expiring leases may slow puts down at most 3 times, and expire at most 2 s late |
+//! | `QUORATE_KILLS` | how many leaders are killed after keep-alives (default: 2) |
+//! | `QUORATE_LEASES` | how many leases expire at once (default: 1000) |
+//! | `QUORATE_STRICT=1` | when many leases expire, puts may be at most 3 times slower, and expiry at most 2 s late |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::cell::Cell;

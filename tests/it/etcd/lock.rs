@@ -2,7 +2,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_WAITERS` | how many clients wait for one lock; 1000 |
+//! | `QUORATE_WAITERS` | how many clients wait for one lock (default: 1000) |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::pin::pin;

@@ -57,8 +57,8 @@ async fn recovery_from_an_exhausted_quota_works_like_in_etcd() {
     }
 }
 
-/// Regression: writes were refused based on an estimate of the size, but the alarm was raised only once the exact size
-/// was known.
+/// Regression: writes were refused while no alarm was active. The refusal was based on an estimate of the size, but the
+/// alarm was raised only once the exact size was known.
 #[tokio::test]
 async fn first_refusal_comes_with_the_alarm() {
     const QUOTA: i64 = 4_000_000;

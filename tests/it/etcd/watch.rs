@@ -2,8 +2,8 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_WATCH_EVENTS` | how many events the recorded history delivers; 20,000 |
-//! | `QUORATE_WATCH_KILLS` | number of kills meanwhile; 4 |
+//! | `QUORATE_WATCH_EVENTS` | how many events the watchers receive in the test with kills (default: 20,000) |
+//! | `QUORATE_WATCH_KILLS` | number of kills in that test (default: 4) |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
@@ -186,7 +186,7 @@ async fn many_watchers_on_one_stream_and_on_every_member() {
     for endpoint in &endpoints {
         let mut watch = Watch::open(endpoint);
         for number in 0..1000 {
-            // Half of the keys match the watcher.
+            // Half of the watchers watch the key that the test writes.
             let key = if number % 2 == 0 { "hit".to_owned() } else { format!("miss{number}") };
             begin(&mut watch, create(&key, "", 0)).await;
         }

@@ -153,8 +153,8 @@ fn options(disk: &SimDisk) -> Options {
     options
 }
 
-/// An undamaged log of several segments with records of every kind. It starts in format `first` and switches to the
-/// newest format before the batch `newer_from`.
+/// An undamaged log of several segments with records of every kind. It starts in format `first`. From batch number
+/// `newer_from` on, it uses the newest format.
 fn pristine(first: u32, newer_from: u64) -> Files {
     // Seeds the generator of the log's salts, so that a saved input is reproducible.
     fastrand::seed(7);

@@ -4,7 +4,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_IDLE_CONNECTIONS` | number of idle connections; 2000 |
+//! | `QUORATE_IDLE_CONNECTIONS` | number of idle connections (default: 2000) |
 //! | `QUORATE_TEST_SERVER` | the binary to test instead of our own |
 
 use std::ffi::OsString;

@@ -87,8 +87,8 @@ impl SmallClients {
     }
 }
 
-/// Checks that memory stays bounded while `requests` asks for 400 MB of responses and reads none of them. `smaller` is
-/// a request that competes for the same memory, and must still complete.
+/// Checks that memory stays bounded while the future `requests` sends requests for 400 MB of responses, and reads none
+/// of the responses. `smaller` is a request that competes for the same memory, and must still complete.
 async fn assert_bounded<T>(
     member: &Server,
     requests: impl Future<Output = T>,

@@ -133,8 +133,8 @@ impl Api {
         }
     }
 
-    /// Writes numbered values, starting at `first`, until a write is refused, and returns the number of that value. A
-    /// refused write whose number is below `end_min` is retried instead.
+    /// Writes numbered values, starting at `first`, and returns the number of the first value that is refused. Refusals
+    /// of numbers below `end_min` do not count; those writes are retried.
     async fn fill(self, member: &Server, first: usize, end_min: usize) -> usize {
         let deadline = clock::now() + TIMEOUT;
         let mut number = first;
@@ -265,7 +265,8 @@ async fn start_on_a_full_disk_waits_for_space() {
     let member = &mut cluster.members[0];
     assert!(Api::Redis.write(member, 0).await);
     member.kill().await;
-    // Remove the spare file. Otherwise the member would delete that file, and would have enough space to start.
+    // Remove the spare file that the log keeps for its next segment. Otherwise the member would delete that file, and
+    // would have enough space to start.
     for file in files_below(&member.launched().data_dir) {
         if file.extension().is_some_and(|extension| extension == "spare") {
             fs::remove_file(file).unwrap();
@@ -281,7 +282,7 @@ async fn start_on_a_full_disk_waits_for_space() {
     assert_eq!(Redis::to(member).await.call("get /0").await, value(0));
 }
 
-/// Regression: a backup failed, but the log was silent and the member healthy.
+/// Regression: a backup failed on damaged data, but the member logged nothing and still reported itself as healthy.
 #[tokio::test]
 async fn damage_found_by_a_running_member_is_reported() {
     let member = Server::start_alone_with(&program_under_test(), &FLAGS);

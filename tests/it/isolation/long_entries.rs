@@ -174,8 +174,8 @@ async fn large_commands_arrive_unchanged_through_every_member() {
     let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
     let cluster = Cluster::start_with(&program_under_test(), 3, &flags);
     let leader = cluster.leader().await;
-    // Write through the leader twice. The first Redis command of a term sets the clocks and is therefore not encoded in
-    // advance, so only the second write tests that path.
+    // Write through the leader twice. Only the second write is encoded in advance. The first is not, because the first
+    // Redis command of a term sets the clocks.
     for (at, letter) in [leader, 0, 1, 2].into_iter().zip(b'a'..) {
         let value = vec![letter; 5 << 20];
         let mut writer = Redis::to(&cluster.members[at]).await;

@@ -197,7 +197,8 @@ async fn two_saved(dir: &Path) -> [(PathBuf, (u32, i64)); 2] {
     [(older, expected), (newer, hash(&source).await)]
 }
 
-/// Regression: a member without data was counted as a member with data, so the cluster started from the older backup.
+/// Regression: an empty member was counted as if it had restored data. Together with the member that had the older
+/// backup, it made a majority, so the cluster started from that backup.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn newest_backup_wins_even_if_its_member_starts_last() {
@@ -238,7 +239,8 @@ async fn late_member_follows_a_majority_with_data() {
     }
 }
 
-/// Regression: a member with restored data waited for a majority of members with such data.
+/// Regression: despite `--force-new-cluster`, a member with restored data waited for a majority of members with such
+/// data.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn one_member_of_three_starts_alone_from_a_backup() {

@@ -245,7 +245,7 @@ fn further_watchers_log_in_again() {
     assert_eq!(watch.lines(3), "PUT\nb\nsecond\n");
 }
 
-/// Regression: the replacement command waited forever for a new member that had been removed.
+/// Regression: `member replace` waited forever if the new member was removed in the meantime.
 #[test]
 fn replacement_fails_if_the_new_member_is_removed() {
     let ctl = Ctl::start();

@@ -43,7 +43,7 @@ const SMALL_KEYS: usize = 1600 * TXN_OPS_MAX_DEFAULT;
 const LARGE_KEYS: usize = 32;
 const LEASE: i64 = 7;
 
-/// How many scans of a large range a writing Txn may contain; see `docs/limits.md`.
+/// How many scans of a large range are allowed in a Txn that also writes; see `docs/limits.md`.
 const SCANS_MAX: usize = 8;
 
 struct Case {
@@ -107,8 +107,8 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         limit: u32::MAX,
         ..Default::default()
     };
-    // Roll back half of the small keys, which comes close to the size limit of a rollback. The earlier cases have not
-    // compacted the history of these keys.
+    // Roll back half of the small keys, which comes close to the size limit of a rollback. A rollback needs the history
+    // of these keys, so its cases come before the case `Compact`.
     let (start, end) = ("/load/small/1".into(), "/load/small/19".into());
     let rollback =
         RollbackRequest { key: start, range_end: end, revision: 1, ..Default::default() };

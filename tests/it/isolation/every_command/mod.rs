@@ -3,7 +3,8 @@
 //! Each command is sent to three members with limited memory and small disks: first alone, then pipelined, then from
 //! several connections. Meanwhile another client, the `bystander`, holds a lease with an election, a ZooKeeper session
 //! and a Redis lock, and makes small writes. It must not lose the lease, the session or the lock, and none of its
-//! writes may take longer than the running time of one script. No member may exit or exceed its memory limit.
+//! writes may take longer than an endless Redis script runs until it is aborted. No member may exit or exceed its
+//! memory limit.
 //!
 //! Each API has a file of cases, with a test that checks that the cases cover the API's command table. So after a
 //! command is added, `cargo test` fails until the command has a case. To run only some cases, set `QUORATE_CASES` to a

@@ -42,7 +42,7 @@ fn names(case: &str) -> impl Iterator<Item = &str> {
     case.split(", ").filter_map(|command| command.trim_start_matches('*').split(' ').next())
 }
 
-/// The placeholder values that have to be fetched from the members.
+/// The values of the placeholders `SHA` and `DUMP` in `redis.txt`. They have to be fetched from the members.
 #[derive(Default)]
 struct Values {
     sha: Vec<u8>,
