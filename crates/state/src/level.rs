@@ -6,8 +6,8 @@
 //! The leader raises the cluster's level with a log entry, once **all** members support the next level. Until then, no
 //! member proposes, sends or writes anything of that level, so each member can still be downgraded.
 //!
-//! **To add something:** add a row to [`LEVELS`], unless the newest row is not released yet. The feature level of a new
-//! command goes into [`properties`](crate::properties).
+//! **To add something:** if the newest row of [`LEVELS`] is released, add a row. Otherwise, extend the newest row. The
+//! feature level of a new command goes into [`properties`](crate::properties).
 //!
 //! **Invariant:** a cluster's level never decreases. A member that encounters an entry or a file of a higher level than
 //! it supports stops with [`UnsupportedLevel`]; it never guesses, skips or refuses the entry.

@@ -222,8 +222,8 @@ impl<B: Backend> State<B> {
     }
 
     /// Like [`State::apply_awaited`], but reports its progress to `before`, so that a crash can be traced to a command
-    /// or to the commit. `before` is called with the index of each command before that command is executed, and with
-    /// the number of commands before the commit.
+    /// or to the commit. Before each command is executed, `before` is called with that command's index. Before the
+    /// commit, it is called once more, with the total number of commands.
     pub fn apply_observed<'c>(
         &mut self,
         at: Position,
@@ -363,7 +363,7 @@ impl<B: Backend> State<B> {
         Ok(Response::Auth)
     }
 
-    /// Refuses `command` if an alarm is active that forbids it, or if its user lacks the permission.
+    /// Refuses `command` if an active alarm forbids it, or if its user lacks the permission.
     fn authorize(&self, command: &Command) -> Result<(), RequestError> {
         let Some(body) = &command.body else { return Ok(()) };
         self.check_alarms(body)?;

@@ -32,7 +32,8 @@ const IS_CHUNKED: u8 = 0x80;
 const RESERVED_BYTES_MAX: usize = 64 * 1024;
 /// The size of kind and length, before the first chunk.
 const LONG_HEAD_BYTES: usize = 5;
-/// When one scan reads several records, it seeks to the next wanted record after it has skipped this many bytes.
+/// `get_all` scans past the records that it does not want. After this many unwanted bytes in a row, it seeks directly
+/// to the next wanted record.
 const SKIPPED_BYTES_MAX: usize = 64 * 1024;
 /// The length of a chunk's key.
 const CHUNK_KEY_BYTES: usize = RECORD_KEY_BYTES + 4;
@@ -78,7 +79,7 @@ pub(super) fn put(batch: &mut Batch, at: Bytes, value: Bytes) {
     }
 }
 
-/// Whether a record is stored in one entry if its pair has `len` bytes.
+/// Whether a record whose pair has `len` bytes fits into one storage entry.
 pub(super) fn is_short(len: u32) -> bool {
     len as usize <= CHUNK_BYTES
 }
@@ -235,7 +236,7 @@ pub(super) fn get<B: Backend>(
             });
         if is_sound { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    // Return `None` if chunks are missing: a compaction may have removed some or all since the head was read.
+    // Return `None` if chunks are missing: a compaction may have removed some or all of them since the head was read.
     Ok((is_sound && long.is_whole()).then(|| long.value.freeze()))
 }
 

@@ -222,8 +222,8 @@ pub(super) fn decode_renewals(bytes: &[u8]) -> Option<(u64, impl Iterator<Item =
     rest.is_empty().then(|| (u64::from_be_bytes(*time_unix_ms), ids))
 }
 
-/// The storage key for one chunk of a page of requests. The page holds the requests of the log entry at `index` that
-/// have a request id.
+/// The storage key for one chunk of a page of requests. The page belongs to the log entry at `index`, and holds those
+/// of the entry's requests that have a request id.
 pub(super) fn requests_key(index: u64, number: u32) -> Bytes {
     Bytes::from([REQUESTS_PREFIX, &index.to_be_bytes(), &number.to_be_bytes()].concat())
 }

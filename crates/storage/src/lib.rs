@@ -131,7 +131,7 @@ pub trait Backend: Send + Sync + 'static {
         0
     }
 
-    /// Whether stored data was found to be damaged or unreadable since the store was opened. Never blocks.
+    /// Whether any damaged or unreadable data has been found since the store was opened. Never blocks.
     fn is_damaged(&self) -> bool {
         false
     }
@@ -158,8 +158,8 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Starts a copy of the store's files that contains exactly the commits that returned before the call. `None` if the
-    /// store is smaller than `bytes_min`, or has no files. Never waits for the disk.
+    /// Starts a copy of the store's files. The copy contains exactly the commits that returned before the call. `None`
+    /// if the store is smaller than `bytes_min`, or has no files. Never waits for the disk.
     fn export_files(&self, bytes_min: u64) -> Option<sled::FileExport> {
         let _ = bytes_min; // The default is for backends without a disk.
         None

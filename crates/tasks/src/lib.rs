@@ -33,7 +33,8 @@ where
     spawn_boxed(name, Box::pin(future))
 }
 
-/// Takes a boxed future, so that tokio's task code is compiled once per output type instead of once per future type.
+/// Like `spawn`, but takes a boxed future, so that tokio's task code is compiled once per output type instead of once
+/// per future type.
 fn spawn_boxed<T: Send + 'static>(
     name: &'static str,
     future: BoxFuture<'static, T>,

@@ -2,8 +2,8 @@
 //!
 //! etcd creates the key for `--auto-tls` on the curve P-521, which ring does not support. Go also accepts RSA keys of
 //! 1,024 bits or more. ring supports RSA keys below 2,048 bits only for PKCS #1 signatures with SHA-256 or SHA-512.
-//! Such short RSA keys can therefore sign certificates and handshakes up to TLS 1.2, but not TLS 1.3 handshakes, which
-//! require PSS.
+//! Such short RSA keys can therefore sign certificates, and handshakes of TLS 1.2 or earlier. They cannot sign TLS 1.3
+//! handshakes, which require PSS.
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};

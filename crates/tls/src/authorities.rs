@@ -205,7 +205,7 @@ fn verify_by_webpki(
     Ok(())
 }
 
-/// Searches for a chain that leads from a certificate that webpki rejects to a trusted certificate.
+/// Searches for a chain to a trusted certificate. Used for the kinds of certificates that webpki rejects.
 struct ChainSearch<'a> {
     usable: &'a [&'a Authority],
     intermediates: Vec<Certificate>,

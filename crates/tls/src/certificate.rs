@@ -240,7 +240,8 @@ pub(crate) fn public_key(
     }
 }
 
-/// The serial numbers in a certificate revocation list in DER, in the form of [`CertificateInfo::serial`].
+/// Decodes a certificate revocation list in DER. Returns its serial numbers, in the same form as
+/// [`CertificateInfo::serial`].
 ///
 /// As in etcd, the list's issuer, date and signature are not verified, because the file comes from the operator.
 pub fn revoked(list: &[u8]) -> Option<BTreeSet<Vec<u8>>> {

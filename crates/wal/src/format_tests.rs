@@ -49,7 +49,8 @@ fn forgeries(bytes: usize, next_lsn: u64, newest: u64) -> Vec<u8> {
     out
 }
 
-/// Writes [`forgeries`] until their files have been reused, with a restart after each round.
+/// Writes [`forgeries`] in rounds, until the segment files that hold them have been reused. Restarts the log after each
+/// round.
 fn attack(format: u32) -> Result<(), WalError> {
     let disk = SimDisk::new();
     let options = Options { format, segment_bytes: 32 * 1024, ..options(&disk) };

@@ -154,8 +154,8 @@ fn fuzz_log_words() {
     });
 }
 
-/// The header of a record that would follow the sample. Only the record's checksum is invalid. A real client cannot
-/// know the salt, but this header uses the correct salt, to show that recovery is fast even then.
+/// The header of a record that could come after the last record of `sample`. Only the record's checksum is invalid. A
+/// real client cannot know the salt, but this header uses the correct salt, to show that recovery is fast even then.
 fn fake_head(payload_bytes: usize, lsn: u64, salt: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let kind = Kind::Entry.to_byte();

@@ -20,8 +20,8 @@
 //! - After a crash the log is an exact prefix of what was submitted, and contains everything that was reported durable.
 //!   Damage to a durable record makes the open fail; it never silently shortens the log. There is one exception, common
 //!   to all logs: damage looks like a torn write if no intact batch follows it.
-//! - No submitted payload can be mistaken for a record, wherever it ends up on disk. This guarantee and the
-//!   newest-segment marker exist from format 2 on, see [`Wal::use_format`].
+//! - No submitted payload can be mistaken for a record, wherever it ends up on disk. This guarantee holds from format 2
+//!   on, which also adds the marker of the newest segment; see [`Wal::use_format`].
 //! - A failed write or flush is fatal for the log, and the member must exit ([`WalObserver::failed`]).
 //! - A full disk is not a failure. The pool reports [`WalObserver::space_low`] while the current segment still has
 //!   space. Once that segment is full, submissions wait for space, just as they wait for a stalled disk.
@@ -83,7 +83,8 @@ pub const LOG_SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 /// Largest payload of a record in bytes. Appending a larger entry fails.
 pub const LOG_RECORD_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Once this many bytes are queued, [`Wal::wait_queue_space`] waits. Usually reached only if the disk is full or hangs.
+/// Once this many bytes are queued, [`Wal::wait_queue_space`] waits. The queue usually gets this long only if the disk
+/// is full or hangs.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Called exactly once, normally on the writer thread. If the log has already failed or was closed, [`Wal::submit`]
@@ -233,7 +234,7 @@ struct Queue {
 
 impl Queue {
     fn has_work(&self) -> bool {
-        // The committed position is only a hint, so it triggers a flush only when the log is closed.
+        // The committed position is only a hint. By itself it triggers no flush, except when the log is being closed.
         let batch = &self.batch;
         let is_last = self.closed && batch.committed.is_some();
         !batch.ops.is_empty() || !batch.callbacks.is_empty() || is_last
@@ -437,7 +438,7 @@ impl Wal {
     }
 
     /// Queues the committed position. It becomes durable with the next flush of other changes, or when the log is
-    /// closed. A crash before that loses it.
+    /// closed. A crash before then loses the new position.
     pub fn set_committed(&self, payload: Bytes) {
         self.shared.queue.lock().batch.committed = Some(payload);
     }

@@ -3,10 +3,10 @@
 //! This runs on its own thread, so that neither zero-filling 64 MiB nor unlinking a file delays an acknowledgement. A
 //! full disk is noticed here first: `space_low` warns while the writer still has space in its current segment.
 //!
-//! Files are charged to the member's disk space account. A spare file is optional: it is made smaller if space is
-//! short, and is deleted if the member's state needs the space. Only a file that the writer is already waiting for may
-//! use the disk's reserve. That exception is needed because even the deletions that free space must first be written to
-//! the log.
+//! The size of each file counts against the member's disk space budget (`DiskAccount`). A spare file is optional: it is
+//! made smaller if space is short, and is deleted if the member's state needs the space. Part of the free disk space is
+//! kept as a reserve. A new file may use that reserve only if the writer is already waiting for the file. The writer
+//! needs that exception, because even the deletions that free space must first be written to the log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -52,7 +52,7 @@ enum Disposed {
 struct State {
     spares: Vec<SpareFile>,
     unused: VecDeque<Arc<Segment>>,
-    /// The most recently renamed or removed segment, until that change is durable.
+    /// The most recently renamed or removed segment. Kept here until the directory has been flushed.
     disposed: Option<Disposed>,
     /// Size of the file that the writer is waiting for; 0 if it does not wait.
     wanted_bytes: u64,
@@ -196,7 +196,7 @@ impl SegmentPool {
         self.changed.notify();
     }
 
-    /// Creates the file for the first segment, before the thread exists.
+    /// Creates the file for the first segment. Called before the pool thread is started.
     pub(super) fn make_first(&self) -> Result<(), WalError> {
         // Cap the required reserve at a quarter of a segment, so that a member with small segments can start on a disk
         // that is smaller than the reserve.

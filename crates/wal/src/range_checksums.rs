@@ -1,10 +1,10 @@
 //! Checksums of arbitrary ranges of a segment, in nearly constant time.
 //!
-//! Beyond the end of the log, recovery looks at every offset where a record could begin. A client can fill a segment
-//! with values that look like headers of long records. Reading each such record to its end would delay startup by
-//! hours. This module avoids the reads by using the linearity of a CRC: the checksum of the range `a..b` can be
-//! computed from the checksums of the prefixes that end at `a` and at `b`. One prefix checksum is stored for every
-//! `STEP_BYTES` (4 KiB).
+//! Recovery searches for valid records beyond the end of the log, at every offset where a record could begin. A client
+//! can fill a segment with values that look like headers of long records. Reading each such record to its end would
+//! delay startup by hours. This module avoids the reads by using the linearity of a CRC: the checksum of the range
+//! `a..b` can be computed from the checksums of the prefixes that end at `a` and at `b`. One prefix checksum is stored
+//! for every `STEP_BYTES` (4 KiB).
 
 use super::error::WalError;
 use super::record::RecordHeader;

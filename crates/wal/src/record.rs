@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The checksum comes last, so the four bytes before *any* record are the checksum of its predecessor. Therefore a
-//! reader can start in the middle, and recovery can recognise valid records after a damaged one.
+//! reader can start in the middle of a segment, and recovery can recognise valid records after a damaged one.
 //!
 //! **Invariant:** the old content of a reused segment file is never mistaken for a record, even if a client chose that
 //! content. To ensure this, both the checksum and the `mark` field of each record depend on the segment's

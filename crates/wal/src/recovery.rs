@@ -3,8 +3,8 @@
 //! Records are acknowledged only after a flush, and a batch is written only after the previous batch was flushed. So a
 //! crash can tear only the last batch. Each record contains a *durable LSN*: the log sequence number of the last record
 //! that was durable when this record was written. Recovery uses the durable LSN to distinguish damage from a torn
-//! write. If a later record's durable LSN covers an unreadable record, data was lost. Otherwise the unreadable record
-//! is assumed to belong to a batch that was never acknowledged.
+//! write. If a record is unreadable although a later record's durable LSN shows that it was durable, data was lost.
+//! Otherwise the unreadable record is assumed to belong to a batch that was never acknowledged.
 //!
 //! A refused log is left unchanged, because it may have been written by a later release.
 
@@ -110,7 +110,8 @@ struct Replay<'a, 'b> {
     checkpoint: Checkpoint,
     next_lsn: u64,
     position_base: u64,
-    /// Offset in the current segment of the first record that no later record reports as durable.
+    /// The offset of the first unconfirmed record in the current segment. A record is confirmed once a later record
+    /// reports it as durable.
     unconfirmed_from: u64,
     /// Entries below this index were in segments that no longer exist. They must have been purged.
     removed_next: u64,
@@ -245,8 +246,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         Ok(())
     }
 
-    /// Records that the marker of the newest segment must name `segment` or a later segment. The requirement is safe
-    /// because the marker is made durable before a segment's first record is written.
+    /// Adds the requirement that the marker of the newest segment names `segment` or a later segment. The requirement
+    /// is safe because the marker is made durable before a segment's first record is written.
     fn expect_marker(&mut self, segment: &Segment) {
         if segment.format >= FORMAT_SALTED {
             self.marked_min = segment.sequence;
@@ -345,7 +346,8 @@ struct TailScan<'a> {
 }
 
 impl TailScan<'_> {
-    /// The header of a valid record of this segment at offset `at`, if its LSN can follow the end of the log.
+    /// Returns the header of the record at offset `at`, if the record is valid and its LSN is plausible for a record
+    /// after the end of the log.
     fn header_at(&mut self, at: u64) -> Result<Option<RecordHeader>, WalError> {
         let Some(head) = self.scanner.head(at)? else { return Ok(None) };
         // Records have a minimum size, which bounds the LSN that a record at this offset can have.

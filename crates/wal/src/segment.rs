@@ -163,7 +163,7 @@ pub(super) struct Segment {
     /// The full path, for error messages.
     pub(super) path: String,
     pub(super) file: Arc<dyn DiskFile>,
-    /// Size of the file. Records end before it.
+    /// The size of the file. No record extends beyond it.
     pub(super) bytes: u64,
     pub(super) key: SegmentKey,
 }

@@ -1,9 +1,9 @@
 //! Finds retained entries: the list of segments and a sparse index into them.
 //!
-//! An index point holds the offset of one entry. All entries between that entry and the next point are stored after it
-//! in the same segment. There is a point for the first entry of each segment, for the first entry after a truncation,
-//! and about every 64 KiB. A truncation removes the points of the truncated entries, so a reader that starts from a
-//! point never finds an entry that was overwritten later.
+//! An index point holds the offset of one entry. The following entries, up to the next point, are stored later in the
+//! same segment. There is a point for the first entry of each segment, for the first entry after a truncation, and
+//! about every 64 KiB. A truncation removes the points of the truncated entries, so a reader that starts from a point
+//! never finds an entry that was overwritten later.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl SegmentIndex {
         Some((Arc::clone(segment), point.offset, end))
     }
 
-    /// Position of the oldest retained entry, or of the index point before it.
+    /// The position of the last index point at or before the oldest retained entry.
     pub(super) fn first_position(&self) -> Option<u64> {
         self.points.front().map(|point| point.position)
     }

@@ -262,8 +262,8 @@ fn ten_groups(format: u32) -> (SimDisk, String) {
     (disk, Segment::name(1))
 }
 
-/// Flips one bit at each position of the log. If the bit precedes the last flushed batch, the log is refused, and the
-/// error names the file and an offset before the damage. Within the last batch, the damage looks like a torn write.
+/// Flips one bit in each byte of the log in turn. If the bit precedes the last flushed batch, the log is refused, and
+/// the error names the file and an offset before the damage. Within the last batch, the damage looks like a torn write.
 #[test]
 fn flipped_bit_is_refused() {
     for format in [1, 2] {

@@ -1,8 +1,8 @@
 //! The writer thread: takes everything that is queued, writes it, flushes once and runs the callbacks.
 //!
 //! There is no timer. The next batch accumulates while a flush is running, so batches grow with the load and a lone
-//! write never waits. Callbacks run newest first. openraft's callbacks only advance a watermark, so in this order only
-//! the newest callback wakes openraft, and the older callbacks have no effect.
+//! write never waits. Callbacks run newest first. openraft's callbacks do nothing but advance a watermark. With this
+//! order, the first callback advances it all the way and wakes openraft, and the older callbacks have no effect.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;

@@ -122,7 +122,8 @@ fn network(text: &str) -> Option<(IpAddr, u32)> {
 }
 
 /// Like [`network`], but for a text that is known to be valid. Skips the leading zeros of the prefix length instead of
-/// parsing them. There may be a million of these zeros, and this function runs on every access to a node.
+/// parsing them. A client can pad the prefix length with a million zeros, and this function runs on every access to a
+/// node.
 fn valid_network(text: &str) -> Option<(IpAddr, u32)> {
     match text.split_once('/') {
         Some((address, bits)) if bits.len() > 3 => {

@@ -13,7 +13,8 @@ use crate::request::Write;
 pub struct Caller {
     /// The session; 0 for server tools, which have no session and cannot create ephemeral nodes.
     pub session: i64,
-    /// The epoch of the connection, from the [`Grant`](crate::Grant) that established it.
+    /// The number of this connection within its session, from the [`Grant`](crate::Grant) that established the
+    /// connection.
     pub epoch: i32,
     /// The identities of the connection: its address in the scheme `ip`, and every identity that it has authenticated
     /// as. The identity `super` passes every check.

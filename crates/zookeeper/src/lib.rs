@@ -58,8 +58,8 @@
 //! When a session ends, its ephemeral nodes are deleted in the same log entry, all with the same zxid. If the session
 //! has more than 4,000 ephemeral nodes, the remaining nodes are deleted in further steps, because applying an entry
 //! must not take long. Until its last node is deleted, the session is *closing*. The requests of a closing session are
-//! refused, and `due_sessions` returns the session. The end of the session is reported with [`Notice::SessionEnded`],
-//! and only then is `closeSession` answered.
+//! refused. `due_sessions` keeps returning the session, so that the leader proposes the next step. The end of the
+//! session is reported with [`Notice::SessionEnded`], and only then is `closeSession` answered.
 //!
 //! # Order
 //!
@@ -69,7 +69,7 @@
 //! - A connection has at most one [`Write`](Command::Write) command in flight. A read waits for the writes before it. A
 //!   read between two writes may be included in the same command as the writes, which saves a second command.
 //! - The client's `last_zxid_seen` is compared with [`Tree::zxid`] after the command that creates or moves the session
-//!   has been applied. By then, `StartTerm` has certainly been applied, too, and has raised the tree's zxid.
+//!   has been applied. By then, the leader's `StartTerm` command has been applied too, and has raised the tree's zxid.
 //!
 //! # Differences from ZooKeeper
 //!

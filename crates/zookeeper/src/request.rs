@@ -94,8 +94,8 @@ pub enum Write<'a> {
     SetAcl { path: &'a str, acl: Vec<Acl>, version: i32 },
     /// Fails unless the node has this version. Allowed only in a `multi`.
     Check { path: &'a str, version: i32 },
-    /// Raises the version of a node to at least `version`, and the number of the next sequential child to at least
-    /// `creates`. Used when copying the data of a ZooKeeper ensemble. Not allowed in a `multi`.
+    /// Raises the version of a node to at least `version`. Also ensures that the node's next sequential child gets a
+    /// number of at least `creates`. Used when copying the data of a ZooKeeper ensemble. Not allowed in a `multi`.
     RaiseCounters { path: &'a str, version: i32, creates: i64 },
     /// All operations are executed, or none.
     Multi(Vec<Write<'a>>),
@@ -444,7 +444,7 @@ impl<'a> Request<'a> {
     /// Decodes a frame without its length. Returns `None` if it is too short for a header, in which case the connection
     /// is closed.
     ///
-    /// If only the header can be decoded, the error is the code to send to the client. It is either
+    /// If only the header can be decoded, the inner `Result` holds the error code to send to the client. It is either
     /// [`Code::MarshallingError`] or [`Code::Unimplemented`]. After `Unimplemented`, the connection is closed.
     pub fn decode(frame: &'a [u8]) -> Option<(RequestHeader, Result<Request<'a>, Code>)> {
         let from = &mut &*frame;

@@ -1,8 +1,8 @@
 //! The watches of a set of connections, such as those of one worker thread.
 //!
-//! The table of watches is not replicated, and a watch ends when its connection closes. A watch stores the zxid that
-//! the tree had when the client's request read it, and ignores changes up to that zxid. So a request can read the tree
-//! first and set its watch afterwards, even if notices of earlier changes are still queued.
+//! The table of watches is not replicated, and a watch ends when its connection closes. A watch stores the zxid at
+//! which the client's request read the tree, and ignores changes up to that zxid. So a request can read the tree first
+//! and set its watch afterwards, even if notices of earlier changes are still queued.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -57,7 +57,7 @@ impl Watch {
         }
     }
 
-    /// Whether a `checkWatches` or `removeWatches` request for `kind` includes this watch.
+    /// Whether a `checkWatches` or `removeWatches` request with the watcher type `kind` applies to this watch.
     fn is_of(self, kind: i32) -> bool {
         match kind {
             1 => self == Watch::Child,

@@ -25,8 +25,8 @@ pub(crate) struct RetainedRecords {
 /// The number of bytes of records to read at a time. Starting a scan costs as much as reading a thousand records.
 const READ_BYTES: usize = 4 << 20;
 
-/// The number of bytes to read at a time while the state is locked. It is slightly less than a storage scan fetches at
-/// once, so that a single fetch is enough.
+/// The number of bytes to read at a time while the state is locked. It is slightly less than the amount that a storage
+/// scan fetches at once, so that a single fetch is enough.
 const LOCKED_READ_BYTES: usize = 224 << 10;
 
 /// Prefetches the records of a history.

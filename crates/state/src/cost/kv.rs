@@ -33,14 +33,16 @@ pub(super) const PAIR_BYTES_PER_KEY: u64 = 1024;
 /// The number of keys that an index scan visits in the time it takes to delete one key.
 const SCANNED_PER_KEY: u64 = 8;
 
-/// The number of earlier Puts that an estimate compares with a range in the time it takes to delete one key.
+/// An estimate searches the earlier Puts of the log entry for keys in a range. Searching this many Puts takes as long
+/// as deleting one key.
 const SEARCHED_PUTS_PER_KEY: u64 = 100;
 
 /// As long as a log entry writes no value larger than this, the estimate for a single-key read skips the search through
 /// the entry's earlier Puts.
 const SMALL_VALUE_BYTES: usize = 16 * 1024;
 
-/// Estimates the requests of one log entry, in order.
+/// Estimates the costs of the requests of one log entry, in order. The unit of cost is the time it takes to delete one
+/// key.
 pub(crate) struct KvEstimate<'s, 'c, B> {
     pub(crate) state: &'s State<B>,
     /// Whether a client awaits the result of the current command. If not, the command returns no pairs, and does not

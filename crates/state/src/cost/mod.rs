@@ -37,7 +37,7 @@ const ACL_ENTRIES_PER_KEY: u64 = 8;
 const NANOS_PER_KEY: u64 = 1000;
 
 impl<B: Backend> State<B> {
-    /// Whether applying `commands` could delay heartbeats. As for [`State::apply_awaited`], each command comes with a
+    /// Whether applying `commands` could delay heartbeats. As in [`State::apply_awaited`], each command comes with a
     /// flag: whether a client awaits its result.
     pub fn is_expensive<'c>(
         &self,

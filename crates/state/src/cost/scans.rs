@@ -31,8 +31,8 @@ const EXCESS_KEYS_MAX: u64 = 100 * KEYS_MAX;
 /// A Range does not count as a scan if its limit stops it within this many keys.
 const SHORT_RANGE_KEYS: usize = 100;
 
-/// Calls `visit` with the scans in the compares and in both branches of `txn`. Deletions do not count, because a key is
-/// deleted only once.
+/// Calls `visit` with each key range that `txn` scans, in its compares or in either branch. Deletions do not count,
+/// because a key is deleted only once.
 fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     // A compare of a single key counts as a scan if it copies the pair, because the pair may be large.
     for compare in txn.compare.iter().filter(|it| !it.range_end.is_empty() || needs_pair(it)) {
@@ -57,7 +57,7 @@ fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     }
 }
 
-/// Whether `command` has so many scans that [`State::scans_too_often`] could be true.
+/// Whether `command` has so many scans that [`State::scans_too_often`] could return true.
 pub fn has_many_scans(command: &Body) -> bool {
     let mut count = 0;
     if let Body::Txn(txn) = command {

@@ -29,8 +29,8 @@ pub struct Space {
     /// Whether the command contains Redis scripts or a SORT with patterns, which can store more than `stored_bytes`.
     /// The proposer has to set a growth limit in such a command, and `apply` enforces that limit.
     pub is_open_ended: bool,
-    /// Whether these scripts and SORTs are the only parts of the command that store data, so that the growth limit
-    /// covers the whole command.
+    /// Whether scripts and SORTs with patterns are the only parts of the command that store data. If so, the growth
+    /// limit covers the whole command.
     pub is_only_open_ended: bool,
 }
 

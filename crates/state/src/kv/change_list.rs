@@ -37,7 +37,7 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 pub struct ChangeList {
     scan: KeyScan,
     newest: Newest,
-    /// The changes for the response, whose events have not been read yet. The last step of the scan fills this list.
+    /// The changes for the response. Their events have not been read yet. The last step of the scan fills this list.
     page: Vec<(Change, Found)>,
     pin: Pin,
 }
@@ -177,7 +177,7 @@ fn stamped<B: Backend>(state: &State<B>, revision: Revision) -> Change {
     }
 }
 
-/// The pair in the value of a record. It shares the record's memory.
+/// Decodes the key-value pair that a record holds. The pair shares the record's memory.
 pub(super) fn decode_record(value: Bytes) -> Result<KeyValue, StorageError> {
     let pair = record::split_kind(&value).and_then(|_| KeyValue::decode(value.slice(1..)).ok());
     pair.ok_or_else(|| damaged("a record is malformed"))

@@ -102,9 +102,9 @@ fn txn_ops(request: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
 struct Changes<'a> {
     /// For each key that is put, the operation that puts it.
     puts: BTreeMap<&'a [u8], usize>,
-    /// The subset of `puts` that keep the value or the lease of their key.
+    /// The subset of `puts` with `ignore_value` or `ignore_lease`, which keep the key's existing value or lease.
     keeps: BTreeMap<&'a [u8], usize>,
-    /// For each operation that deletes all keys from some key on, the lowest such key.
+    /// For each operation with open-ended deletions, the lowest key at which one of these deletions starts.
     deletes_from: BTreeMap<usize, &'a [u8]>,
     /// The other deleted ranges, each with its operation.
     deletes: Vec<(KeyRange<'a>, usize)>,

@@ -1,4 +1,4 @@
-//! A buffer of pairs, encoded as field 2 of `RangeResponse`.
+//! A buffer of key-value pairs, encoded as field 2 (`kvs`) of `RangeResponse`.
 //!
 //! The index knows the length of every pair. So a pair that is not cached gets a placeholder of the right size, which
 //! is filled in later. This way the response is written only once, into a single buffer.
@@ -192,7 +192,7 @@ impl EncodedKvs {
     }
 }
 
-/// The encoded pair in `record`, the value of the put at `revision`.
+/// Extracts the encoded pair from `record`, which was stored at `revision`. Fails if the record is not a put.
 pub(crate) fn put_pair(record: &Bytes, revision: Revision) -> Result<Bytes, StorageError> {
     match record::split(record) {
         Some((EventKind::Put, _)) => Ok(record.slice(1..)),

@@ -28,10 +28,10 @@ pub struct Event {
     pub create_revision: i64,
     /// The number of writes since the key was created; 0 for a delete.
     pub version: i64,
-    /// The revision of the pair that the key had before. `None` if the key did not exist, or if the previous pair has
-    /// not been looked up yet.
+    /// The revision at which the key's previous value was written. `None` if the key did not exist, or if that revision
+    /// has not been looked up yet.
     pub prev: Option<Revision>,
-    /// The encoded previous pair, if it is in memory.
+    /// The encoded `mvccpb.KeyValue` with the previous value, if it is in memory.
     pub prev_kv: Option<Bytes>,
 }
 

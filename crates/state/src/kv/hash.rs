@@ -33,7 +33,7 @@ pub struct HashJob {
     /// Whether the checksum is the same as etcd's for the same history.
     is_etcd_hash: bool,
     kept_revision: i64,
-    /// The next key to examine in the search for a key that is live at the hash's revision.
+    /// The job first searches for a key that is live at `hash_revision`. This is the key at which that search resumes.
     live_search_from: Option<Box<[u8]>>,
     result: HashResult,
     reader: RecordReader,

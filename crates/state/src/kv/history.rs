@@ -1,8 +1,8 @@
 //! The events of past revisions, for watchers that start in the past or have fallen behind.
 //!
-//! The events are read from the storage without the state's lock. Only the index knows the revision of each event's
-//! previous pair. These revisions are looked up in a second, short step, and only for watchers that want previous
-//! pairs.
+//! The events are read from the storage without the state's lock. An event's *previous pair* is the key-value pair that
+//! the event replaced or deleted. Only the index knows that pair's revision. So the revisions of previous pairs are
+//! looked up in a second, short step, and only for watchers that want previous pairs.
 
 use std::ops::ControlFlow;
 

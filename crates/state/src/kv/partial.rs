@@ -1,9 +1,9 @@
 //! Large deletions: log entries whose records are committed in several batches.
 //!
-//! If the tombstones of millions of keys were committed or flushed all at once, they would take more memory than the
-//! keys themselves. So the tombstones are committed in parts, together with the marker `mpartial`. The entry's last
-//! batch contains the entry's log position and the new revision, and removes the marker. If the marker exists at
-//! startup, the records above the stored revision are removed, and the entry is applied again from the log.
+//! If the tombstones of millions of keys were committed to the storage or flushed all at once, they would take more
+//! memory than the keys themselves. So the tombstones are committed in parts, together with the marker `mpartial`. The
+//! entry's last batch contains the entry's log position and the new revision, and removes the marker. If the marker
+//! exists at startup, the records above the stored revision are removed, and the entry is applied again from the log.
 //!
 //! **Invariant:** the storage contains records above its stored revision only while the marker exists.
 

@@ -425,7 +425,7 @@ fn read_revision(view: View<'_>, revision: i64) -> Result<i64, RequestError> {
     Ok(revision)
 }
 
-/// The options of a request, besides keys and revision.
+/// The options of a request, other than its keys and its revision.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Query {
     order: Order,

@@ -169,7 +169,7 @@ impl CompareScan {
     /// Visits up to `keys_left` keys, and subtracts the number of visited keys from `keys_left`. Returns whether every
     /// live key in the compare's range satisfies the compare, or `None` if there are more keys to visit.
     ///
-    /// `passes` tests the pair of a key if the compare needs its value or lease.
+    /// If the compare needs a key's value or lease, `passes` is called to evaluate the compare for that key.
     pub(crate) fn step<E>(
         &mut self,
         view: View<'_>,

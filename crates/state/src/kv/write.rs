@@ -37,7 +37,7 @@ const EVENTS_MAX: usize = 20_000;
 /// The maximum size of a response that is kept in order to answer retries with the same request id.
 pub const KEPT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// The writes of one log entry until they are committed.
+/// Collects the writes of one log entry until they are committed to the storage.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
     /// Records in revision order.
@@ -141,7 +141,7 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         self.changes
     }
 
-    /// Refuses a Put if its lease does not exist, or if it keeps the value or the lease of a missing key.
+    /// Refuses a Put if its lease does not exist, or if it sets `ignore_value` or `ignore_lease` for a missing key.
     pub(crate) fn check_put(&self, request: &PutRequest) -> Result<(), RequestError> {
         if request.lease != 0 && self.state.lease(request.lease).is_none() {
             return Err(RequestError::LeaseNotFound);
@@ -305,7 +305,8 @@ impl<'a, B: Backend> WriteTxn<'a, B> {
         while !plan.is_complete() {
             plan.step(self.view());
         }
-        // Count the collected pairs, because a range that is sorted by value collects more pairs than it returns.
+        // Count the bytes that were collected, not those that are returned: a Range that is sorted by value collects
+        // more pairs than it returns.
         let collected = plan.bytes_len();
         let (result, _) = plan.finish_with(|revision| self.record(revision))?;
         self.pending.count_kept(if result.omitted_bytes > 0 { usize::MAX } else { collected });

@@ -79,7 +79,7 @@ impl Leases {
     }
 
     /// Attaches `key`, which is being put, to a lease. An id of 0 means no lease. The lease normally exists. It can be
-    /// missing only if the put keeps the lease of an imported key.
+    /// missing only if the put has `ignore_lease` and the key was imported without its lease.
     pub(super) fn attach(&mut self, key: &[u8], lease_id: i64) {
         if lease_id == 0 {
             return self.detach(key);

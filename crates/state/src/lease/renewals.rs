@@ -38,10 +38,10 @@ const BYTES_MAX: usize = 2 * 1024 * 1024;
 const BYTES_MAX_PER_LEASE: usize = 32;
 /// The approximate size of a record without its ids.
 const RECORD_OVERHEAD_BYTES: usize = 96;
-/// The base number of writes in one step of a fold. Each newly stored renewal adds two writes to the step, so that a
+/// The number of writes that one step of a fold may make. Each newly stored renewal raises this limit by two, so that a
 /// fold finishes before many renewals accumulate.
 const STEP_WRITES: usize = 128;
-/// The number of leases that one step of a fold examines for each of its writes.
+/// One step of a fold examines at most this many leases for each write that it may make.
 const STEP_LEASES_PER_WRITE: usize = 8;
 
 /// The records of one log entry.

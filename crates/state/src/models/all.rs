@@ -58,7 +58,8 @@ impl<B: Backend> State<B> {
         ModelExport::new(self.models.parts(), self.level(), self.time_unix_ms())
     }
 
-    /// For each data model, a checksum of its metadata, which includes the slot of the next record.
+    /// For each data model, a checksum of its metadata. The metadata includes the position (`Slot`) at which the next
+    /// record will be stored.
     pub fn model_checksums(&self) -> [u32; ModelKind::ALL.len()] {
         let Models { dynamodb, redis, zookeeper } = &self.models;
         [dynamodb.checksum(), redis.checksum(), zookeeper.checksum()]

@@ -11,8 +11,8 @@ pub enum ModelKind {
 
 impl ModelKind {
     /// All models, in the order of their keys in the storage. A new model needs a key prefix in the storage. The length
-    /// of this array is the number of prefixes, so once the prefix is added, the array does not compile until it lists
-    /// the model.
+    /// of this array is the number of prefixes. So after a prefix is added, the code does not compile until the new
+    /// model is listed here.
     pub const ALL: [ModelKind; quorate_storage::APPEND_ONLY_PREFIXES.len()] =
         [ModelKind::DynamoDb, ModelKind::Redis, ModelKind::ZooKeeper];
 }

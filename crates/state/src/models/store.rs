@@ -46,7 +46,7 @@ pub(crate) struct ModelStore<M: DataModel> {
     is_begun: bool,
     pub(crate) sums: ModelSums,
     pins: Pins,
-    /// Outdated records that must be removed in the order of this queue, in which tombstones come last.
+    /// Outdated records that must be removed in the order of this queue. Tombstones come last.
     ordered: VecDeque<Stored>,
     /// Outdated records, to be removed in any order.
     orphaned: Vec<Stored>,
@@ -223,7 +223,7 @@ pub(crate) fn records_in<M: StoredModel, B: Backend>(
 #[derive(Debug)]
 pub struct ModelExport {
     parts: Vec<ModelPart>,
-    /// The part whose records come next, and the first storage key that has not been visited.
+    /// Where the export resumes: an index into `parts`, and the first storage key that has not been visited.
     next: (usize, Vec<u8>),
     is_finished: bool,
     level: Level,

@@ -15,7 +15,7 @@ const SUMS_MAX: usize = 64;
 /// The saved checksums of one data model.
 #[derive(Debug, Default)]
 pub(crate) struct ModelSums {
-    /// Times on the cluster's clock, with the checksum of everything written before.
+    /// Each element is a time on the cluster's clock, and the checksum of everything that was written before that time.
     saved: VecDeque<(u64, u32)>,
     /// The latest multiple of the interval that the clock has passed; `None` if it is not known yet.
     passed_ms: Option<u64>,

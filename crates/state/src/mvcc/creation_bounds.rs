@@ -28,7 +28,7 @@ impl CreationBounds {
         CreationBounds { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 
-    /// Whether the bounds may change when keys with the bounds `removed` are removed.
+    /// Whether removing some keys may change these bounds. `removed` holds the bounds of the removed keys.
     pub(super) fn may_change_without(&self, removed: Self) -> bool {
         removed.min <= self.min || removed.max >= self.max
     }

@@ -1,7 +1,7 @@
 //! A key in the index: its latest version, its older versions, and possibly its cached pair.
 //!
-//! The entry of a key that was written once takes 80 bytes in addition to the key itself. Deleting a key takes no extra
-//! memory, because the tombstone takes the place of the cached pair.
+//! The entry of a key that was written once takes 80 bytes in addition to the key itself. Deleting a key needs no extra
+//! memory, because the tombstone is stored in the field that held the cached pair.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -95,7 +95,7 @@ impl Leaf {
         self.entries.append(&mut more.entries);
     }
 
-    /// Passes the entries from `start` on to `is_removed`, and removes those for which it returns true.
+    /// Calls `is_removed` for each entry at or after position `start`, and removes those for which it returns true.
     pub(super) fn remove_if(&mut self, start: usize, is_removed: impl FnMut(&mut Entry) -> bool) {
         if self.entries.extract_if(start.., is_removed).count() > 0 {
             self.tags.clear();

@@ -411,7 +411,8 @@ impl Node {
         }
     }
 
-    /// Appends `right`, the next node of the same height, if both together are at most three quarters full.
+    /// Merges the right neighbor `right` into this node if the merged node would be at most three quarters full. Both
+    /// nodes must have the same height.
     fn absorb(&mut self, right: &mut Child) -> bool {
         match (self, &mut right.node) {
             (Node::Leaf(left), Node::Leaf(more))

@@ -40,8 +40,8 @@ const FORGOTTEN_PER_ENTRY: usize = 4096;
 /// the disk may be nearly full.
 const FORGOTTEN_BYTES_PER_ENTRY: usize = 256 * 1024;
 
-/// A response that would make its page larger than this is kept only if the response is small. This limits the space
-/// that the storage needs to remove the page.
+/// A response that would make its page larger than this is not kept, unless it has at most `SMALL_RESPONSE_BYTES`. This
+/// limits the space that the storage needs to remove the page.
 pub(super) const PAGE_BYTES_MAX: usize = if cfg!(test) { 200_000 } else { 1 << 20 };
 
 /// Pages are stored in chunks of this size, for the same reason as [records](crate::records).
@@ -80,7 +80,7 @@ struct Usage {
     response_bytes: usize,
 }
 
-/// The size with which a response counts towards [`RESPONSES_BYTES_MAX`].
+/// The number of bytes that `response` counts towards [`RESPONSES_BYTES_MAX`].
 fn counted_bytes(response: &[u8]) -> usize {
     if response.len() <= SMALL_RESPONSE_BYTES { 0 } else { response.len() }
 }

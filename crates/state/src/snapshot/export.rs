@@ -152,7 +152,7 @@ impl RecordSizes {
         }
     }
 
-    /// Visits the key and the length of the value of each record, in order.
+    /// Calls `visit` for each record in order, with the record's key and the length of its value.
     pub fn for_each(mut self, mut visit: impl FnMut(&[u8], usize)) {
         self.records.sort_unstable();
         for Length { main, sub, bytes_and_kind } in self.records {

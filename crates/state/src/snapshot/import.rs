@@ -404,7 +404,7 @@ mod tests {
     }
 
     /// Regression: a put with `ignore_lease` crashed every member if the key's lease was missing. If a lease with the
-    /// same id was granted later, the key was attached to it on some members only.
+    /// same id was granted later, only some of the members attached the key to that lease.
     #[test]
     fn keys_may_name_a_missing_lease() {
         let put = |ignore_lease, lease| {

@@ -49,7 +49,7 @@ pub(crate) struct Stamps {
 struct OpenBlock {
     number: i64,
     writer: BlockWriter,
-    /// Whether the current entry has added a stamp, which is not in `blocks` yet.
+    /// Whether the current log entry has added a stamp that is not in `Stamps::blocks` yet.
     is_changed: bool,
 }
 

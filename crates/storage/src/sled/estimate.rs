@@ -1,4 +1,4 @@
-//! An upper bound of the disk space that the writer needs until its next flush is complete.
+//! An upper bound of the disk space that the writer thread needs until its next flush is complete.
 //!
 //! A flush writes a copy of each changed leaf, and frees the leaf's old slot (its place in sled's files) only
 //! afterwards. So even a removal needs space. The estimate looks up the affected leaves only while disk space is short,

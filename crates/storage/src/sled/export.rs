@@ -52,7 +52,8 @@ pub struct FileExport {
     image: Option<SharedImage>,
 }
 
-/// The writer's end of a [`FileExport`] for which no image has been captured yet.
+/// Asks the writer thread to capture an image. The writer sends the image to the waiting [`FileExport`] through this
+/// channel.
 pub(super) struct ExportRequest(mpsc::Sender<io::Result<SharedImage>>);
 
 /// An image, or the reason why the image can no longer be read.
@@ -113,7 +114,7 @@ impl Exports {
         self.0.iter().any(|image| image.strong_count() > 0)
     }
 
-    /// Copies to memory the slots that the last flush has freed and that an export has not read yet. Must be called
+    /// If the last flush has freed slots that an export has not read yet, copies these slots to memory. Must be called
     /// after each flush.
     pub(super) fn preserve_freed_slots(&mut self, database_dir: &Path) {
         if !self.is_active() {

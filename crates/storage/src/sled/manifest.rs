@@ -5,7 +5,7 @@
 //! that point. It then silently opens an older state, or combines old metadata with newer leaves. So after every flush
 //! the writer records the sequence number of the last flushed commit, and the name and length of each metadata file.
 //! When the store is opened, all frames up to these lengths must have valid checksums, and the recovered store must
-//! contain that commit. Data that was written after the manifest is not checked, because a crash may have torn it. sled
+//! contain that commit. Data that is newer than the manifest is not checked, because a crash may have torn it. sled
 //! truncates such a torn tail.
 //!
 //! sled's metadata directory contains one `snapshot_<id>` and the logs after it: `log_<id+1>` and so on. A log is a
@@ -344,8 +344,8 @@ pub(super) fn prepare(database_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs the data that a killed process left in the page cache, before any new write depends on it. Then evicts that
-/// data from the cache, so that the next reads come from the disk. Must be called before the first read.
+/// Syncs the data that a killed process left in the page cache, so that no new write depends on unsynced data. Then
+/// evicts that data from the cache, so that the next reads come from the disk. Must be called before the first read.
 ///
 /// After a failed write-back, the kernel reports the error once and then considers the page clean. A process that opens
 /// the file later reads the cached page as if it were on disk. On ext4, even new data written to that page is lost,

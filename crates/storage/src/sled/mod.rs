@@ -19,8 +19,8 @@
 //! - *A size that excludes free space.* sled's files are larger than the data. So `usage` counts only the slots
 //!   (fixed-size places in these files) that hold a leaf.
 //! - *Freeing space on a full disk.* sled only truncates files; `slots` punches holes to free the space within them.
-//! - *No failure on a full disk.* The writer claims the space that `estimate` computes, and waits if that much is not
-//!   available.
+//! - *No failure on a full disk.* Before it writes, the writer claims the disk space that `estimate` computes. It waits
+//!   if that much is not available.
 //! - *Copying the files while commits continue.* `export` reads the files as they were after a particular commit, and
 //!   `import` builds another store from the copy.
 //! - *Detection of damage.* After each flush `manifest` records what the files must contain.

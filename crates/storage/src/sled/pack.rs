@@ -32,7 +32,7 @@ const REMOVALS_PER_RECORD: usize = 8;
 /// number.
 const SPARSE_RECORDS: usize = LEAF_FANOUT / 4;
 
-/// Position of the sweep, and the removals that count towards its next steps.
+/// The position of the sweep, and the number of removals for which it has not advanced yet.
 pub(super) struct Packer {
     cursor: Vec<u8>,
     removals: usize,

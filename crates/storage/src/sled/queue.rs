@@ -21,7 +21,7 @@ use super::overlay::Overlay;
 use super::segments;
 use crate::{Batch, StorageError};
 
-/// The writer is woken early once this many bytes are queued. At twice this size
+/// The writer is woken early once this many bytes are queued. Once twice as many are queued
 /// (`limits::MAINTENANCE_BACKLOG_BYTES_MAX`), background work assumes that the writer has fallen behind.
 const GROUP_BYTES_WAKE: usize = 512 * 1024;
 
@@ -52,7 +52,7 @@ pub(super) struct Commit {
     pub(super) batch: Batch,
     /// The commit's contribution to the backlog.
     pub(super) size: BatchSize,
-    /// Accounts for the commit's disk space until the writer has claimed the space.
+    /// Tells the `Volume` that this commit will need disk space. Dropped once the writer has claimed that space.
     pub(super) promise: Option<Promise>,
 }
 
@@ -107,7 +107,8 @@ pub(super) enum Work {
     Merge,
     /// Flush, because a checkpoint is waiting or the flush interval has elapsed.
     Flush,
-    /// Return free space to the file system. The number identifies the newest request.
+    /// Return free space to the file system. Holds the number of `reclaim` calls so far, all of which this work
+    /// completes.
     Reclaim(u64),
     /// Flush, and start an export of exactly the commits that are applied.
     Export(ExportRequest),
@@ -129,9 +130,9 @@ struct State {
     last_seq: u64,
     applied_seq: u64,
     durable_seq: u64,
-    /// A reader waits until this commit is applied.
+    /// The newest commit that a reader is waiting to see applied.
     awaited_seq: u64,
-    /// A checkpoint waits until this commit is durable.
+    /// The newest commit that a checkpoint needs to be durable.
     checkpoint_seq: u64,
     /// The number of `reclaim` calls so far.
     reclaims_requested: u64,
@@ -513,8 +514,8 @@ mod tests {
         queue.push(Batch::default()).unwrap_err();
     }
 
-    /// Regression: a group of commits was as large as the gap between the backlog sizes at which callers pause and
-    /// resume. That doubled the time for which commands were delayed.
+    /// Regression: callers pause at one backlog size and resume at a lower one, and a group of commits was as large as
+    /// the difference. That doubled the time for which commands were delayed.
     #[test]
     fn group_is_a_small_part_of_the_backlog() {
         let queue = Queue::new(0, Volume::unlimited());

@@ -34,7 +34,8 @@ const DEFAULT_COLLECTION: u64 = 1;
 /// Holes consist of whole blocks of this size, which is the usual block size of file systems.
 const BLOCK_BYTES: u64 = 4096;
 
-/// sled moves leaves from the end of a slab into free slots, until this many tenths of the slab's slots are in use.
+/// sled shrinks a slab by moving leaves from its end into free slots. It stops once this many tenths of the slab's
+/// slots are in use.
 const FILLED_TENTHS: u64 = 9;
 
 /// Identifies a slot: the number of its slab, and the number of the slot within that slab.

@@ -3,7 +3,7 @@
 //! A flush writes changed leaves to other slots (fixed-size places in sled's files), and the old slots become free. So
 //! the files can grow to twice the size of the data although nothing was added. This free space must not count towards
 //! a quota, so only the slots in use are counted. They are recounted whenever many leaves have changed. Between
-//! recounts, each flush adds an upper bound of the bytes that it has written.
+//! recounts, the count is increased after each flush by an upper bound of the bytes that the flush has written.
 
 use std::path::Path;
 use std::{fs, io};
@@ -52,9 +52,9 @@ impl Usage {
             return Ok(());
         }
         self.disk_bytes = disk_bytes(database_dir)?;
-        // Use the lower of two upper bounds. `pair_bytes` is too high for small pairs, which are compressed together.
-        // `slot_bytes` is too high for a large leaf with few changes. A slot is up to a quarter larger than its leaf,
-        // or up to a half larger for a very large leaf.
+        // Use the lower of two estimates. `pair_bytes` is too high for small pairs, which are compressed together.
+        // `slot_bytes` is too high for a large leaf with few changes. `slot_bytes` adds a quarter, because a slot is up
+        // to that much larger than its leaf. It ignores that the slot of a very large leaf can be up to a half larger.
         let slot_bytes = flushed.leaf_bytes + flushed.leaf_bytes / 4;
         self.used_bytes += flushed.pair_bytes.min(slot_bytes);
         Ok(())

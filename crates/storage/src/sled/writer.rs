@@ -55,8 +55,8 @@ const REOPEN_PAUSE_FACTOR: u32 = 50;
 /// has been written.
 const REOPEN_FACTOR_EXPORTING: usize = 6;
 
-/// The number of flushes that it takes for a removal to shrink the files. `RECLAIM_FLUSHES_MAX` is the maximum number
-/// of flushes in `reclaim`.
+/// After a removal, the files shrink only after `RECLAIM_FLUSHES` flushes. `reclaim` flushes at most
+/// `RECLAIM_FLUSHES_MAX` times.
 const RECLAIM_FLUSHES: usize = 3;
 const RECLAIM_FLUSHES_MAX: usize = 20;
 
@@ -271,8 +271,8 @@ impl Writer {
     }
 
     /// Removes `keys` from sled. A removal may have to read a leaf from disk. Returns the approximate size of the pairs
-    /// that remain in such leaves. These pairs cost as much as new pairs: the next flush writes them, and they stay in
-    /// memory.
+    /// that remain in the leaves that were read. These pairs cost as much as new pairs: the next flush writes them, and
+    /// they stay in memory.
     fn remove<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> io::Result<usize> {
         let mut keys = keys.peekable();
         if keys.peek().is_none() {
@@ -295,7 +295,8 @@ impl Writer {
         }
         self.packer.count_removals(count);
         self.removals += count;
-        // Cap the number of leaves at the number of removals, because the counter includes the reads of other threads.
+        // Cap the number of leaves at the number of removals, because `leaf_reads` also counts the reads of other
+        // threads.
         let leaves = (pack::leaf_reads(database) - reads_before).min(count);
         Ok((leaves * LEAF_FANOUT).saturating_sub(count) * (bytes / count))
     }

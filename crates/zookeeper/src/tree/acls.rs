@@ -33,7 +33,7 @@ impl Default for Shared {
 pub(super) struct Acls {
     lists: Slab<Shared>,
     numbers: BTreeMap<AclList, u32>,
-    /// The lists that the current log entry has added, or that have lost their last node in this entry.
+    /// The lists that the current log entry has added, or whose reference count it has lowered to 0.
     changed: Vec<u32>,
     /// The length of the longest list that has existed since the tree was loaded.
     len_max: usize,

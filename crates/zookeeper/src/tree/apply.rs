@@ -27,7 +27,7 @@ const ZXID_TIME_SHIFT: u32 = 20;
 /// A wall clock beyond the year 2109 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: i64 = 1 << 42;
 
-/// A session and the connection that it belongs to now.
+/// The result of a successful connection attempt: the session, and the number of its new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
     /// The session.

@@ -75,7 +75,8 @@ impl Tree {
         self.packed(index).unpack()
     }
 
-    /// The directory of a node. Does not unpack the node's other fields.
+    /// The part of a node that describes its children (`Directory`), if the node has one. Does not unpack the node's
+    /// other fields.
     pub(super) fn directory(&self, index: u32) -> Option<&Directory> {
         self.packed(index).directory()
     }

@@ -14,8 +14,8 @@ use super::undo::Undo;
 const PATHS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Collects `paths` until their total size reaches [`PATHS_BYTES_MAX`]; the first path is always included. The limit is
-/// needed because a node's name can be a megabyte long, so the paths of a few thousand nodes below that node would take
-/// gigabytes.
+/// needed because a node's name can be a megabyte long. The paths of a few thousand descendants of such a node would
+/// take gigabytes.
 pub(super) fn first_paths(paths: impl Iterator<Item = String>) -> Vec<String> {
     let mut bytes = 0;
     let is_within = |path: &String| {

@@ -140,9 +140,9 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has used up a slot, so
-    /// `next_slot` bounds these numbers. The exceptions are nodes and ACLs that were created and deleted by the same
-    /// log entry. They use no slot, so the bound has a margin for them.
+    /// Whether `index` is a plausible number for a node or an ACL. Every node and ACL has been written to at least one
+    /// storage slot, so `next_slot` bounds these numbers. The exceptions are nodes and ACLs that were created and
+    /// deleted by the same log entry. They use no slot, so the bound has a margin for them.
     fn is_number(&self, index: u32) -> bool {
         let numbers = self.tree.facts.next_slot + u64::from(SYSTEM_NODES + CREATED_AT_ONCE_MAX);
         u64::from(index) < numbers
@@ -210,7 +210,8 @@ impl Loader {
                 {
                     names.remove(&edge.name);
                 }
-                // The node's record may have been removed before the record of its counters.
+                // The node may have no record here: outdated records are removed gradually, and the node's own record
+                // may have been removed before the record of its counters.
                 tree.nodes.remove(index).and_then(|node| node.unpack().record)
             }
             Tombstone::Counters(index) => {

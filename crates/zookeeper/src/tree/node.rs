@@ -114,7 +114,8 @@ pub(super) struct Usage {
     pub(super) bytes: i64,
 }
 
-/// The part of a node that exists only if the node has a TTL or has ever had children.
+/// The part of a node that holds its children and its own place in the tree. It exists only if the node has a TTL or
+/// has ever had children.
 #[derive(Debug)]
 pub(super) struct Directory {
     /// The edge that leads to this node.

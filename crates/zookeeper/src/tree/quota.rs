@@ -58,7 +58,7 @@ impl Tree {
             return Ok(());
         };
         let text = self.node(limits).data.unwrap_or_default();
-        // Enforce `LIMITS_BYTES_MAX` only from feature level 3 on. Only commands of these levels have `bytes_max`.
+        // Enforce `LIMITS_BYTES_MAX` only from feature level 3 on. A command has `bytes_max` only from that level on.
         if text.len() > LIMITS_BYTES_MAX && rules.bytes_max.is_some() {
             return Ok(());
         }

@@ -7,7 +7,7 @@
 //! - A write that does not make the tree larger succeeds.
 //! - Sessions can still be opened. Otherwise no client could connect to delete data.
 //! - Locks and elections keep working, because they may use a reserve above the limit. The reserve is only for small
-//!   ephemeral nodes, container nodes and growing counters.
+//!   ephemeral nodes, container nodes, and node data that grows by a few bytes, such as a counter.
 
 use super::data::Tree;
 use super::node::ROOT;
@@ -30,9 +30,9 @@ const LOCK_BYTES_MAX: u64 = 1024;
 /// clients.
 const SESSION_LOCKS_MAX: usize = 256;
 /// As long as the tree has no more ephemeral nodes than this, clients can create them even if the reserve is used up.
-/// The reserve can be used up with so few ephemeral nodes if the limit was lowered.
+/// The guarantee matters after the limit was lowered, when other data may already fill the whole reserve.
 const GUARANTEED_LOCKS: usize = 1024;
-/// The maximum number of bytes that `setData` may add to a node from the reserve. Elections need this allowance,
+/// A `setData` may use the reserve if it grows the node by at most this many bytes. Elections need this allowance,
 /// because they store an epoch as text, and incrementing the epoch can make that text longer.
 const COUNTER_GROWTH_BYTES: u64 = 8;
 

@@ -90,7 +90,7 @@ impl Tree {
         self.sessions.due(clock_ms, self.facts.term_ms, count_max)
     }
 
-    /// The number of ephemeral nodes that a command deletes because it ends their session.
+    /// If `command` ends a session, the number of that session's ephemeral nodes that it deletes; otherwise 0.
     pub fn ended_nodes(&self, command: &Command<'_>) -> usize {
         let (Command::CloseSession { session, .. } | Command::ExpireSession(session)) = command
         else {

@@ -162,8 +162,8 @@ impl Tree {
         let (parent_path, _) = path::split_deletable(path)?;
         let parent = self.locate(parent_path).ok_or(Code::NoNode)?;
         self.check(caller, parent.index, permission::DELETE)?;
-        // This lookup also refuses the path `//a`. The check above accepts it, because its parent is the root, but no
-        // node has this path.
+        // This lookup also refuses the path `//a`. No node has this path, but the checks above accept it, because they
+        // take the root for its parent.
         let at = self.locate(path).ok_or(Code::NoNode)?;
         next_version(self.node(at.index).version, version)?;
         if self.node(at.index).children() > 0 {

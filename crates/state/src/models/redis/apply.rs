@@ -90,8 +90,8 @@ impl<B: Backend> State<B> {
         self.models.redis.model.setting(name)
     }
 
-    /// Executes Redis commands. Returns a reply for each command that is not deferred to a later entry, or `None` if a
-    /// watched key has changed.
+    /// Executes Redis commands. Returns a reply for each command that is not deferred to a later entry. If a watched
+    /// key has changed, executes no command and returns `None` instead of the replies.
     pub(crate) fn apply_redis(&mut self, command: &Command, redis: &RedisCommands) -> Response {
         let now_ms = self.time_unix_ms;
         self.models.redis.begin(now_ms, self.cluster.incarnation);
@@ -127,8 +127,8 @@ impl<B: Backend> State<B> {
     }
 
     /// Executes the commands one after the other. Two limits apply unless `is_atomic` is set. Once the replies take too
-    /// much memory, further commands are refused. Once the entry has used its budget, the remaining commands are
-    /// deferred.
+    /// much memory, further commands are refused. Once the log entry has used up its budget of work, the remaining
+    /// commands are deferred to a later entry.
     fn apply_redis_commands(
         &mut self,
         command: &Command,

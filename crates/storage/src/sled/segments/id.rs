@@ -59,8 +59,8 @@ impl Id {
         }
     }
 
-    /// The id of `key` if it is a valid append-only key. Otherwise returns an id at which a scan from `key` can start.
-    /// No key at or after `key` has a lower id.
+    /// The id of `key` if it is a valid append-only key. Otherwise returns a lower bound for the ids of all keys at or
+    /// after `key`, so that a scan from `key` can start there.
     pub(super) fn floor(key: &[u8]) -> Id {
         let (first, rest) = key.split_first().unwrap_or((&0, &[]));
         let Some(at) = APPEND_ONLY_PREFIXES.iter().rposition(|prefix| prefix <= first) else {

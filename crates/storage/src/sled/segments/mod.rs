@@ -9,8 +9,9 @@
 //! rows/<number>.tmp  a segment before its first flush; deleted at startup, before sled needs any disk space
 //! !rows <number>  →  the valid length of the file, and which of its pairs are removed      (catalog, in sled)
 //! ```
-//! The catalog is in sled, so it changes atomically with everything else in a flush. Segments are made durable before
-//! the flush that adds them to the catalog, and deleted after the flush that removes them from it.
+//! The catalog is in sled, so it changes atomically with everything else in a flush. A segment's file is synced before
+//! the flush that adds the segment to the catalog. The file is deleted only after the flush that removes the segment
+//! from the catalog.
 //!
 //! All keys in a segment have the same first byte.
 //!

@@ -22,8 +22,8 @@ const BLOCK_BYTES: usize = 64 * 1024;
 const HEAD_BYTES: usize = 8;
 const ID_BYTES: usize = 16;
 
-/// The maximum space that a removed pair takes in the catalog. It is smaller than an id, because the ids are sorted and
-/// compress well.
+/// The maximum space that a removed pair takes in the catalog. The catalog stores the pair's id, but needs less than
+/// the id's size, because the ids are sorted and compress well.
 pub(crate) const TOMBSTONE_BYTES: u64 = 4;
 
 /// The name of the file of segment `number`.
@@ -34,7 +34,7 @@ pub(super) fn file_name(number: u64) -> String {
 /// The removed pairs of a segment.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct Tombstones {
-    /// The ids whose last eight bytes are zero, which is true of nearly all ids. Only their first eight bytes are
+    /// The removed ids whose last eight bytes are zero. Nearly all ids have this form. Only their first eight bytes are
     /// stored.
     pub(super) plain: RoaringTreemap,
     pub(super) others: BTreeSet<Id>,
@@ -298,7 +298,7 @@ impl Block {
         Ok(if bytes == 0 { 0 } else { (HEAD_BYTES + bytes) as u64 })
     }
 
-    /// Visits the pairs that are not removed until `visit` breaks. `buffer` is a reusable buffer.
+    /// Calls `visit` for each live pair, and stops when `visit` returns `Break`. `buffer` is a reusable buffer.
     pub(super) fn visit<B>(
         &self,
         buffer: &mut Vec<u8>,

@@ -30,7 +30,7 @@ const REMOVALS_PER_LOCK: usize = 1024;
 /// Number of pairs that are migrated from sled at a time.
 const MIGRATION_CHUNK: usize = 4096;
 
-/// The extension of a file that was never in the catalog.
+/// The file name extension of a segment that has not been added to the catalog yet.
 const UNFINISHED: &str = "tmp";
 
 /// The only writer of the segments.

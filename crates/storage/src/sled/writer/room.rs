@@ -15,7 +15,7 @@ use crate::sled::estimate::Estimate;
 use crate::sled::queue::Commit;
 use crate::sled::segments::Urgency;
 
-/// A flush is due once its commits need more than 1/`FLUSH_PART` of the free space.
+/// A flush is due once the unflushed commits need more than 1/`FLUSH_PART` of the free space.
 const FLUSH_PART: u64 = 4;
 
 /// The volume's reserve of free space is increased by 1/`UPKEEP_PART` of the store's size. That is enough to rewrite
@@ -32,7 +32,7 @@ impl Writer {
         estimate.bytes() + self.segments.catalog_bytes()
     }
 
-    /// Whether the next flush can wait, as far as disk space is concerned.
+    /// Whether the commits in `estimate` need so little of the free disk space that their flush can wait.
     pub(super) fn is_modest(&self, estimate: &Estimate) -> bool {
         estimate.commit_bytes() <= self.shared.volume.free_bytes() / FLUSH_PART
     }
@@ -89,8 +89,8 @@ impl Writer {
     fn wait_for_room(&mut self, commits: &mut Vec<Commit>) -> Result<usize, StorageError> {
         let first = self.estimate.with_net(&commits[..1]);
         let _pause = self.shared.volume.pause(self.needed_bytes(&first));
-        // Take the queued commits, too. This makes pending exports fail, because an export has to end exactly at its
-        // last commit, but the taken commits may be applied all at once.
+        // Take the queued commits, too. This makes pending exports fail: an export needs a flush right after one
+        // particular commit, but the taken commits may be applied all at once.
         commits.extend(self.shared.queue.take_all());
         let mut all = self.estimate.with_net(commits);
         loop {
