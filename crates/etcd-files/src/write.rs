@@ -46,7 +46,7 @@ pub struct Leaf {
 pub struct Tree {
     leaves: Vec<Leaf>,
     children: Vec<Child>,
-    /// The size of the last leaf.
+    /// The bytes used so far in the last leaf.
     open_bytes: usize,
 }
 
@@ -110,8 +110,8 @@ struct PlacedTree {
     end: u64,
 }
 
-/// The layout of a file. Its parts are written in this order: the beginning, the leaves and branches of each large
-/// bucket, the end.
+/// The layout of a file. It is written in this order: first `begin`, then the leaves and branches of each large bucket,
+/// and finally `end`.
 #[derive(Debug)]
 pub struct File {
     large: Vec<PlacedTree>,
@@ -123,8 +123,8 @@ pub struct File {
 }
 
 impl File {
-    /// Lays out a file. The pairs of the `small` buckets are passed here, and the pairs of the `large` buckets are
-    /// passed later. The keys must be in order.
+    /// Lays out a file. The pairs of the `small` buckets are passed here. The pairs of the `large` buckets are passed
+    /// later, to `write_leaf`. The keys must be in order.
     pub fn new(small: &[(&str, Vec<Pair>)], large: Vec<(&str, Tree)>) -> File {
         let mut roots = Vec::new();
         let mut pages = Vec::new();
@@ -328,7 +328,7 @@ mod tests {
         }
     }
 
-    /// Checks the page `id` and those below it as bbolt expects them. Returns their first key and the height.
+    /// Checks that the subtree at page `id` has the structure that bbolt expects. Returns its first key and its height.
     fn check(file: &[u8], id: u64, seen: &mut Vec<u64>) -> (Vec<u8>, usize) {
         let page = &file[id as usize * PAGE_BYTES..];
         let number = |at: usize| u32::from_le_bytes(page[at..at + 4].try_into().unwrap());

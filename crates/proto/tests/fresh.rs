@@ -24,8 +24,8 @@ const FILES: [&str; 9] = [
 
 const REFLECTION: &str = "grpc/reflection/v1/reflection.proto";
 
-/// The earlier version of [`REFLECTION`]. The two versions differ only in their names, so the earlier version is
-/// derived from the file of the newer version.
+/// The earlier version of [`REFLECTION`]. It has no source file. The two versions differ only in their names, so it is
+/// generated from the newer file by replacing `v1` with `v1alpha`.
 const REFLECTION_ALPHA: &str = "grpc/reflection/v1alpha/reflection.proto";
 
 /// The files with the services of the client port. Reflection describes these and their imports.
@@ -161,7 +161,8 @@ fn values(name: &str, files: &FileDescriptorSet) -> Vec<(String, i32)> {
     found.value.iter().map(|value| (value.name().to_owned(), value.number())).collect()
 }
 
-/// Writes the descriptors of the [`REFLECTED`] files to `out`, with the table of `quorate_proto::descriptors`.
+/// Writes the descriptors of the [`REFLECTED`] files to `out`. Also writes the table that lists them for
+/// `quorate_proto::descriptors`.
 fn write_descriptors(sources: &Path, out: &Path) {
     let derived = tempfile::tempdir().expect("a scratch directory");
     let alpha = derived.path().join(REFLECTION_ALPHA);

@@ -48,8 +48,8 @@ impl Work<'_> {
             if !spec.name.starts_with("eval") || self.space.rules < Rules::Level2 {
                 let answer = self.run_with_room(spec, args);
                 // Charge the work of building the reply to the log entry's budget. The size limit on replies does not
-                // bound this work: after one reply has reached that limit, the rest of a transaction and the commands
-                // of other clients still run.
+                // bound this work. Even after a reply has reached that limit, the remaining commands of its transaction
+                // still run, and so do the commands of other clients.
                 if let Ok(reply) = &answer
                     && (self.space.transaction.is_some() || copies_entries(spec))
                 {

@@ -198,8 +198,9 @@ impl Shape {
         let around = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let mut cells: Vec<Cell> = Vec::new();
         let beside = |to| match to {
-            // At the eastern and northern edges of the map, the centre's cell lies outside the grid. Do not wrap this
-            // cell around, because the stored positions on these edges also have hashes outside the grid.
+            // If the centre is exactly on the eastern or northern edge of the map, its cell lies outside the grid. Do
+            // not wrap this cell around to the opposite edge, because the stored positions on these edges also have
+            // hashes outside the grid.
             (0, 0) if rules >= Rules::Level2 => cell,
             to => cell.beside(to),
         };
@@ -225,7 +226,8 @@ impl Shape {
         (corner(-1.0), corner(1.0))
     }
 
-    /// The number of halvings at which a cell and its neighbours are usually just large enough to cover the area.
+    /// Chooses the cell size for a search, as a number of halvings. At this size, a cell and its neighbours are usually
+    /// just large enough to cover the area.
     fn steps(self, latitude: f64) -> u32 {
         let mut reach = match self {
             Shape::Circle { radius_meters } => radius_meters,

@@ -9,7 +9,7 @@ use crate::reply::Error;
 /// The steps for starting a match.
 const START_STEPS: u64 = 8;
 
-/// Each name adds four steps per byte to the budget, but only for up to this many bytes.
+/// `fits_name` increases the budget by four steps per byte of the name, counting at most this many bytes.
 const NAME_BYTES: usize = 128;
 
 const TOO_MANY_STEPS: Error = Error::new("ERR matching the pattern takes too many steps");
@@ -26,8 +26,8 @@ pub fn fits(pattern: &[u8], text: &[u8], meter: &mut Meter) -> Result<bool, Erro
     found.ok_or(TOO_MANY_STEPS)
 }
 
-/// Like [`fits`], for one name of a list. Each name adds to the budget, so that ordinary patterns work on lists of any
-/// length.
+/// Like [`fits`], for one of many names that are matched against the same pattern. Each name adds to the budget, so
+/// that ordinary patterns work on any number of names.
 ///
 /// # Errors
 /// If `meter` runs out of steps.

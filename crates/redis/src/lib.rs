@@ -1,10 +1,10 @@
 //! Redis's data types and commands, implemented as a deterministic state machine whose only inputs are commands and
 //! time.
 //!
-//! The server keeps a [`Keyspace`] in its replicated state. For each log entry with Redis commands, the server starts a
-//! step with a timestamp, executes the commands, and finishes the step. The results are replies, events, and records
-//! for the disk. This crate uses no clocks, random numbers, tasks or sockets, so every member computes the same
-//! results.
+//! The server keeps a [`Keyspace`] in its replicated state. For each log entry with Redis commands, the server calls
+//! `Keyspace::begin` with a timestamp, executes the commands, and calls `Keyspace::finish`. The results are replies,
+//! events, and records for the disk. This crate uses no clocks, random numbers, tasks or sockets, so every member
+//! computes the same results.
 //!
 //! - `call`: calls a command by its name. `execute`: executes a command that has already been looked up.
 //! - [`command`]: the table of commands. `spec`: the types of the table's rows. `commands`: the implementations of the
@@ -51,6 +51,6 @@ pub use keyspace::{
 pub use rules::Rules;
 pub use script::{SCRIPT_STACK_BYTES, declares_reads_only, has_patched_lua};
 
-/// When a transaction is refused, each of its commands gets an error with this prefix as its reply. EXEC returns the
-/// error to the client only once.
+/// The prefix of the error that each command of a refused transaction gets as its reply. EXEC returns the error to the
+/// client only once.
 pub const ABORTED: &str = "EXECABORT Transaction discarded because of: ";

@@ -243,9 +243,8 @@ pub(crate) fn sum(rules: Rules, one: &[u8], other: &[u8]) -> Result<Option<Strin
         }
         float_by(rules, text)?;
         let text = std::str::from_utf8(text).map_err(|_| Error::NOT_A_FLOAT)?;
-        // Add an exponent to hexadecimal numbers, because the parser requires an exponent. The text is known to be a
-        // valid number. Parsing can therefore fail only for infinity, for which the parser expects a different
-        // spelling.
+        // Add an exponent to hexadecimal numbers, because the parser requires an exponent. `float_by` has already
+        // accepted the text. So parsing can fail only for infinity, which this parser spells differently.
         let lacks_exponent = text.contains(['x', 'X']) && !text.contains(['p', 'P']);
         let parsed = match lacks_exponent {
             true => format!("{text}p0").parse::<X87DoubleExtended>(),

@@ -120,7 +120,8 @@ pub struct Replies {
     /// The size of the replies, which determines which commands are refused. The text of statuses and errors is
     /// excluded, because release 0.2.0 does not count it, and all members must refuse the same commands of a log entry.
     bytes: usize,
-    /// The size of the text of statuses and errors, which determines which replies are omitted.
+    /// The total length of the status and error messages. Once it exceeds `BYTES_MAX`, further replies with long
+    /// messages are omitted.
     message_bytes: usize,
 }
 
@@ -220,7 +221,7 @@ impl Reply {
             | Reply::Pairs(all)
             | Reply::Named(all)
             | Reply::Push(all) => all.iter().map(Reply::bytes).sum(),
-            // Ignore the recorded commands: the size must be the same on all members.
+            // Ignore the recorded commands: they differ between members, but the size must be the same on all members.
             Reply::Traced(reply, _) => return reply.bytes(),
             _ => self.message_bytes(),
         };

@@ -9,8 +9,8 @@ use crate::reply::{Error, Reply};
 
 /// The maximum number of arguments of a command, as in Redis. [`Bounds::command_bytes`] limits their size.
 const ARGUMENTS_MAX: i64 = i32::MAX as i64;
-/// The maximum length of an argument, as in Redis. A longer argument closes the connection. An argument that only
-/// exceeds [`Bounds::bytes`] is skipped instead.
+/// The maximum length of an argument, as in Redis. A longer argument closes the connection. An argument that is within
+/// this limit but exceeds [`Bounds::bytes`] is skipped instead.
 const ARGUMENT_BYTES_MAX: i64 = 512 * 1024 * 1024;
 /// The memory overhead of an argument, in addition to its bytes.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
@@ -192,8 +192,8 @@ impl Reader {
     /// Discards as much of an argument as has arrived. `left` is the number of bytes of the argument that remain to be
     /// discarded, without the line end. Returns false if more data has to arrive.
     fn pass_over(&mut self, left: usize, buffer: &mut BytesMut) -> bool {
-        // Discard the line end only once both of its bytes have arrived. `length` counts only the argument's bytes, so
-        // it cannot record that half of a line end is left.
+        // Discard the line end only once both of its bytes have arrived. `self.length` counts only the argument's
+        // bytes, so it cannot record that half of a line end is left.
         let there = left.min(buffer.len());
         buffer.advance(there);
         self.length = Some(left - there);

@@ -1,8 +1,7 @@
 //! CONFIG: settings that all members share, and parameters that Redis tools expect.
 //!
 //! Clients set some of Redis's parameters out of habit. The parameters that apply to Quorate take effect. All other
-//! parameters are only stored and returned, because the behaviour that they control is always on or does not exist in
-//! Quorate.
+//! parameters are only stored and returned. They control features that Quorate either always enables or does not have.
 
 use Kind::{Events, Fixed, Memory, Number, Policy, Text, YesOrNo};
 use bytes::Bytes;

@@ -1,8 +1,8 @@
 //! Splits a command that removes or returns many elements into several short ones.
 //!
 //! Members apply a log entry as a whole. Each part of a split command gets its own entry, so that other clients are
-//! served between the parts. Those clients may change the key in the meantime. The parts are therefore built so that a
-//! part never removes an element that the whole command would keep if it ran at that moment.
+//! served between the parts. Those clients may change the key in the meantime. Each part is therefore built to remove
+//! only elements that the original command would also remove if it ran at that moment.
 
 use std::collections::VecDeque;
 
@@ -119,8 +119,8 @@ impl View<'_> {
 }
 
 /// Splits a command whose argument at `count_at` requests `count` elements. `existing` is the number of elements that
-/// exist when the command is split. The last part requests the whole remainder of `count`, even beyond `existing`,
-/// because more elements may have been added by the time that part runs.
+/// exist when the command is split. The last part requests all that is left of `count`, even if fewer elements exist
+/// now, because more may have been added by the time it runs.
 fn counted_parts(
     args: Args<'_>,
     count_at: usize,

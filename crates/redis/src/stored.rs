@@ -17,7 +17,7 @@ use crate::number::integer;
 use crate::spec::{Args, Group, Run, Spec, flag, sources_and_targets};
 use crate::{Rules, commands, rdb};
 
-/// The allowance per record for the key and the header that the storage adds.
+/// The bytes that the storage adds to each record: its storage key and a header.
 pub const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 /// The overhead of each argument or element, in addition to its bytes: its length, and its share of a record's
@@ -48,7 +48,7 @@ enum Growth {
     Sources,
     /// The longest string that the command reads.
     Longest,
-    /// The keys that the command's patterns name.
+    /// The keys that SORT looks up with its GET patterns.
     Patterns,
     /// The value in the command's payload.
     Payload,
@@ -116,8 +116,8 @@ pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
     }
 }
 
-/// Whether a command is a script or a SORT with patterns. The upper bounds of these commands are far too high to
-/// reserve that much space, so [`Keyspace::set_room`](crate::Keyspace::set_room) limits their growth instead.
+/// Whether a command is a script or a SORT with patterns. The upper bounds of these commands are far more space than a
+/// member can reserve, so [`Keyspace::set_room`](crate::Keyspace::set_room) limits their growth instead.
 pub fn is_open_ended(args: &[Bytes]) -> bool {
     matches!(classified(args), Some((_, Growth::Script | Growth::Patterns)))
 }
@@ -182,8 +182,8 @@ impl View<'_> {
                 let count = counts.max().map_or(100, i64::unsigned_abs);
                 count.saturating_mul(ELEMENT_BYTES).min(view.entry(&args[1]).map_or(0, memory))
             }
-            // Double the memory limit: a script's last command may begin just below the limit, and then store the same
-            // amount again.
+            // Double the memory limit: a script's last command may begin when the keys are just below the limit, and
+            // then double their size.
             Growth::Script => {
                 room().saturating_mul(2).saturating_add(self.space.script_limits().memory as u64)
             }

@@ -7,11 +7,11 @@
 //! The last free bytes of a [`Volume`] are its *reserve*. The more urgent a write is, the more of the reserve it may
 //! use:
 //!
-//! | write | leaves free | otherwise |
+//! | write | must leave free | if it does not fit |
 //! |---|---|---|
 //! | spare files of the log, snapshots | the reserve | it is given up |
 //! | a command that adds data | 3/4 of the reserve; admitted only while the whole reserve is free | it is refused |
-//! | a small one, such as for a lock | 5/8 | it is refused |
+//! | a small command, such as for a lock | 5/8 | it is refused |
 //! | the storage: flushes, and merges that return space | 1/8 | a flush waits, a merge is postponed |
 //! | the log | 1/64 | it waits |
 //!
@@ -29,9 +29,9 @@ use std::sync::Arc;
 
 pub use volume::{Claim, Pause, Promise, Volume, Writer};
 
-/// When space runs low, commands that store at most this many bytes are still admitted for a while after larger
-/// commands are refused. This way, a client that fills the disk with data does not keep other clients from taking
-/// locks.
+/// A command that stores at most this many bytes counts as small. When space runs low, larger commands are refused
+/// first, and small commands only later. This way, a client that fills the disk with data does not keep other clients
+/// from taking locks.
 pub const SMALL_COMMAND_BYTES: u64 = 4096;
 
 /// The maximum overhead that the log and the storage each add to a command: headers, keys and positions.

@@ -13,7 +13,8 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 
-/// The reserve of a real file system, without the part that grows with the state.
+/// The fixed part of the reserve on a real file system. `Volume::set_upkeep_bytes` adds a part that grows with the
+/// state.
 const RESERVE_BYTES: u64 = 16 << 20;
 
 type Measure = Box<dyn Fn() -> io::Result<u64> + Send>;
@@ -167,7 +168,8 @@ impl Volume {
         Claim { volume: Arc::clone(self), writer, bytes: 0 }
     }
 
-    /// Reports that the storage waits for `needed_bytes`, until the returned guard is dropped.
+    /// Reports that the storage is waiting for `needed_bytes` of free space. The volume counts as paused until the
+    /// returned guard is dropped.
     pub fn pause(self: &Arc<Self>, needed_bytes: u64) -> Pause {
         self.pauses.fetch_add(1, SeqCst);
         tracing::error!(

@@ -93,7 +93,7 @@ impl Field {
     }
 }
 
-/// A string, and the bytes that a command changes.
+/// A stored string, with an overlay of the bytes that the current command has changed.
 struct Edit<'a> {
     text: Option<Text<'a>>,
     changed: BTreeMap<usize, u8>,

@@ -184,7 +184,8 @@ impl<'a> CombineArgs<'a> {
                 for (score, member) in sources[order[0]].members() {
                     let first = weighed(score, self.weights[order[0]]);
                     let all = order[1..].iter().try_fold(first, |sum, at| {
-                        // As in Redis, infinity times 0 stays NaN here. Summing later turns the NaN into 0.
+                        // As in Redis, an infinite score times a weight of 0 gives NaN here, not 0. With
+                        // `Aggregate::Sum`, the sum then becomes 0.
                         let score = sources[*at].score(&member)? * self.weights[*at];
                         Some(self.aggregate.of(sum, score))
                     });

@@ -1,4 +1,4 @@
-//! Geospatial commands: sorted sets whose scores are the hashes of `geohash`.
+//! Geospatial commands: they work on sorted sets whose scores are geohashes (see the module `geohash`).
 
 use bytes::Bytes;
 
@@ -131,7 +131,7 @@ enum Center<'a> {
 struct GeoSearchArgs<'a> {
     rules: Rules,
     center: Option<Center<'a>>,
-    /// The area, and the length in metres of the unit in which distances are returned.
+    /// The search area, and the unit of the returned distances, given as metres per unit.
     shape: Option<(Shape, f64)>,
     count: Option<usize>,
     /// Whether the search may return any matches rather than the nearest matches (the ANY option).
@@ -212,9 +212,10 @@ impl<'a> GeoSearchArgs<'a> {
         rest
     }
 
-    /// Whether an option is allowed at this point. `earlier` is the value already parsed for the same option, or for an
-    /// alternative that excludes it, such as BYBOX for BYRADIUS. As in Redis, an option may be repeated, and its last
-    /// value applies. At feature level 1, repeated options are refused.
+    /// Whether an option is allowed at this point. `earlier` is the centre or area that was already parsed, if any.
+    /// `is_same` tells whether it came from the same option, because alternatives such as BYBOX and BYRADIUS exclude
+    /// each other. As in Redis, an option may be repeated, and its last value applies. At feature level 1, repeated
+    /// options are refused.
     fn may_follow<T>(&self, earlier: Option<&T>, is_same: impl Fn(&T) -> bool) -> bool {
         earlier.is_none_or(|earlier| self.rules >= Rules::Level2 && is_same(earlier))
     }
@@ -294,7 +295,7 @@ impl<'a> GeoSearchArgs<'a> {
         Ok(())
     }
 
-    /// The matching positions. They are sorted only if this is requested or their number is limited.
+    /// The matching positions. They are sorted by distance only if the command has ASC or DESC, or COUNT without ANY.
     fn places<'s>(&self, sorted: &'s Sorted, rules: Rules) -> Result<Vec<Match<'s>>, Error> {
         let (Some(center), Some((shape, unit))) = (self.center, self.shape) else {
             return Ok(Vec::new());

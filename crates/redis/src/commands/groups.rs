@@ -104,7 +104,8 @@ fn xpending(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::Array(found.take(count).collect()))
 }
 
-/// The number of pending entries, their first and last ids, and the number for each consumer.
+/// The summary form of XPENDING: the number of pending entries, their first and last ids, and how many of them each
+/// consumer has.
 fn summary(group: &Group) -> Reply {
     let mut pending = group.pending_from(Id::default(), None).map(|(id, ..)| id);
     let Some(first) = pending.next() else {
@@ -414,7 +415,8 @@ fn fresh(
     Some(new.collect())
 }
 
-/// Whether all entries after `last` still exist. `last` is the id of an existing entry.
+/// Whether none of the entries after the id `last` has been trimmed or deleted. False if `last` precedes the stream's
+/// first entry, or if an entry with the id `last` was deleted.
 fn is_whole_from(stream: &Stream, last: Id) -> bool {
     stream.first().is_none_or(|first| first.id() <= last) && !stream.has_gap(last)
 }

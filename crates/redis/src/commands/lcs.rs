@@ -8,8 +8,8 @@ use crate::reply::{Answer, Error, Reply};
 use crate::rules::Rules;
 use crate::spec::Args;
 
-/// The maximum result of [`words`]. A comparison of this size takes 128 MB of memory, and blocks the apply loop for
-/// tens of milliseconds.
+/// LCS refuses strings for which [`words`] exceeds this limit. A comparison of this size takes 128 MB of memory, and
+/// blocks the apply loop for tens of milliseconds.
 pub(crate) const WORDS_MAX: usize = 1 << 24;
 /// At feature level 1, the maximum product of the two lengths.
 const LEVEL_1_PAIRS_MAX: usize = 1 << 24;
@@ -91,7 +91,7 @@ pub(super) fn lcs(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::Map(vec![Reply::text("matches"), matches, Reply::text("len"), len]))
 }
 
-/// The common subsequence, and its ranges from the last to the first.
+/// Returns the longest common subsequence, and the matching ranges that it consists of, in reverse order.
 ///
 /// Row N of the bit matrix describes the first N bytes of `one`. Let L(C) be the length of the longest subsequence that
 /// these N bytes have in common with the first C bytes of `other`. Bit C of the row is clear if L(C + 1) is greater

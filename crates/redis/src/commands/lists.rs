@@ -273,8 +273,9 @@ pub(super) fn affected(view: &View<'_>, args: Args<'_>) -> usize {
 pub(crate) fn trims(view: &View<'_>, args: Args<'_>, count_max: usize) -> Option<Vec<Vec<Bytes>>> {
     let (mut start, mut end) = (integer(&args[2]).ok()?, integer(&args[3]).ok()?);
     let len = view.get::<List>(&args[1]).ok().flatten()?.len();
-    // If the range is empty for every possible length of the list, replace it with the range 1 to 0. A range such as
-    // 20000 to -1 does not qualify: it may be empty now, but other clients can add enough elements to change that.
+    // If the range is empty for every possible length of the list, replace it with the equivalent range 1 to 0. A range
+    // such as 20000 to -1 is not replaced: it may be empty now, but it no longer is once other clients have added
+    // enough elements.
     if start > end && (start < 0) == (end < 0) {
         (start, end) = (1, 0);
     }
@@ -394,7 +395,8 @@ fn lset(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let rules = work.space.rules;
     let nanos = work.change(&args[1], |list: &mut List| {
         let is_rebuilt = list.replace(place, Data::from(&args[3][..]), rules);
-        // Estimate the time in nanoseconds. Rebuilding the list takes about a nanosecond per byte of memory.
+        // Return the estimated time of the change, in nanoseconds. Rebuilding the list takes about a nanosecond per
+        // byte of memory.
         (if is_rebuilt { list.bytes() } else { list.search_nanos(place) }, true)
     })?;
     work.space.count_unestimated(nanos);

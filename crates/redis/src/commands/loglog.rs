@@ -95,7 +95,8 @@ impl Registers {
         out
     }
 
-    /// Encodes the registers in the sparse format; `None` if that is too long.
+    /// Encodes the registers in the sparse format; `None` if the result is too long, or a register is too high for that
+    /// format.
     fn runs(&self) -> Option<Vec<u8>> {
         let mut runs = Vec::new();
         for run in self.0.chunk_by(|one, other| one == other) {

@@ -1,5 +1,5 @@
-//! The implementations of the commands, with one file per group. Each file defines the rows for its commands, and the
-//! module `command` combines these rows into the command table.
+//! The implementations of the commands, with one file per group. Each file defines its own rows of the command table,
+//! and the module `command` combines them.
 //!
 //! The helper modules `args` and `subcommands` are shared by several groups, and `entries` is shared by the stream
 //! commands. `key_positions` finds the keys of a command.

@@ -158,8 +158,8 @@ struct RangeArgs<'a> {
 }
 
 impl<'a> RangeArgs<'a> {
-    /// Parses the arguments, starting at the first bound of the range. `fixed` contains the order and the direction if
-    /// the name of the command implies them.
+    /// Parses the arguments, starting at the first bound of the range. If the command's name implies the order and the
+    /// direction, as ZREVRANGEBYSCORE does, `fixed` contains them.
     fn read(
         rules: Rules,
         args: Args<'a>,
@@ -259,7 +259,8 @@ pub(super) fn affected(view: &View<'_>, command: &str, args: Args<'_>) -> usize 
 }
 
 /// Splits a command that removes a range into several commands, called parts. Each part removes up to `count_max`
-/// members, or more if members have equal scores. Returns `None` if the command cannot be split.
+/// members. A part may exceed that number, because a range by score cannot separate members with equal scores. Returns
+/// `None` if the command cannot be split.
 pub(crate) fn removals(
     view: &View<'_>,
     command: &str,
@@ -277,8 +278,8 @@ pub(crate) fn removals(
     let count = found.len();
     let parts = (0..count).step_by(count_max);
     let ends: Vec<[Bytes; 2]> = match part.ends {
-        // Do not split the command if `start` and `end` count from opposite ends. The two positions would move relative
-        // to each other if other clients changed the set between two parts.
+        // Do not split the command if `start` counts from the highest score and `end` from the lowest. The two
+        // positions would move relative to each other if other clients changed the set between two parts.
         Ends::Ranks(start, end) if start < 0 && end >= 0 => return None,
         Ends::Ranks(start, end) => {
             // Each part counts ranks from the same end as the original command, because other clients may add members.

@@ -41,8 +41,8 @@ struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    /// Parses the options. TYPE is accepted only if `type_rules` is set. Its value is then validated by the rules of
-    /// that feature level.
+    /// Parses the options. TYPE is accepted only if `type_rules` is set. In that case, `type_rules` determines whether
+    /// an unknown type name is refused.
     fn read(args: Args<'a>, type_rules: Option<Rules>) -> Result<Self, Error> {
         let mut options = ScanArgs { count: 10, pattern: None, type_name: None };
         let (pairs, rest) = args.as_chunks::<2>();

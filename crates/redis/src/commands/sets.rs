@@ -100,9 +100,9 @@ fn smove(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     }
     work.change(from, |set: &mut Set| ((), set.remove(member).is_some()))?;
     work.notify_removal(class::SET, "srem", from);
-    // Do not touch the target set if it already contains the element. Feature level 1 lacks this check: it marks the
-    // set as changed, but does not save it. A restart clears that mark, so cluster members that restart later differ
-    // from the cluster members that keep running.
+    // Do not touch the target set if it already contains the element. Feature level 1 lacks this check: there, a part
+    // of the set is marked as unsaved, but no record is written. A restart clears that mark, so a cluster member that
+    // has restarted differs from one that has not.
     if is_known && work.space.rules >= Rules::Level2 {
         return Ok(true.into());
     }

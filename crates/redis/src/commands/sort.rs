@@ -75,8 +75,8 @@ pub(super) fn keys_of<'a>(args: Args<'a>) -> Vec<&'a Bytes> {
 }
 
 /// Looks up the value for `element` at the key that `pattern` describes. The value is a string, or a hash field if the
-/// pattern contains `->`. The processed bytes are charged to the meter, because a long pattern or value may be
-/// processed once per element.
+/// pattern contains `->`. The bytes of the pattern and of the value are charged to `View::meter`, because both may be
+/// long and this function runs for every element.
 fn look_up(view: &View<'_>, pattern: &[u8], element: &Data) -> Result<Option<Data>, Error> {
     if pattern == b"#" {
         return Ok(Some(Data::clone(element)));
@@ -206,8 +206,8 @@ fn sort(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     work.space.count_metered(view.meter.get());
     let found = found?;
     let Some(to) = options.store else { return Ok(replies(found)) };
-    // Count the full size of the elements. They may share memory with the source keys now, but after a restart they are
-    // separate copies.
+    // Count the full size of the elements, even though they may share memory with the source keys now. After a restart,
+    // they are separate copies.
     let bytes: usize = found.iter().flatten().map(|data| data.len()).sum();
     // With an eviction policy, memory is nearly always full, so the result is allowed to exceed the memory limit
     // slightly. At feature level 1, the limit is strict.

@@ -32,7 +32,7 @@ pub(crate) const TABLE: &[Spec] = table! {
 
 /// The number of entries in a block (a listpack) of a Redis stream. With `~`, only whole blocks are trimmed.
 const BLOCK_ENTRIES: usize = 100;
-/// A block holds fewer than `BLOCK_ENTRIES` entries if its size reaches about this many bytes first.
+/// A block is also full once it reaches about this size, even if it has fewer than `BLOCK_ENTRIES` entries.
 const BLOCK_BYTES: usize = 4096;
 
 /// Which entries are kept.
@@ -242,7 +242,7 @@ fn trim_at(args: Args<'_>) -> Option<usize> {
 }
 
 /// Whether XADD or XTRIM is certain to remove only a few entries. That is the case if the command does not trim at all,
-/// or if it trims with `~`, which limits the number of removed entries.
+/// or if it trims with `~` and without LIMIT, so that the default limit applies.
 pub(crate) fn trims_few(name: &str, args: Args<'_>) -> bool {
     let is_approximate = |at: usize| {
         let has_limit = args.get(at + 3).is_some_and(|arg| is(arg, "LIMIT"));

@@ -152,7 +152,7 @@ pub fn consumer_group(args: Args<'_>) -> Option<&Bytes> {
     ReadArgs::read(args).ok()?.group.map(|(group, _)| group)
 }
 
-/// The arguments of XREAD, with each `$` replaced by the id that it currently stands for.
+/// The arguments of XREAD, with each `$` replaced by the current last id of its stream.
 pub fn known_ids(view: &View<'_>, args: Args<'_>) -> Vec<Bytes> {
     let mut known = args.to_vec();
     if let Ok(read) = ReadArgs::read(args) {

@@ -25,8 +25,8 @@ fn is_of_streams(name: &[u8]) -> bool {
     matches!(name, [b'x' | b'X', ..])
 }
 
-/// Whether the reply of a command contains copies of stream entries. Any other reply either shares its data with the
-/// keys, or is copied at a cost that the command's estimate already covers.
+/// Whether the reply of a command contains copies of stream entries. Other commands either share the data of their
+/// reply with the keys, or already include the copying in their estimate.
 pub(crate) fn copies_entries(spec: &Spec) -> bool {
     matches!(
         spec.name,
@@ -59,8 +59,8 @@ impl Keyspace {
             let more = view.entry_steps(spec, args);
             let is_estimated = more > 0 && Cost::fixed(args) != Some(Cost::default());
             steps = steps.saturating_add(more);
-            // The entry's budget is used up, so scripts are deferred. Short commands still run: if they were deferred,
-            // their clients might have to wait for another long script in the next entry.
+            // The entry's budget is used up, so scripts are deferred. Short commands still run. If they were deferred,
+            // they might end up behind another long script in the next entry.
             spec.name == "script"
                 || spec.name.starts_with("eval")
                 || steps > ENTRY_STEPS && (is_estimated || uses_large_stream(&view, spec, args))
@@ -87,8 +87,8 @@ impl Keyspace {
         }
     }
 
-    /// Charges `bytes` that stay in memory until the end of the log entry. Each byte costs one step. This limits the
-    /// memory that a script or a transaction can hold to about the maximum size of a reply.
+    /// Charges `bytes` that stay in memory until the end of the log entry. Each byte costs one step. The step limit of
+    /// a script or a transaction therefore also caps this memory, at about the maximum size of a reply.
     pub(crate) fn count_kept(&mut self, bytes: usize) {
         self.count_unestimated(bytes * STEP_NANOS as usize);
     }

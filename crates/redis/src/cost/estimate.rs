@@ -29,13 +29,14 @@ const REPEATED_NANOS: u64 = 1200;
 /// The quantity that a command's execution time depends on. Each variant holds the nanoseconds per unit.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Unit {
-    /// Only its arguments and its reply.
+    /// Nothing but the size of the command's arguments and reply.
     Arguments,
     /// The elements of its keys.
     Element(u64),
     /// The elements of its keys, although the command usually visits only a few of them.
     SomeElements(u64),
-    /// The elements that the command returns. A script is charged for these elements when it receives the reply.
+    /// The elements that the command returns. A script is not charged for them in advance, but when it receives the
+    /// reply.
     Returned(u64),
     /// The elements that it stores.
     Stored(u64),
@@ -50,7 +51,7 @@ pub(super) enum Unit {
     Chosen(u64),
     /// The entries that it reads from streams.
     Read(u64),
-    /// The elements of its key, for each pattern.
+    /// The elements of the key that SORT sorts, counted once for each BY or GET pattern.
     Sorted(u64),
     /// The pending entries of its streams.
     Pending(u64),
@@ -58,7 +59,8 @@ pub(super) enum Unit {
     Dismissed(u64),
     /// The bytes of the strings at its keys, which are copied.
     KibiByte(u64),
-    /// The bytes of a string that is changed, unless the string is chunked.
+    /// The bytes of a string that is copied in order to change it. A chunked string is changed in place, and does not
+    /// count.
     CopiedKibiByte(u64),
     /// The bytes of the strings at its keys, and of the string that it stores.
     StoredKibiByte { read: u64, stored: u64 },
@@ -278,7 +280,7 @@ impl View<'_> {
                     [one, other] => lcs::words(one, other),
                     _ => 0,
                 };
-                // Cap the estimate, because LCS refuses strings that need more than `WORDS_MAX` words.
+                // Cap the estimate, because LCS refuses any comparison that would compute more than `WORDS_MAX` words.
                 words.min(lcs::WORDS_MAX) as u64 * each
             }
             Unit::Payload => {

@@ -52,7 +52,7 @@ impl Meter {
         self.unusual_steps += (nanos as u64 / 2).saturating_sub(USUAL_STEPS);
     }
 
-    /// The steps used so far beyond the steps that estimates already include.
+    /// The steps that no estimate covers: for each element so far, those in excess of `USUAL_STEPS`.
     pub(crate) fn unusual_steps(&self) -> u64 {
         self.unusual_steps
     }

@@ -26,7 +26,7 @@ use crate::spec::{Args, Spec};
 use estimate::{FEW_ELEMENTS, Unit, popped_max, unit};
 pub use meter::Meter;
 
-/// The maximum estimate for a command that usually visits only a few elements of a large key. The cap keeps such a
+/// The cap on the estimate of a command that usually visits only a few elements of a large key. The cap keeps such a
 /// command from being refused merely because its key is large.
 const SOME_ELEMENTS_NANOS_MAX: u64 = 10_000_000;
 

@@ -1,7 +1,7 @@
 //! Records which keys a log entry reads and changes, for client-side caching (CLIENT TRACKING).
 //!
-//! The record is local to this member and does not affect results. Changes that are undone stay in it: a needless
-//! invalidation is harmless, but a missing one leaves a stale value in a client's cache.
+//! The record is local to this member and does not affect results. A change stays in the record even if it is rolled
+//! back: a needless invalidation is harmless, but a missing one leaves a stale value in a client's cache.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -11,15 +11,16 @@ use super::journal::{self, Journal, put_number, take_number};
 use super::table::RecordLocation;
 use crate::reply::Data;
 
-/// The maximum length of a string. It is lower than Redis's 512 MiB, because every member also has to write the command
-/// with the string to its log.
+/// The maximum length of a string. It is lower than Redis's 512 MiB, because the string is part of a command, which
+/// every member also has to write to its log.
 pub(crate) const STRING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum length of a stored string. It exceeds `STRING_BYTES_MAX` because at feature level 1, scripts could write
 /// longer strings than clients could.
 const STORED_BYTES_MAX: usize = 4 * STRING_BYTES_MAX;
 /// From feature level 2 on, strings longer than this are written as chunks.
 pub(crate) const WHOLE_BYTES_MAX: usize = 16 * 1024;
-/// The length of a chunk. It is chosen so that a chunk and its two reference counts take exactly 4 KiB of memory.
+/// The length of a chunk. It is chosen so that a chunk and the two reference counts of its `Arc` take exactly 4 KiB of
+/// memory.
 const CHUNK_BYTES: usize = 4096 - 16;
 
 static ZEROS: LazyLock<Data> = LazyLock::new(|| Data::from(&[0; CHUNK_BYTES][..]));
@@ -49,14 +50,15 @@ impl Chunk {
 pub(crate) struct Chunked {
     chunks: Vec<Chunk>,
     len: usize,
-    /// The numbers of changed chunks.
+    /// The indexes of the chunks that have changed since they were last saved.
     changed: Vec<usize>,
     /// The number of chunks with a record.
     stored: usize,
     frames: Frames<Frame>,
 }
 
-/// An undo frame: the earlier lengths of a string, and the earlier contents of the chunks that have changed since.
+/// An undo frame. It holds the string's length and the length of `Chunked::changed` from when the frame began, and the
+/// old contents of the chunks that have changed since then.
 #[derive(Debug, Clone)]
 struct Frame {
     len: usize,

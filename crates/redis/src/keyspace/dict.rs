@@ -188,7 +188,7 @@ impl<V: Part> Dict<V> {
         before
     }
 
-    /// Moves the fields, if there are any, from the key's record to records of their own.
+    /// Converts a small map to a large map, whose buckets have their own records. An empty map stays small.
     pub(crate) fn make_large(&mut self) {
         if let Form::Small(row) = &mut self.form
             && !row.is_empty()
@@ -307,7 +307,7 @@ impl<V: Part> Dict<V> {
             dict.form = Form::Small(row);
             return Some(dict);
         }
-        // Skip records whose numbers are beyond the last bucket. They are deletion marks of removed buckets.
+        // Skip records whose bucket number is beyond the last bucket. They are the deletion marks of removed buckets.
         let parts = || parts.iter().filter(|(number, ..)| *number < buckets as u64);
         let mut table = (parts().count() == buckets).then(|| Table::with_buckets(buckets))?;
         for (number, location, items) in parts() {

@@ -17,7 +17,7 @@ const SHORT_RECORD_BYTES: usize = 1024;
 /// The approximate memory of a key besides its name and value.
 const KEY_BYTES: usize = 64;
 
-// At 32 bytes per struct, a million keys take 32 MB, plus the memory that the structs point to.
+// Each key takes 32 bytes in its table, which is 32 MB for a million keys, plus the memory that its entry points to.
 const _: () = assert!(size_of::<Item<Entry>>() == 32);
 
 /// A key.
@@ -101,7 +101,7 @@ impl<'a> Text<'a> {
         self.part(0..self.len())
     }
 
-    /// The whole string; shared if it is contiguous.
+    /// The whole string. It is shared for `Text::Long`, and copied otherwise.
     pub(crate) fn shared(self) -> Data {
         match self {
             Text::Long(text) => Data::clone(text),

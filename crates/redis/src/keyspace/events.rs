@@ -26,7 +26,8 @@ pub enum Notice {
         /// The message.
         payload: Data,
     },
-    /// The keys that the entry has changed, and those that it has read for clients with a cache, in order.
+    /// The key accesses of the log entry, in order: all changes, and the reads by clients that cache keys (CLIENT
+    /// TRACKING).
     Accesses(Vec<Access>),
     /// Replaces `Accesses` if a database was flushed or swapped, or if there are too many accesses.
     AllChanged,

@@ -1,6 +1,6 @@
-//! Undo frames: the earlier state that a collection keeps while a savepoint is open; see `undo`.
+//! Undo frames. While a savepoint is open, a collection keeps its earlier state in such frames; see `undo`.
 
-/// A stack of frames. A frame contains the previous state of the parts that changed while it was on top.
+/// A stack of frames. Changes are recorded in the top frame, which keeps the previous state of each changed part.
 #[derive(Debug, Clone)]
 #[expect(clippy::box_collection, reason = "every collection has one, and nearly all are empty")]
 pub(crate) struct Frames<F>(Option<Box<Vec<F>>>);
@@ -39,8 +39,8 @@ impl<F> Frames<F> {
 
 /// A collection whose changes can be undone, in time proportional to the size of the changes.
 pub(crate) trait Undoable {
-    /// Begins a frame. `epoch` is unique among the frames of this collection, but the epoch of an undone frame may be
-    /// reused.
+    /// Begins a frame. `epoch` (see `undo`) differs from the epochs of the collection's other open frames. It may equal
+    /// the epoch of a frame that was undone.
     fn begin_frame(&mut self, epoch: u64);
     /// Restores the state at the beginning of the top frame, and removes the frame. This also restores how the
     /// collection was divided into parts.

@@ -15,7 +15,7 @@ const PENDING_BYTES: usize = 64;
 /// The approximate memory of a consumer besides its name.
 const CONSUMER_BYTES: usize = 128;
 
-/// The approximate size of a group without consumers in its stream's record, besides its name.
+/// The approximate number of bytes that a group adds to its stream's record, not counting its name and its consumers.
 const GROUP_RECORD_BYTES: usize = 64;
 /// The maximum total size of a stream's groups. Each group counts as the length of its name plus
 /// [`GROUP_RECORD_BYTES`].
@@ -107,7 +107,8 @@ impl Consumer {
 pub(crate) struct Group {
     /// The id of the last delivered entry.
     pub(crate) last: Id,
-    /// The number of entries up to `last`; `None` if it is unknown.
+    /// The number of entries that were ever added to the stream up to `last` (`entries-read` in XINFO); `None` if it is
+    /// unknown.
     pub(crate) read: Option<u64>,
     consumers: BTreeMap<u32, Consumer>,
     /// Maps each consumer's name to its key in `consumers`.
@@ -146,8 +147,8 @@ impl Undoable for Group {
             removed.extend(self.consumers.remove(&info.number).map(|it| (it.name, it.pending)));
         }
         for (name, info) in known.restored {
-            // If the consumer also existed before the undo, keep its set of pending entries. The entries that have
-            // changed are corrected separately.
+            // If the consumer also existed before the undo, keep its set of pending entries. The loops over
+            // `pending.removed` and `pending.restored` bring that set up to date.
             let pending = removed.remove(&name).unwrap_or_default();
             self.numbers.insert(Data::clone(&name), info.number);
             self.consumers.insert(info.number, Consumer { name, info, pending });

@@ -38,7 +38,8 @@ pub struct Journal {
     pub added: Vec<(Slot, Vec<u8>)>,
     /// Outdated records with their lengths. If their removal is postponed, they must still be removed in this order.
     pub removed: Vec<(Slot, u32)>,
-    /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so their order does not matter.
+    /// Like `removed`, for parts of deleted collections. Loading ignores such parts, so they may be removed in any
+    /// order.
     pub orphaned: Vec<(Slot, u32)>,
     /// The slot of the next record.
     pub(crate) next_slot: u64,
@@ -71,7 +72,8 @@ impl Journal {
         RecordLocation { slot, len }
     }
 
-    /// Marks the record of a short string at `slot` as outdated. `begun` is the first slot of this log entry.
+    /// Marks the record of a short string at `slot` as outdated. `begun` is the first slot of this log entry. A record
+    /// that this entry has added itself is emptied instead, and dropped later by `close_gaps`.
     pub(crate) fn replaced_short(&mut self, (slot, len): (u64, u32), begun: u64) {
         if slot < begun {
             return self.replaced(RecordLocation { slot, len });
@@ -127,8 +129,8 @@ fn record_len(record: &[u8]) -> u32 {
 }
 
 /// Returns the bytes of a record that must be the same on all members. This excludes the owner numbers, under which
-/// values store their parts. These numbers may differ between members if the cluster once ran release 0.2.0. See
-/// [`super::FIRST_SLOT`].
+/// values store their parts. Owner numbers are slots, so they may differ between members if the cluster once ran
+/// release 0.2.0. See [`super::FIRST_SLOT`].
 pub(super) fn compared(record: &[u8]) -> Option<[&[u8]; 2]> {
     let (&kind, mut rest) = record.split_first()?;
     if matches!(kind, kind::STRING | kind::NO_KEY) {

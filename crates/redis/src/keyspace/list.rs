@@ -37,7 +37,8 @@ const ROW_DISTANCE: u64 = 1 << 10;
 /// Added to a row's number to get the number of its tombstone record.
 const TOMBSTONES: u64 = 1 << 63;
 
-/// The difference between `number`, the number of a row at an end of the list, and the number of a new row next to it.
+/// The step between row numbers when a row is added at an end of the list. `number` is the number of the row that is
+/// currently at that end.
 fn distance(number: u64) -> u64 {
     if number >= SPACED_ROWS { ROW_DISTANCE } else { 1 }
 }
@@ -62,7 +63,7 @@ pub(crate) struct List {
     rows: VecDeque<Row>,
     len: usize,
     bytes: usize,
-    /// The numbers of changed rows.
+    /// The `Row::number` of each row that has changed since it was last saved.
     changed: Vec<u64>,
     /// Deleted rows.
     emptied: Vec<(u64, RecordLocation)>,
@@ -71,7 +72,8 @@ pub(crate) struct List {
     frames: Frames<Frame>,
 }
 
-/// An undo frame: the earlier lengths of a list, and the changes to its rows since then.
+/// An undo frame. It holds the list's `len` and `bytes`, and the lengths of `changed` and `emptied`, from when the
+/// frame began. It also holds the changes to the rows since then.
 #[derive(Debug, Clone)]
 struct Frame {
     epoch: u64,
@@ -287,8 +289,8 @@ impl List {
         self.split_if_large(row, at, rules)
     }
 
-    /// Inserts `element` before the element at `index`, or at the end. The result has the same meaning as for
-    /// [`List::replace`].
+    /// Inserts `element` before the element at `index`, or at the end. Like [`List::replace`], returns whether the
+    /// whole list was divided into new rows.
     pub(crate) fn insert(&mut self, index: usize, element: Data, rules: Rules) -> bool {
         let Some((row, at)) = self.find(index) else {
             self.push(End::Right, element);
@@ -319,8 +321,8 @@ impl List {
     /// contains `at` stays in the old row. The other half moves to the new row, which gets the free number farthest
     /// from the old row's number. That leaves the most free numbers for further splits of the old row.
     ///
-    /// If `is_heavy` is set, both halves are likely to be split again, so the new row gets the number in the middle of
-    /// the gap.
+    /// `is_heavy` means that the row exceeds `SPLIT_BYTES`. Both halves are then likely to be split again, so the new
+    /// row gets the number in the middle of the gap.
     fn split_row(&mut self, row: usize, at: usize, is_heavy: bool) -> bool {
         let Row { number, ref elements, .. } = self.rows[row];
         let half = elements.len() / 2;
@@ -578,8 +580,9 @@ mod tests {
     }
 
     /// Regression: a few large elements used up the free row numbers, so that the whole list was written again. The
-    /// test changes the elements in fixed orders rather than random ones, because some orders still cause a rebuild. A
-    /// rebuild happens when two neighbouring rows are split ten times into the gap between their numbers.
+    /// test changes the elements in fixed orders rather than random ones, because some orders still cause a rebuild.
+    /// Each split halves the gap between the numbers of two neighbouring rows, and a rebuild happens once ten splits
+    /// have used up the same gap.
     #[test]
     fn rows_of_large_elements_are_split_without_a_rebuild() {
         let large = Data::from(vec![b'x'; 64 << 20]);

@@ -1,8 +1,9 @@
 //! Loads a keyspace from its records.
 //!
 //! The records arrive in the order in which they were written (slot order). So the last record for a key, or for a part
-//! of a large value, is the valid one. The loader returns the obsolete records, so that they can be removed. Obsolete
-//! records are older versions, parts of deleted collections, and keys from before a FLUSHDB or FLUSHALL.
+//! of a large value, is the valid one. The loader returns the obsolete records, so that they can be removed. A record
+//! is obsolete if a newer one replaces it, if it is part of a deleted collection, or if its key was deleted by FLUSHDB
+//! or FLUSHALL.
 
 use std::collections::{BTreeMap, HashMap};
 

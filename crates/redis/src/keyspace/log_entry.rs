@@ -19,7 +19,8 @@ const EXPIRED_PER_ENTRY_MAX: usize = 16;
 
 impl Keyspace {
     /// Begins a log entry at `cluster_ms` on the cluster's clock. `seed` is used if the keyspace has no seed yet.
-    /// `keeps_removed` says that outdated records may be kept for a while; see [`Journal`].
+    /// `keeps_removed` is set if the caller may postpone the removal of outdated records, so that deletions need
+    /// deletion marks; see [`Journal`].
     pub fn begin(&mut self, cluster_ms: u64, seed: u64, keeps_removed: bool) {
         if self.metadata.seed == 0 {
             self.metadata.seed = seed.max(1);

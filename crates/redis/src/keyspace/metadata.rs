@@ -17,8 +17,7 @@ const DAY_OFFSET: &str = "quorate-day-offset-ms";
 /// The checksum of the written records is also stored as a setting, so that older releases preserve it.
 const SUM: &str = "quorate-sum";
 
-/// The upper limit for slots and clocks. It is never reached: at a million changes per second, that would take 146,000
-/// years.
+/// The upper limit for slots and clocks. Reaching it would take 146,000 years at a million changes per second.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// The metadata.
@@ -28,7 +27,7 @@ pub(crate) struct Metadata {
     pub(crate) next_slot: u64,
     /// The seed for hashes, chosen at random when the first command is applied.
     pub(crate) seed: u64,
-    /// How far the keys' clock, on which expiry is measured, is ahead of the cluster's clock.
+    /// How far the keys' clock is ahead of the cluster's clock. The *keys' clock* is the clock by which keys expire.
     pub(crate) ahead_ms: u64,
     /// The difference between the time of day and the keys' clock; negative if the time of day is behind.
     pub(crate) day_offset_ms: i64,
@@ -81,8 +80,8 @@ impl Metadata {
             put_bytes(&mut out, SUM.as_bytes());
             put_bytes(&mut out, self.sum.to_string().as_bytes());
         }
-        // Store `script_time_us` under the empty name, which no real setting has. Release 0.2.0 cannot read a setting
-        // with an empty name, but never meets one: at feature level 1, the value stays 0 and is therefore not written.
+        // Store `script_time_us` under the empty name, which no real setting has. Release 0.2.0 cannot read such a
+        // setting. That is safe: at feature level 1, `script_time_us` stays 0 and is therefore not written.
         if self.script_time_us != 0 {
             put_bytes(&mut out, b"");
             put_number(&mut out, self.script_time_us);

@@ -21,7 +21,8 @@
 //! These files operate on it:
 //!
 //! - `log_entry`: begins and finishes log entries. `view`: reading. `work`: changing. `evict`: eviction.
-//! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: controls the trace.
+//! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: configures `trace` and
+//!   `accesses`.
 //! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
 
 mod accesses;
@@ -132,7 +133,7 @@ pub struct Keyspace {
     /// The transaction that is being executed.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) journal: Journal,
-    /// Records in lower slots existed before this log entry.
+    /// The first slot of this log entry. Records in lower slots existed before the entry began.
     begun_slot: u64,
     /// The keys that this log entry has changed, with their database indexes. Short strings are included only if they
     /// were deleted.
@@ -323,8 +324,8 @@ impl Keyspace {
         self.metadata.ahead_ms += forward_ms;
     }
 
-    /// Advances the keys' clock by `omitted_ms`, a span of time that the leader has not counted on the cluster's clock.
-    /// The keys' clock never advances past the time of day `unix_ms`, which makes the call idempotent.
+    /// Advances the keys' clock by `omitted_ms`, the time that the leader has left out of the cluster's clock. The call
+    /// never advances the keys' clock past the time of day `unix_ms`, so it is idempotent.
     pub fn count_omitted_time(&mut self, unix_ms: u64, omitted_ms: u64) {
         let missed_ms = unix_ms.saturating_sub(self.day_of(self.now_ms)).min(omitted_ms);
         self.set_ahead(self.metadata.ahead_ms + missed_ms);
@@ -377,13 +378,14 @@ impl Keyspace {
         bytes_max.max(self.bytes() as u64).saturating_add(bytes_max / 8)
     }
 
-    /// Sets how many bytes of keys the cluster members have room for. The value applies until the next call. From
-    /// feature level 3 on, scripts and SORT may not make the total size of the keys grow beyond this value.
+    /// Sets the total size of keys for which the members have enough disk space and memory; `None` means no limit. The
+    /// value applies until the next call. From feature level 3 on, scripts and SORT may not make the total size of the
+    /// keys grow beyond this value.
     pub fn set_room(&mut self, bytes_max: Option<u64>) {
         self.room_bytes_max = bytes_max.filter(|_| self.rules >= Rules::Level3).unwrap_or(u64::MAX);
     }
 
-    /// Whether the members have room for the keys and `more_bytes`.
+    /// Whether the keys can grow by `more_bytes` without exceeding the limit from `set_room`.
     pub(crate) fn has_room_for(&self, more_bytes: usize) -> bool {
         self.room_bytes_max == u64::MAX || (self.bytes() + more_bytes) as u64 <= self.room_bytes_max
     }

@@ -10,7 +10,8 @@ const BUCKETS: usize = 1 << 14;
 /// keys. So it differs between members, and must not be used to apply log entries.
 #[derive(Debug)]
 pub(super) struct Removals {
-    /// The highest version that any missing key may have had.
+    /// A bound that applies to all names, in addition to `newest`: every missing key may have had a version up to this
+    /// one.
     any: u64,
     /// By bucket, the highest version of a removed key. Empty before the first removal.
     newest: Vec<u64>,

@@ -25,7 +25,7 @@ pub(super) struct Row {
     /// The elements that were removed since the row's record was written. Boxed to keep rows small, because there are
     /// many short lists.
     pub(super) tombstones: Option<Box<Tombstones>>,
-    /// The epoch of the last frame that can restore the row.
+    /// The epoch of the latest undo frame that has saved this row or recorded its insertion.
     pub(super) epoch: u64,
 }
 

@@ -40,8 +40,8 @@ impl Keyspace {
         }
     }
 
-    /// Adds `of_entry` to the steps of the log entry. If a transaction is running, also adds `of_transaction` to its
-    /// steps.
+    /// Charges `of_entry` steps to the log entry, and `of_transaction` steps to the running transaction, if there is
+    /// one.
     pub(crate) fn count_steps(&mut self, of_entry: u64, of_transaction: u64) {
         self.steps.commands = self.steps.commands.saturating_add(of_entry);
         let Some(transaction) = &mut self.transaction else { return };

@@ -41,7 +41,7 @@ pub(crate) struct Stream {
     pub(crate) last: Id,
     /// The number of entries that were ever added.
     pub(crate) added: u64,
-    /// The highest id of an entry that was deleted individually.
+    /// The highest id of an entry that was deleted individually: by XDEL, not by trimming.
     pub(crate) deleted: Id,
     pub(crate) groups: Groups,
     frames: Frames<Frame>,
@@ -115,7 +115,7 @@ impl Stream {
         self.entries.from(self.position(from)).map(Entry)
     }
 
-    /// The entries with ids below `end` in reverse order; all entries if it is `None`.
+    /// The entries with ids below `end`, in reverse order. If `end` is `None`, all entries are returned.
     pub(crate) fn back_from(&self, end: Option<Id>) -> impl Iterator<Item = Entry<'_>> {
         let position =
             self.entries.partition(|entry| end.is_none_or(|end| Entry(entry).id() < end));

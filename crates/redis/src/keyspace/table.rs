@@ -16,8 +16,8 @@ use siphasher::sip::SipHasher13;
 use super::frames::{Exchanged, Frames};
 use crate::reply::Data;
 
-/// The number of bits in a hash. A cursor of this size is exactly representable even in clients that store numbers as
-/// floating point.
+/// The number of bits in a hash. Hashes serve as cursors, and this many bits survive even in clients that store numbers
+/// as floating point.
 const HASH_BITS: u32 = 52;
 /// The average number of names in a bucket at which the table grows.
 const BUCKET_NAMES: usize = 8;
@@ -86,7 +86,8 @@ pub(crate) struct Table<T> {
     frames: Frames<Frame<T>>,
 }
 
-/// An undo frame: the earlier lengths of a table, and the earlier contents of the buckets that have changed since.
+/// An undo frame. It holds the table's `len`, and the lengths of `buckets`, `changed` and `emptied`, from when the
+/// frame began. It also holds the old contents of the buckets that have changed since then.
 #[derive(Debug, Clone)]
 struct Frame<T> {
     len: usize,

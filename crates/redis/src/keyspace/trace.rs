@@ -69,8 +69,8 @@ pub(crate) struct Trace {
     last_error: Option<Error>,
     /// Whether all commands of scripts are kept.
     pub(super) is_on: AtomicBool,
-    /// A function that returns the time since some fixed moment. The member provides it. The field is unset if nothing
-    /// is recorded.
+    /// A function that returns the time since some fixed moment. The member provides it. The field is unset until
+    /// `View::record_slow` is called.
     pub(super) stopwatch: OnceLock<fn() -> Duration>,
     /// A command that takes at least this many microseconds is kept.
     pub(super) slow_us: AtomicU64,

@@ -34,8 +34,8 @@ impl Keyspace {
     /// If it has reached a limit. Its changes are undone.
     pub fn end_transaction(&mut self) -> Result<(), Error> {
         let Transaction { changes, refusal, .. } = self.transaction.take().expect("one has begun");
-        // At feature level 2, a transaction that has changed no key keeps its other effects, such as settings and
-        // evictions.
+        // At feature level 2, a refused transaction is not rolled back if its commands have changed no key. Its other
+        // effects, such as changed settings and evictions, then remain.
         if refusal.is_some() && (self.rules >= Rules::Level3 || changes != self.changes()) {
             self.roll_back();
         } else {

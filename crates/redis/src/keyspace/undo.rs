@@ -112,8 +112,8 @@ impl Keyspace {
         self.random = saved.random;
     }
 
-    /// Undoes one change. If that detaches an entry from its key, returns the entry. `taken` is the result of the
-    /// previous call.
+    /// Undoes one change. Undoing `Inserted` or `Dropped` returns an entry that has no key. The caller passes it as
+    /// `taken` to the next call, which needs it to undo a `Taken`.
     fn undo_change(
         &mut self,
         database_index: usize,

@@ -64,7 +64,8 @@ impl UndoLog {
         !self.savepoints.is_empty()
     }
 
-    /// Whether a savepoint is open, and the value of `entry` is older than the current epoch.
+    /// Whether changes to `entry` have to be logged. That is the case if a savepoint is open and the entry's value is
+    /// older than the current epoch.
     pub(super) fn protects(&self, entry: &Entry) -> bool {
         self.is_open()
             && entry.value().and_then(Value::owner).unwrap_or(entry.version) < self.first_slot

@@ -130,8 +130,8 @@ impl Value {
         for_each_type!(self, _ => None, kept => Some(kept.owner))
     }
 
-    /// The epoch of the value's top undo frame. The result is reliable only for checking whether it equals the current
-    /// epoch.
+    /// The epoch of the value's top undo frame. Use it only for a comparison with the current epoch: after an undo, it
+    /// is 0 even if older frames remain.
     pub(crate) fn epoch(&self) -> u64 {
         for_each_type!(self, _ => 0, kept => kept.epoch)
     }
@@ -209,7 +209,7 @@ impl Value {
 
     /// Marks all parts as saved. Between two log entries, all parts are normally saved already. At feature level 1,
     /// however, SMOVE could leave parts marked as unsaved, and only a restart cleared these marks. Without this call,
-    /// members that have not restarted since then would write different records than members that have.
+    /// the records that a member writes would depend on whether it has restarted since that SMOVE.
     pub(crate) fn forget_marks(&mut self) {
         match self {
             Value::Hash(kept) => kept.it.forget_marks(),

@@ -22,7 +22,7 @@ pub struct View<'a> {
     /// The time on the clock by which keys expire, in milliseconds. A key has expired once this time is past its
     /// deadline.
     pub(crate) now_ms: u64,
-    /// The time on the reader's clock; at least `now_ms`.
+    /// The current time as the reading member estimates it, on the same scale as `now_ms`. It is at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
     /// Whether the reader found a key that has expired according to `clock_ms`, but not yet according to `now_ms`.
@@ -40,8 +40,8 @@ pub struct View<'a> {
 const METER: Meter = Meter::new(1 << 26);
 
 impl Keyspace {
-    /// Returns a read-only view of database `number`. `clock_ms` is the time on the reader's copy of the cluster's
-    /// clock.
+    /// Returns a read-only view of database `number`. `state_ms` is the cluster's clock according to the replicated
+    /// state. `clock_ms` is the reading member's own estimate of that clock, which may be later.
     pub fn view(&self, number: usize, state_ms: u64, clock_ms: u64, random: u64) -> View<'_> {
         let ahead_ms = self.metadata.ahead_ms;
         View {
@@ -74,9 +74,9 @@ impl Keyspace {
 }
 
 impl<'a> View<'a> {
-    /// Whether the read has to be retried once the cluster's clock has advanced, because it found a key that has
-    /// expired only on the reader's clock. Treating that key as expired is not safe: a client could see the key missing
-    /// here, and then find it on another member.
+    /// Whether the read found a key that has expired on the reader's clock, but not yet on the cluster's clock. If so,
+    /// the read has to be retried once the cluster's clock has advanced. Treating that key as expired is not safe: a
+    /// client could see the key missing here, and then find it on another member.
     pub fn is_late(&self) -> bool {
         self.is_late.get()
     }

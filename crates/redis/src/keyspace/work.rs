@@ -20,8 +20,8 @@ use super::view::{View, next_random};
 use crate::Rules;
 use crate::reply::Error;
 
-/// When a database with at most this many keys is flushed, the removal of each key is recorded separately. For a larger
-/// database, a single removal that covers all keys is recorded.
+/// FLUSHDB and FLUSHALL record their removals for WATCH (see `removals`). In a database with at most this many keys,
+/// each key is recorded separately. In a larger database, a single removal that covers all keys is recorded.
 const NOTED_AT_ONCE: usize = 1000;
 
 /// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as

@@ -25,8 +25,8 @@ pub(crate) enum Loaded<'a> {
 }
 
 /// Decodes the value in `from` for `space`. The value is `None` if it is damaged, empty, or of an unknown type. A
-/// collection is stored under the number `owner`. Also returns the number of bytes that decoding has produced by
-/// decompressing strings and by expanding a stream.
+/// collection is stored under the number `owner`. The second result is the size of the decompressed strings, plus the
+/// decoded size if the value is a stream.
 pub(crate) fn value<'a>(
     from: &'a [u8],
     owner: u64,
@@ -78,8 +78,8 @@ fn read_value<'a>(reader: &mut Reader<'a, '_>, owner: u64) -> Option<Loaded<'a>>
     (reader.rest.is_empty() && value.len() > 0).then_some(Loaded::Collection(value))
 }
 
-/// The length of the value that `from` encodes, after decompressing its listpacks and similar containers: a few
-/// kilobytes can expand to a million elements.
+/// The length of `from`, plus the decompressed length of its listpacks and similar containers. The length of `from`
+/// alone says little, because a few kilobytes can expand to a million elements.
 pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     let Some((kind, rest)) = from.split_first() else { return 0 };
     let mut reader = Reader { rest, unpacked: 0, space };

@@ -68,8 +68,8 @@ pub(super) const TEXT_BYTES_MAX: usize = 32 << 20;
 const BUILT_BYTES_MAX: usize = 512 << 20;
 /// If memory grows by more than this between two checks, the growth is assumed to be a single long string.
 const LONG_BYTES: usize = 256 * 1024;
-/// Memory growth of up to `LONG_BYTES` between two checks is often caused by a table. For every `GROWTH_BYTES` of the
-/// largest such growth, each instruction is charged one extra step.
+/// If memory grows by at most `LONG_BYTES` between two checks, the cause is often a table. The budget remembers the
+/// largest such growth, and charges each instruction one extra step per `GROWTH_BYTES` of it.
 const GROWTH_BYTES: u64 = 30_000;
 
 /// The memory of an element of a table.
@@ -79,7 +79,7 @@ const ELEMENT_BYTES: usize = 16;
 #[derive(Debug)]
 pub(super) struct Budget {
     limits: Cell<Limits>,
-    /// Whether the rules of level 2 apply.
+    /// Whether the feature level is 2 or later, where our modified Lua measures the work and the memory of a script.
     pub(super) is_exact: bool,
     pub(super) rules: Rules,
     used: Cell<u64>,
@@ -95,7 +95,7 @@ pub(super) struct Budget {
     keys: Cell<usize>,
     /// The memory of the values that functions in Rust have created since Lua's memory was last checked.
     created: Cell<usize>,
-    /// The size of the captures of patterns since Lua's memory was last checked.
+    /// The bytes that pattern matches have captured since Lua's memory was last checked.
     captured: Cell<usize>,
 }
 
@@ -159,7 +159,8 @@ impl Budget {
         !self.is_exact || self.take(bytes as u64 / 4)
     }
 
-    /// From level 3 on: charges for `bytes` that a function reads without producing output of a similar size.
+    /// From level 3 on: charges for `bytes` of input. Used where a function's output can be much shorter than its
+    /// input, so that a charge for the output would not cover the work.
     pub(super) fn scans(&self, bytes: usize) -> mlua::Result<()> {
         let is_left = self.rules < Rules::Level3 || self.reads(bytes);
         if is_left { Ok(()) } else { Err(mlua::Error::runtime(BUDGET_EXHAUSTED)) }

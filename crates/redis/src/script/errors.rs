@@ -50,8 +50,8 @@ pub(super) fn placed<T>(lua: &Lua, result: mlua::Result<T>) -> mlua::Result<T> {
     placed_at(lua, 1, result)
 }
 
-/// Like [`placed`], but for a function that the prelude calls on behalf of a script. The error gets the position in the
-/// script, except at level 1, where it gets the position in the prelude.
+/// Like [`placed`], but for a function that the prelude calls on behalf of a script. The error gets the line number of
+/// the call in the script. At level 1, it gets a line number in the prelude instead.
 pub(super) fn placed_in_script<T>(
     lua: &Lua,
     budget: &Budget,

@@ -234,9 +234,9 @@ impl<'a, 'w> Host<'a, 'w> {
         })
     }
 
-    /// Returns an error with the message `text`, which is the wording of Redis 7.2. At level 1, the message is
-    /// `before`, which is the wording of release 0.2.0. All members must use the same wording, because a script can
-    /// store the error text in a key.
+    /// Chooses between two wordings of an error: `text` (that of Redis 7.2) from level 2 on, and `before` (that of
+    /// release 0.2.0) at level 1. All members must use the same wording, because a script can store the error text in a
+    /// key.
     fn worded(&self, text: &'static str, before: &'static str) -> Error {
         Error::new(if self.context.budget.is_exact { text } else { before })
     }
@@ -355,7 +355,7 @@ impl<'a, 'w> Host<'a, 'w> {
         let is_out_of_memory = self.is_out_of_memory(work, has_changes);
         let counted = work.space.command_steps();
         let reply = work.call_within(spec, arguments, is_out_of_memory);
-        // Charge the steps that the command counted while it ran. Their number was not known in advance.
+        // Charge the script for the work beyond the estimate, which the command has counted while it ran.
         let metered = work.space.command_steps() - counted;
         if metered > 0 && !self.context.budget.take(metered) {
             return Err(Error::new("ERR the script takes too many steps"));

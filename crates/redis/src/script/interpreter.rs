@@ -1,8 +1,8 @@
 //! Interpreters that execute a script many times, from level 2 on.
 //!
 //! Creating an interpreter and loading a long script take much longer than running most scripts. So each thread caches
-//! the interpreters of recent scripts. The cache must not affect results: a script must be aborted at the same step on
-//! a member that has just started as on a member that has executed the script a thousand times. Three rules ensure
+//! the interpreters of recent scripts. The cache must not affect results. A script must be aborted at the same step on
+//! every member, whether the member has just started or has executed the script a thousand times. Three rules ensure
 //! this:
 //!
 //! - The objects that exist before the first execution are called *old*: global variables, libraries, metatables and
@@ -38,7 +38,7 @@ const COUNTED: [(&str, &[&str]); 4] = [
 /// Garbage is collected once this many bytes have accumulated, so that the interpreter stays in the CPU cache. The
 /// threshold is higher in a large interpreter, where a collection takes longer.
 const GARBAGE_BYTES_MIN: usize = 128 << 10;
-/// An interpreter is dropped if, after a garbage collection, it has still grown by more than this many bytes.
+/// An interpreter is dropped if its memory exceeds `initial_bytes` by more than this, even after a garbage collection.
 const GROWTH_BYTES_MAX: usize = 512 << 10;
 /// The maximum memory of a thread's idle interpreters.
 const UNUSED_BYTES_MAX: usize = 32 << 20;
@@ -59,7 +59,8 @@ pub(super) struct Interpreter {
     pub(super) script: Function,
     /// `pcall`, which returns the error value itself, even if that is a table.
     pub(super) protected: Function,
-    /// `collectgarbage` of the modified Lua.
+    /// The function `collectgarbage`. Our modified Lua extends it with options that control the counting of steps and
+    /// memory.
     control: Function,
     /// The memory before the first execution.
     initial_bytes: usize,

@@ -74,8 +74,9 @@ const START_STEPS: u64 = 5000;
 const SCRIPTS_MAX: usize = 10_000;
 /// The maximum memory of all stored scripts together.
 const STORE_BYTES_MAX: usize = 32 << 20;
-/// The name of a sorted set that lists the checksums of scripts stored by EVAL but not by SCRIPT LOAD, oldest first.
-/// The set is stored in the same database as the scripts. No checksum can collide with this name.
+/// The key of a sorted set of script checksums, oldest first. It lists the scripts that EVAL has stored and that were
+/// never loaded with SCRIPT LOAD. The set is stored in the same database as the scripts. No checksum can collide with
+/// this name.
 const EVALUATED: &[u8] = b"evaluated";
 
 /// Splits the arguments of EVAL or EVALSHA into the script's keys and its other arguments. `args[2]` is the number of
@@ -115,7 +116,7 @@ pub(crate) fn evalsha(work: &mut Work<'_>, args: Args<'_>, find: Find) -> Answer
 }
 
 /// Charges the log entry for the worst-case cost of compiling a script that is not stored yet. Nothing is charged for a
-/// stored script. Whether a stored script has to be compiled depends on each member's cache, but the charge must be the
+/// stored script. A member may have to compile that one too, but this depends on its cache, and the charge must be the
 /// same on all members.
 fn count_compiling(work: &mut Work<'_>, checksum: &str, source: &[u8]) {
     if work.view().script(checksum.as_bytes()).is_none() {

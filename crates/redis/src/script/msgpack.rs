@@ -74,8 +74,9 @@ fn put_integer(number: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes[8 - (1 << width)..]);
 }
 
-/// Writes the header of a value of length `len`. `small` holds the type that encodes the length within the type byte,
-/// and the maximum length for that type. `kinds` are the types with a 1-, 2- and 4-byte length.
+/// Writes the header of a value of length `len`. `small` describes the one-byte form, such as fixstr: its type byte,
+/// which also holds the length, and its maximum length. `kinds` are the type bytes of the forms with a 1-, 2- and
+/// 4-byte length field.
 fn put_len(len: usize, small: (u8, usize), kinds: [Option<u8>; 3], out: &mut Vec<u8>) {
     let bytes = u32::try_from(len).expect("scripts have less memory").to_be_bytes();
     let widths = [(1, 0xff), (2, 0xffff), (4, u32::MAX as usize)];

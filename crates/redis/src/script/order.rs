@@ -11,8 +11,8 @@ const KEY_STEPS_1: u64 = 10;
 /// The number of steps per key from level 2 on. The bytes of a string are charged separately.
 const KEY_STEPS: u64 = 30;
 
-/// The key under which Lua's registry holds the modified `collectgarbage`. That function can return the sequence number
-/// of an object.
+/// The key under which Lua's registry holds the modified `collectgarbage`. Called with the option `id`, that function
+/// returns the sequence number of an object.
 pub(super) const CONTROL: &str = "control";
 
 /// A copy of a table key that can be sorted.

@@ -52,8 +52,8 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Compiles `source` in a separate interpreter. The interpreter that runs the script then ends up in the same state
-    /// whether or not the compiled script was cached.
+    /// Compiles `source` in a separate interpreter. That way, the state of the interpreter that runs the script does
+    /// not depend on whether the compiled script was cached.
     fn new(source: &[u8]) -> mlua::Result<Program> {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::default()).expect(SETUP_WORKS);
         let (flags, body) = header::split(source)?;

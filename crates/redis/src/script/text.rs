@@ -232,8 +232,8 @@ fn put_text(
             _ => out.push(byte),
         }
     }
-    // The caller charges for the output. If captures are empty, the output can be shorter than the replacement text
-    // that was scanned. Charge for the difference here.
+    // The caller charges only for the output. But the output can be shorter than `text`, because a reference such as
+    // `%1` may expand to nothing. Charge for the difference here.
     budget.scans(text.len().saturating_sub(out.len() - before))
 }
 

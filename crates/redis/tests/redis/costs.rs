@@ -1,7 +1,7 @@
 //! Checks that the estimated cost of each command covers its work. A command that returns, writes or removes many
-//! elements must never have a cost of zero. The reason is that zero-cost commands are applied on the raft thread, share
-//! log entries, and are not refused in transactions. Also checks that no command stores more bytes than its upper bound
-//! allows.
+//! elements must never have a cost of zero. Zero-cost commands are assumed to be fast: they are applied on the raft
+//! thread, share log entries, and are not refused in transactions. Also checks that no command stores more bytes than
+//! its upper bound allows.
 
 use bytes::Bytes;
 use quorate_redis::command::{self, Run};

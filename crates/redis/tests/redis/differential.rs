@@ -309,8 +309,8 @@ impl Shapes {
                 _ => command.push(self.word(word)),
             }
         }
-        // Never drop the last argument of these commands: it is a count that covers all members, and without it the
-        // reply would be random.
+        // Occasionally drop the last argument, but not for commands that pop or pick random elements. Their last
+        // argument is a count that covers all members, and without it the reply would be random.
         let is_left_to_chance = command[0].contains("pop") || command[0].contains("rand");
         if self.random.u8(..50) == 0 && command.len() > 1 && !is_left_to_chance {
             command.pop();
@@ -330,8 +330,8 @@ fn settled(name: &str, tree: Tree) -> Tree {
             }
             Tree::Many(kind, parts)
         }
-        // Treat the errors as equal. Redis and Quorate have different limits for LCS, but both limits are far below the
-        // length of the longest strings in this test.
+        // Treat the errors for strings that are too long as equal. Redis and Quorate have different limits for LCS, but
+        // the longest strings in this test are far above both limits.
         Tree::Line('-', text) if name == "lcs" && text.contains("LCS") => {
             Tree::Line('-', "the strings are too long".to_owned())
         }

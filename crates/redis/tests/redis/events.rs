@@ -91,8 +91,8 @@ impl Server {
     }
 
     /// Returns the events of a command. A marker message is published after the command, and all events that arrive
-    /// before the marker belong to the command. A SCAN before the marker makes Redis remove expired keys, which it
-    /// would otherwise do a little later.
+    /// before the marker belong to the command. A SCAN before the marker makes Redis remove expired keys at once.
+    /// Otherwise it would remove them a little later.
     fn events_of(&mut self, command: &str) -> Vec<String> {
         const END: &str = "__keyevent@end";
         let mut out = Vec::new();

@@ -103,8 +103,8 @@ fn text_that_a_reply_repeats_counts_each_time() {
     }
 }
 
-/// A script that uses tables as keys. An unmodified Lua hashes such keys by address, so memory addresses would
-/// determine when a table grows.
+/// A script that uses tables as keys. An unmodified Lua hashes such keys by address. The moment at which a table grows
+/// would then differ between processes.
 const BY_IDENTITY: &str = "
     local p, t, long = {}, {}, {}  for i = 1, 8192 do p[i] = {} end
     for i = 1, 1e9 do

@@ -1,5 +1,6 @@
-//! Corrected results that depend on earlier log entries or on the settings. At feature level 1, all members still
-//! compute the results of release 0.2.0. `corrected.rs` covers results of single entries.
+//! Like `corrected.rs`, tests results that later feature levels have corrected. The results here depend on earlier log
+//! entries or on the settings. At feature level 1, all members still compute the results of release 0.2.0.
+//! `corrected.rs` covers the cases that need only one log entry.
 
 use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
@@ -24,7 +25,7 @@ fn say(space: &mut Keyspace, line: &str) -> Reply {
     call(space, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Regression: while its only element was rotated, the list was empty for a moment, and so lost its expiry.
+/// Regression: rotating a list with one element emptied the list for a moment, so it lost its expiry.
 #[test]
 fn rotating_a_single_element_keeps_the_ttl() {
     for command in

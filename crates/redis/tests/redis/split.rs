@@ -153,7 +153,7 @@ fn short_and_missing_keys_are_not_split() {
         "xreadgroup group group one streams stream 0",
         "xreadgroup group group one streams stream stream > >",
         "zremrangebyscore sorted 1 100",
-        // These ranges have one index that counts from the end, and one that counts from the start.
+        // In these ranges, the first index counts from the end and the second from the start.
         "ltrim list -6500 6000",
         "zremrangebyrank sorted -11000 9000",
         "zunionstore to 1 sorted",

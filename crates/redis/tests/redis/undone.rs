@@ -229,7 +229,7 @@ fn script_of(commands: &[Vec<Bytes>], is_undone: bool) -> Vec<Bytes> {
     script
 }
 
-/// Returns two lists of the same random commands and scripts. The second list omits the scripts that will be undone.
+/// Returns a list of random commands and scripts, and a copy of that list without the scripts that will be undone.
 fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
     let [mut all, mut kept] = [Vec::new(), Vec::new()];
     for _ in 0..random.usize(1..4) {
@@ -249,8 +249,8 @@ fn random_sequence(random: &mut Rng) -> [Vec<Vec<Bytes>>; 2] {
 }
 
 /// Compares two members. The first undoes scripts and transactions, including scripts within transactions. The second
-/// never executes the commands that the first undoes, uses no transactions, and restarts occasionally. Both members
-/// must produce the same replies, events and records.
+/// uses no transactions, restarts occasionally, and skips the commands that the first undoes. Both members must produce
+/// the same replies, events and records.
 #[test]
 fn undone_scripts_and_transactions_leave_no_trace() {
     let variable = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
@@ -317,7 +317,7 @@ fn transaction_has_the_steps_of_one_script() {
     assert_eq!(replies[2], Reply::Integer(2), "only the endless script is undone");
     assert_eq!(member.transaction(&[incr.clone(), endless.clone(), endless]), too_long);
     assert_eq!(member.transaction(&vec![long.clone(); 5]), too_long);
-    // Each script is too short to reach the periodic check of its own budget.
+    // Each of these scripts ends before the first periodic check of its budget, but its steps must still count.
     assert_eq!(member.transaction(&vec![eval("string.rep('x', 5e5)"); 1000]), too_long);
     member.space.set_rules(Rules::Level2);
     assert_eq!(member.transaction(&vec![long; 5]).unwrap()[4], Reply::Integer(7));

@@ -1,7 +1,7 @@
 //! Access control for all APIs: [`State::permits`].
 //!
-//! A request is checked under the same lock under which it takes effect. A write is checked when the state applies it,
-//! and a read when the member executes it. So permissions cannot change between the check and the execution.
+//! A request is checked and executed under the same lock. A write is checked when the state applies it, and a read when
+//! the member executes it. So permissions cannot change between the check and the execution.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ pub enum Caller {
 
 /// How a client was authenticated.
 ///
-/// Users can change while a request is in progress. So the credential is validated again when the request takes effect.
+/// A user's password or roles can change while a request is in progress. So the credential is validated again when the
+/// request takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Credential {
     /// By a certificate, which is always valid.
@@ -184,8 +185,8 @@ impl<B: Backend> State<B> {
 }
 
 impl Auth {
-    /// The account of an authenticated `user`; `None` if a certificate names a user who does not exist. Used by the
-    /// data models that map their objects to etcd keys for permission checks.
+    /// The account of an authenticated `user`; `None` if a certificate names a user who does not exist. Used by data
+    /// models such as Redis, which check permissions by mapping their objects to etcd keys.
     pub(super) fn account_of(
         &self,
         user: Option<(&str, Credential)>,
@@ -279,8 +280,8 @@ impl<B: Backend> Permissions<'_, B> {
         }
     }
 
-    /// As in etcd, attaching a key to a lease requires the permission to revoke the lease, because revoking it deletes
-    /// the key.
+    /// Whether the user may execute the put. As in etcd, attaching a key to a lease also requires the permission to
+    /// revoke the lease, because revoking the lease deletes the key.
     fn put(&self, request: &PutRequest) -> bool {
         let key = KeyRange::Key(&request.key);
         self.write(key) && self.write_all_of(request.lease) && (!request.prev_kv || self.read(key))

@@ -28,7 +28,8 @@ impl RangeSet {
         RangeSet(ranges)
     }
 
-    /// Whether the set contains every key of `range`. As in etcd, an empty range must begin and end within the set.
+    /// Whether the set contains every key of `range`. As in etcd, an empty range counts as contained only if both its
+    /// start and its end lie within the set.
     pub(super) fn contains_range(&self, range: KeyRange<'_>) -> bool {
         let (start, end) = match range {
             KeyRange::Key(key) => return self.range_with(key).is_some(),

@@ -144,7 +144,7 @@ pub(super) struct RequiredAccess {
     needs_any_key: bool,
     reads: Vec<Vec<u8>>,
     writes: Vec<Vec<u8>>,
-    /// The keys are prefixes: the command accesses all keys that begin with them.
+    /// Whether `reads` and `writes` hold prefixes. If so, the command accesses all keys that begin with one of them.
     is_prefix: bool,
 }
 
@@ -211,7 +211,7 @@ impl RequiredAccess {
                 is_prefix: true,
                 ..RequiredAccess::default()
             },
-            // From level 2 on, a permission for any one key is enough, because INFO shows all users the key count.
+            // From level 2 on, a permission for any one key is enough, since INFO shows the key count to all users.
             "dbsize" if rules >= Rules::Level2 => RequiredAccess::to_any_key(),
             "keys" | "scan" | "randomkey" | "dbsize" => {
                 let pattern = pattern_of_keys(spec.name, arguments);

@@ -249,7 +249,7 @@ fn all_leases_may_be_listed_by_readers_of_their_keys() {
     assert!(may_list(&fixture, "reader"));
 }
 
-/// Regression: a client with an outdated token deleted keys by revoking their lease, and listed their names.
+/// Regression: a client with an outdated token could list the keys of a lease, and delete them by revoking the lease.
 #[test]
 fn outdated_token_is_refused_for_leases_with_keys() {
     let mut fixture = Fixture::enabled();

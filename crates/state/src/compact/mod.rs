@@ -24,8 +24,8 @@ use crate::compact::pins::Pin;
 use crate::kv::write::PendingWrites;
 use quorate_storage::{Backend, Batch, StorageError};
 
-/// A step ends once it has deleted this many bytes of records. The storage rewrites the affected leaves in one flush,
-/// and must have space for that even on a full disk.
+/// A step ends once it has deleted this many bytes of records. The limit is needed because the storage rewrites the
+/// affected leaves in one flush, which must fit even on a full disk.
 const STEP_BYTES_MAX: usize = 256 * 1024;
 
 /// A step also ends once its deletions make the storage rewrite this many bytes, so that writes can run between steps.
@@ -137,7 +137,7 @@ impl<B: Backend> State<B> {
         }
     }
 
-    /// Registers `wake` to be called once, as soon as a deletion that a reader has delayed can continue.
+    /// Registers `wake` to be called once, as soon as a deletion that is blocked by a reader's pin can continue.
     pub fn on_unpinned(&self, wake: Box<dyn FnOnce() + Send>) {
         self.pins.on_raised(wake);
     }
