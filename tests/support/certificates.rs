@@ -40,7 +40,8 @@ impl Authority {
         Authority { folder, issuer: Issuer::new(parameters, key) }
     }
 
-    /// Writes `<name>.crt` and `<name>.key`, valid for `name` and this machine, and returns the certificate.
+    /// Issues a certificate with the common name `name` that is valid for localhost. Writes `<name>.crt` and
+    /// `<name>.key`, and returns the certificate.
     pub(crate) fn issue(&self, name: &str) -> Vec<u8> {
         let hosts = vec!["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()];
         let key = KeyPair::generate().unwrap();
@@ -57,7 +58,7 @@ impl Authority {
         self.folder.path().join(name)
     }
 
-    /// `flags` with each `@` replaced by this directory.
+    /// Splits `flags` at whitespace, and replaces each `@` with the CA's directory.
     pub(crate) fn flags(&self, flags: &str) -> Vec<String> {
         let folder = format!("{}/", self.folder.path().display());
         flags.split_whitespace().map(|flag| flag.replace('@', &folder)).collect()

@@ -47,7 +47,8 @@ pub(crate) fn revision(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().expect("an answer has a header").revision
 }
 
-/// All pairs whose keys begin with `prefix`, read linearizably page by page at one revision.
+/// Reads all keys that begin with `prefix`, linearizably and page by page. Returns the pages, and the one revision at
+/// which they were all read.
 pub(crate) async fn read_all(endpoint: &str, prefix: &str) -> (i64, Vec<RangeResponse>) {
     let mut kv = kv(channel(endpoint, Duration::from_secs(60)));
     let mut end = prefix.as_bytes().to_vec();

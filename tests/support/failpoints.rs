@@ -44,8 +44,8 @@ pub(crate) struct Failpoint {
     pub(crate) with: &'static str,
 }
 
-/// Failpoints that are not ordinary crash points. They either make certain events more frequent, or crash only on a key
-/// that a test passes as their argument.
+/// Failpoints that are not ordinary crash points. Each either makes some event more frequent, or crashes the member
+/// only when it handles a particular key. The test passes that key as the failpoint's argument.
 pub(crate) const KNOBS: [&str; 7] = [
     "apply_put_of_key",
     "exchange_is_unknown",

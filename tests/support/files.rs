@@ -41,7 +41,7 @@ pub(crate) fn prints(dir: &Path, except: &str) -> BTreeMap<PathBuf, Print> {
     files.into_iter().map(print).collect()
 }
 
-/// Unpacks the etcd data of the fixture `name`: the data directory into `member`, and the log into `wal_dir`.
+/// Unpacks the etcd data of the fixture `name`: the database into the directory `member`, and the log into `wal_dir`.
 pub(crate) fn left_by_etcd(name: &str, member: &Path, wal_dir: &Path) {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
     let log = wal_dir.join("0000000000000000-0000000000000000.wal");

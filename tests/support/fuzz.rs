@@ -4,9 +4,10 @@
 //! file of `tests/corpus/<target>/`, and then mutations of both until its time is up. A failing input is written to a
 //! file, and the panic message says how to reproduce it. Such an input should be added to the corpus permanently.
 //!
-//! This file uses no fuzzing crate, because a crate would add compile time for little benefit. The bugs in the decoders
-//! are found by structure-aware mutations (fields, lengths, nesting) and by the checks, not by coverage guidance. The
-//! file is also compiled into the unit tests of the library and of `quoratectl`, because their decoders are private.
+//! This file uses no fuzzing crate, because a crate would add compile time for little benefit. Bugs in decoders are
+//! found by structure-aware mutations (fields, lengths, nesting) and by the checks, so coverage guidance is not needed.
+//! This file is also compiled into the unit tests of the library and of `quoratectl`, because their decoders are
+//! private.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -65,7 +66,7 @@ pub(crate) fn fuzz(
     let is_long = seconds.is_some();
     let seconds = seconds.map_or(1.0, |text| text.parse::<f64>().expect("a number of seconds"));
     let mut one = |input: &[u8]| {
-        // Random choices of the check are seeded from the input, so that the file alone reproduces a failure.
+        // Seed the check's random generator from the input, so that the saved input alone reproduces a failure.
         let mut random = Rng::with_seed(
             input
                 .iter()

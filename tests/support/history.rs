@@ -111,7 +111,7 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// The outcome of a call that failed with a status of `code` and `text`.
+    /// The outcome of a call that failed with the gRPC status `code` and the message `text`.
     ///
     /// Only the codes of deterministic refusals prove that the call had no effect. If a client knows that the request
     /// was never sent, it returns [`Outcome::Unsent`] instead of calling this function.

@@ -81,7 +81,7 @@ impl Load {
         Load { endpoints, clients, seed, stopped, ledger, next }
     }
 
-    /// Writes until [`Load::stop`]. A later call resumes the load.
+    /// Writes until [`Load::stop`]. Calling `run` again resumes the load.
     pub(crate) async fn run(&self) {
         self.stopped.set(false);
         let putters = join_all((0..self.clients.putters).map(|client| self.put_keys(client)));

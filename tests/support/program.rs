@@ -12,8 +12,8 @@ pub(crate) fn quoratectl() -> &'static Path {
         let target = program.parent().and_then(Path::parent).expect("cargo's folder for a profile");
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
         // Remove the variables that cargo has set for this test. The build script of `ring` reruns whenever they
-        // change. If they stayed, this build would recompile `ring` and the server, and so would the next ordinary
-        // build.
+        // change. If they stayed set, this build would recompile `ring` and the server, and the next ordinary build
+        // would recompile them again.
         for (name, _) in env::vars_os() {
             let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_"];
             if name.to_str().is_some_and(|name| prefixes.iter().any(|it| name.starts_with(it))) {

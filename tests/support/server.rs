@@ -43,8 +43,8 @@ pub(crate) fn program_under_test() -> PathBuf {
     }
 }
 
-/// Whether a member that was stopped by a signal exited correctly. It must have been terminated by that signal or, in
-/// older releases, have exited with status 0.
+/// Whether a member exited correctly after SIGTERM. The exit status must show that signal. Older releases exit with
+/// status 0 instead, which is also accepted.
 pub(crate) fn ended_well(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
@@ -91,8 +91,8 @@ impl MemberAddresses {
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
     pub(crate) program: PathBuf,
-    /// A command prefix such as `nsenter` or `env` that executes the binary; the binary's path and its flags are
-    /// appended. Usually empty.
+    /// A command through which the binary is run, such as `nsenter` or `env`. The binary's path and its flags are
+    /// appended to this command. Usually empty.
     pub(crate) within: Vec<OsString>,
     /// The name and addresses of this member.
     pub(crate) addresses: MemberAddresses,
@@ -318,7 +318,7 @@ impl Server {
         log.iter().find(|line| line.contains(text)).cloned()
     }
 
-    /// The number in the line `field` of `/proc/<pid>/status` in bytes, for example `VmRSS`.
+    /// Reads a memory size such as `VmRSS` from the line `field` of `/proc/<pid>/status`, and returns it in bytes.
     pub(crate) fn memory_bytes(&self, field: &str) -> Option<u64> {
         let path = format!("/proc/{}/status", self.process_id());
         let status = std::fs::read_to_string(path).ok()?;
@@ -337,7 +337,7 @@ impl Server {
         &self.launch
     }
 
-    /// The id of the current process, or of the last one.
+    /// The id of the member's running process, or of its last process if it has exited.
     pub(crate) fn process_id(&self) -> u32 {
         self.child.id()
     }

@@ -196,7 +196,8 @@ fn path(store: &Store, txn: &TxnRequest) -> Path {
     Path { succeeded, nested: nested.collect() }
 }
 
-/// Whether `compare` holds for every key in its range. An empty range is tested as one pair whose fields are zero.
+/// Whether `compare` holds for every key in its range. If the range has no keys, `compare` is tested against a single
+/// pair whose fields are all zero.
 pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
     let from = (Bound::Included(&compare.key[..]), Bound::Unbounded);
     let in_range = |key: &Bytes| inside(key, &compare.key, &compare.range_end);
@@ -217,7 +218,8 @@ pub(crate) fn holds(pairs: &Pairs, compare: &Compare) -> bool {
     if none { test(&KeyValue::default()) } else { found.all(|(_, kv)| test(kv)) }
 }
 
-/// The pairs that a read of `kvs` returns, their count before the limit, and whether there are more.
+/// Applies the options of `range` to `kvs`, the pairs in its key range. Returns the selected pairs, the number of pairs
+/// in `kvs`, and whether the limit has cut off any pairs.
 ///
 /// Follows etcd's order exactly: fetch, filter, sort, limit.
 pub(crate) fn select(mut kvs: Vec<KeyValue>, range: &RangeRequest) -> (Vec<KeyValue>, i64, bool) {

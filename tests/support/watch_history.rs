@@ -1,5 +1,5 @@
-//! Records what watchers receive, and checks the guarantees: events are ordered, unique, atomic and gapless, watchers
-//! can be resumed, and progress notifications and previous pairs are correct.
+//! Records what watchers receive, and checks their guarantees. Events are ordered, unique, atomic and gapless. Watchers
+//! can be resumed. Progress notifications and previous key-value pairs (`prev_kv`) are correct.
 //!
 //! A [`Recorder`] checks the order of events while it records them. All recorders together yield the history of the
 //! store, because every revision changes a key. [`History::check`] replays this history, and compares each recorder's
@@ -19,7 +19,8 @@ pub(crate) struct Recorder {
     pub(crate) end: String,
     /// Whether the watcher requested previous pairs.
     pub(crate) prev_kv: bool,
-    /// Ranges of revisions that are not interrupted by a compaction.
+    /// The received revisions, as contiguous ranges. A new range begins when a compaction makes the watcher skip
+    /// revisions.
     spans: Vec<Span>,
 }
 

@@ -116,7 +116,7 @@ pub(crate) struct Mix {
     pub(crate) leases: usize,
     /// Clients that compete for the same lock.
     pub(crate) locks: usize,
-    /// The number of watchers of a subset of the keys. Each member also gets one watcher of all keys.
+    /// The number of watchers with a randomly drawn key range. In addition, each member gets one watcher of all keys.
     pub(crate) watchers: usize,
     /// Whether the workload compacts the history. It compacts only revisions that every watcher of all keys has
     /// received.
@@ -173,7 +173,7 @@ pub(crate) struct Workload {
     generations: RefCell<[u64; LISTS]>,
 }
 
-/// The number of lists that are appended to at a time.
+/// The number of lists that the appending clients share.
 const LISTS: usize = 3;
 
 impl Workload {

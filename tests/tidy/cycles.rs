@@ -7,7 +7,8 @@ use crate::source::{paths_in, product_code};
 /// The path of a module from the crate's root.
 type Module = Vec<String>;
 
-/// Groups of files in which each imports all others, directly or indirectly.
+/// Finds the import cycles. Each is a group of files in which every file imports all the others, directly or
+/// indirectly.
 pub(crate) fn find(files: &BTreeMap<String, String>) -> BTreeSet<Vec<String>> {
     let imports = imports(files);
     let reachable: BTreeMap<&Module, BTreeSet<&Module>> =
@@ -43,8 +44,9 @@ fn imports(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module
     imports
 }
 
-/// Returns two collections: each re-exported name with its target, and each other path with the module that uses it. A
-/// re-export does not count as an import: a module that uses `B` through `pub use a::B` depends directly on `a`.
+/// Returns two collections. The first maps each re-exported name to its target. The second lists all other paths, each
+/// with the module that uses it. A re-export does not count as an import: a module that uses `B` through `pub use a::B`
+/// depends directly on `a`.
 fn paths_within(
     modules: &BTreeMap<Module, String>,
 ) -> (BTreeMap<Module, Module>, Vec<(Module, Module)>) {

@@ -1,5 +1,5 @@
-//! Checks that an application that depends on `quorate-client` pulls in none of the server's crates, and no features
-//! that are meant for tests.
+//! Checks the dependencies that an application gets with `quorate-client`. They must include none of the server's
+//! crates, and no features that are meant for tests.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use crate::Finding;
 use crate::source::paths_in;
 use crate::{finds, passes};
 
-/// Modules that import no others. Every module may use them.
+/// Modules that may import only each other. Every module may use them.
 const LEAVES: &[&str] = &["pb", "limits", "identity", "level"];
 
 /// Helpers that every layer may use.
@@ -13,7 +13,7 @@ const HELPERS: &[&str] =
 
 /// The layers of the server, and what each may import; see `docs/architecture.md`.
 /// `main → server → { net | bootstrap } → api → member → { raft | watch } → state → storage`, with `wal` under `raft`.
-/// The last three are crates, whose manifests say what they may import.
+/// `state`, `storage` and `wal` are crates, whose manifests say what they may import.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "main",
@@ -88,8 +88,8 @@ fn check_imports(path: &str, code: &str) -> Vec<Finding> {
     findings
 }
 
-/// Checks that the front ends do not depend on each other, only on `grpc` and `shutdown`. Also checks that only the
-/// member locks the state.
+/// Checks that the front ends do not depend on each other. They may share only `grpc` and `shutdown`. Also checks that
+/// only the member locks the state.
 fn check_front_ends(path: &str, code: &str) -> Vec<Finding> {
     let Some(own) = path.strip_prefix("src/api/").and_then(|rest| rest.split('/').next()) else {
         return Vec::new();
@@ -159,7 +159,7 @@ fn our_module(path: &str, segments: &[String]) -> Option<String> {
     }
 }
 
-/// How many times `super` leads from a file's module to the crate's root.
+/// The number of `super` segments in the path from a file's module to the crate's root.
 fn depth(path: &str) -> usize {
     let inner = path.strip_prefix("src/").unwrap_or(path);
     inner.split('/').filter(|part| !matches!(*part, "mod.rs" | "lib.rs" | "main.rs")).count()

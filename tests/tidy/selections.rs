@@ -1,5 +1,5 @@
-//! Checks that the commands in pages, comments and scripts run the tests that they are meant to run, and that tests
-//! report their skips.
+//! Checks the test commands that appear in documentation, comments and scripts: each must run the tests that it is
+//! meant to run. Also checks that tests report their skips.
 //!
 //! The check is needed because `cargo test` succeeds even if its filter matches no test, and silently leaves out the
 //! tests that are marked as slow.
@@ -16,7 +16,7 @@ const TABLE: &str = "docs/testing.md";
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mark {
     None,
-    /// A script runs it; see `tests/run.sh`.
+    /// Ignored because it is slow. The script `tests/run.sh` runs it.
     Slow,
     /// Not a real test: a benchmark, or a function that another test runs as a child process.
     NoTest,
@@ -155,7 +155,7 @@ fn tests_in<'f>(path: &'f str, text: &str) -> Vec<Test<'f>> {
     tests
 }
 
-/// The calls in a line.
+/// The calls of `cargo test` and `tests/run.sh` in a line.
 fn selections_in(line: &str) -> Vec<Selection<'_>> {
     let calls = [(false, "cargo test "), (true, "tests/run.sh ")];
     let found = calls.into_iter().flat_map(|(is_script, call)| {

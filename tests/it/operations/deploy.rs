@@ -1,5 +1,5 @@
-//! Checks the files in `deploy/`. Each file is run if the test machine allows that. Otherwise it is validated by the
-//! program that would read it in production.
+//! Checks the files in `deploy/`. Each file is run if the test machine can run it. Otherwise the file is only
+//! validated, by the program that would read it in production.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -205,7 +205,7 @@ fn kubeadms_flags_are_accepted() {
     output(Command::new(program_under_test()).args(flags).args(older).arg("--version"));
 }
 
-/// Runs the job's own command without the certificate flags, since this member has no TLS.
+/// Runs the command from the job's manifest, but without the certificate flags, because the test's member has no TLS.
 #[test]
 fn the_backup_job_saves_a_snapshot() {
     let server = Server::start_alone(&program_under_test());
@@ -223,7 +223,8 @@ fn the_backup_job_saves_a_snapshot() {
     assert_eq!(saved.count(), 1);
 }
 
-/// Runs the job's own command with a snapshot of this member. The job's flags must match the flags in `quorate.yaml`.
+/// Runs the command from the job's manifest on a snapshot of the test's member. The job's flags must match the flags in
+/// `quorate.yaml`.
 #[test]
 fn the_restore_job_creates_the_data_of_the_first_member() {
     let server = Server::start_alone(&program_under_test());
@@ -285,7 +286,7 @@ impl Drop for Processes {
     }
 }
 
-/// The environment variables of each service, including those that all services share.
+/// The environment variables of each service in a compose file, including the variables that all services share.
 fn variables(compose: &str) -> BTreeMap<String, Vec<(String, String)>> {
     let mut common = Vec::new();
     let mut services = BTreeMap::new();
@@ -421,7 +422,7 @@ fn blob(image: &Path, digest: &Value) -> Vec<u8> {
     bytes
 }
 
-/// The image contains everything its programs need, and its user can run them.
+/// The image contains everything that its programs need, and the image's non-root user can run them.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn image_needs_no_other_files() {

@@ -230,8 +230,8 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
     }
     let good = ctl(at, "export /app/");
     ctl(at, "del /app/ --prefix");
-    // The printed diff is larger than the pipe's buffer, so the command blocks before it applies the rollback. The
-    // command `line` runs while the rollback is blocked.
+    // The printed diff is larger than the pipe's buffer, so `rollback` blocks before it changes any key. While
+    // `rollback` is blocked, the closure runs the quoratectl command in `line`.
     let roll_back_after = |line: &str| {
         let mut rollback = command(at, "rollback /app/ --to=101 --yes");
         let mut rollback = rollback.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -250,7 +250,7 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
         "Applied 10001 changes as revision 105\nTo undo: quoratectl rollback /app/ --to=104\n";
     assert!(applied.stdout.ends_with(end.as_bytes()), "{}", applied.stderr.escape_ascii());
     assert_eq!(ctl(at, "export /app/"), good);
-    // These revisions span many pages.
+    // The changes of these revisions are so many that `history` has to fetch them in many pages.
     let listed = revisions(at, "/app/ --prefix --keys-only --limit=4");
     assert_eq!(column(&listed, "revision"), json!([105, 103, 102, 101]));
     let sizes = listed.iter().map(|revision| revision["differences"].as_array().unwrap().len());
@@ -338,7 +338,8 @@ fn etcd_is_reported_to_lack_the_history() {
     }
 }
 
-/// Runs the shell blocks of the guide up to its rollback, without the lines that start and stop background processes.
+/// Runs the shell blocks of the guide, up to and including the rollback. Leaves out the lines that start and stop
+/// background processes.
 #[test]
 fn configuration_guide_rolls_back_its_bad_change() {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guide-configuration.md");

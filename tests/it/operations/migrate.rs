@@ -73,7 +73,7 @@ async fn repeatedly_killed_migration_from_etcd_completes() {
     migrate_despite_kills(Path::new(&etcd)).await;
 }
 
-/// Copies from a member that runs `program`, and back to it.
+/// Migrates the keys from a member that runs `program` to a Quorate member, and then back again.
 async fn migrate_despite_kills(program: &Path) {
     let from = Server::start_alone(program);
     let to = Server::start_alone(&program_under_test());
@@ -130,8 +130,8 @@ async fn znodes_of_a_real_zookeeper_keep_versions_and_sequences() {
     migrate_znodes(source, false).await;
 }
 
-/// Copies the znodes of the server at `source`. If `is_raised` is set, the counters of a source node are raised first,
-/// which only Quorate supports.
+/// Copies the znodes of the server at `source`. If `is_raised` is set, first raises the version and the sequence
+/// counter of one source node. Only Quorate supports that request.
 async fn migrate_znodes(source: String, is_raised: bool) {
     let to = Server::start_alone_with(&program_under_test(), &[ZOOKEEPER_URLS]);
     let target = zookeeper::address(&to).await;

@@ -55,7 +55,7 @@ fn demo_has_three_members_and_cleans_up() {
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "the data are deleted");
 }
 
-/// Regression: the demo reported that a member did not start.
+/// Regression: if the demo was stopped during its start, it reported that a member did not start.
 #[test]
 fn demo_can_be_stopped_while_it_starts() {
     let _alone = DEMO.lock();
@@ -319,7 +319,8 @@ async fn members_without_a_majority_are_described_and_awaited() {
     assert!(health.status.success(), "{}", String::from_utf8(health.stderr).unwrap());
 }
 
-/// Regression: the commands for single endpoints printed only "context deadline exceeded", and `watch` printed nothing.
+/// Regression: for an unreachable endpoint, per-endpoint commands such as `endpoint health` printed only "context
+/// deadline exceeded", and `watch` printed nothing.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn unreachable_endpoints_are_explained() {

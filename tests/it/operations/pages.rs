@@ -125,7 +125,7 @@ async fn pages_accept_the_same_methods_as_etcd() {
     }
 }
 
-/// Pages of other origins are refused unless `--cors` lists them.
+/// A web page from another origin gets access only if `--cors` lists that origin.
 #[tokio::test]
 async fn only_allowed_origins_have_access() {
     let program = program_under_test();
@@ -166,7 +166,7 @@ async fn metrics_can_have_their_own_port() {
     assert!(status.message().contains("404 Not Found"), "HTTP/2 has a response, too: {status}");
 }
 
-/// Regression: the probes of a new member got no response until a majority had started, so supervisors restarted it.
+/// Regression: a new member answered no health probes until a majority had started, so its supervisor restarted it.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn new_member_is_alive_before_the_others() {

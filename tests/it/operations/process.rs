@@ -162,8 +162,8 @@ fn ignores_hang_up() -> bool {
     signals("self", "SigIgn:") & 1 == 1
 }
 
-/// A program that is shipped with its own C library is started through the dynamic loader. Regression: when such a
-/// member re-executed itself, it started the loader without passing the program as an argument.
+/// A program that is shipped with its own C library is started through the dynamic loader. Regression: when a member
+/// that was started this way re-executed itself, it ran the loader without passing the member's program as an argument.
 #[tokio::test]
 async fn dynamic_loader_can_start_a_member() {
     let maps = fs::read_to_string("/proc/self/maps").unwrap();

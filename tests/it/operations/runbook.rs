@@ -4,9 +4,10 @@
 //! and commands such as `systemctl` and `scp` are replaced by scripts. `tests/machines/runbook.sh` runs the same
 //! chapters on Debian machines with systemd.
 //!
-//! If a code block lists machine names after `sh`, it runs on those machines. Any other block runs on the operator's
-//! machine. Comments that begin with `test:` name an event to simulate first, such as `m2 dies`, or a precondition,
-//! such as `no cluster`. At the end of a chapter all keys must still be present, and they must survive a reboot.
+//! If the opening fence of a code block lists machine names after `sh`, the block runs on those machines. Any other
+//! block runs on the operator's machine. An HTML comment that begins with `test:` names either a precondition, such as
+//! `no cluster`, or an event to simulate before the next block, such as `m2 dies`. At the end of a chapter, all keys
+//! that the test has written must still be present, and they must survive a reboot.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -47,7 +48,8 @@ const SCRIPTS: [(&str, &str); 5] = [
     ),
     (
         "chown",
-        // This script maps the users of the simulated machines to their IDs. It does nothing unless it runs as root.
+        // This script replaces the user names of the simulated machines with their IDs, and then calls the real
+        // `chown`. It does nothing unless it runs as root.
         "#!/bin/bash\n[ \"$(id -u)\" = 0 ] || exit 0\nwords=()\nfor word in \"$@\"; do\n\
          if [[ $word = *: ]]; then id=$(cat \"$LAB/users/${word%:}\"); word=$id:$id; fi\nwords+=(\"$word\")\ndone\n\
          PATH=/usr/bin:/bin exec chown \"${words[@]}\"\n",
@@ -108,7 +110,7 @@ impl Lab {
         Lab { dir, net }
     }
 
-    /// `code`, adapted to run on `machine`, or on the operator's machine.
+    /// Adapts `code` to run on `machine`. `None` means the operator's machine.
     fn adapt(&self, code: &str, machine: Option<&str>) -> String {
         let dir = self.dir.path().display();
         // Drop the URLs with 127.0.0.1, because all simulated machines share one loopback interface.

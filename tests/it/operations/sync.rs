@@ -139,7 +139,8 @@ async fn files_follow_a_compaction_and_restores() {
     let backup = folder.path().join("backup.db");
     output(command(&at).args(["snapshot", "save"]).arg(&backup));
 
-    // Each case runs while `sync` is paused: it restores the backup if `is_restored`, and then runs `lines`.
+    // While `sync` is paused, each case restores the backup if `is_restored` is set, and then runs the commands in
+    // `lines`.
     for (is_restored, lines, expected) in [
         (false, &["del /app/a", "put /app/b 1", "put x 1", "compaction 5"][..], "5 b:1"),
         (true, &[], "2 a:saved"),

@@ -299,7 +299,7 @@ async fn data_of_a_killed_etcd_is_complete() {
     assert!(!member.until_exit(DEADLINE).await.success(), "an etcd finds a log of Quorate");
 }
 
-/// The last entries of the log add a user and a member.
+/// The last entries in the fixture's log add a user and a member.
 #[tokio::test]
 async fn etcd_3_4_is_taken_over_from_its_log() {
     let scratch = TempDir::new().unwrap();
@@ -328,8 +328,8 @@ async fn etcd_3_4_is_taken_over_from_its_log() {
     assert_eq!(output("root:top", &["member", "list"]).lines().count(), 1, "the learner is gone");
 }
 
-/// Regression: writes that etcd had refused because of an alarm took effect after the takeover, because they are in
-/// etcd's log.
+/// Regression: etcd's log also contains the writes that etcd refused during an alarm. These writes took effect after
+/// the takeover.
 #[tokio::test]
 async fn writes_that_etcd_refused_are_not_taken_over() {
     let scratch = TempDir::new().unwrap();
@@ -394,8 +394,8 @@ async fn failed_takeover_leaves_etcd_unchanged() {
     assert_eq!(hash(&member).await, EXPECTED);
 }
 
-/// Release 0.2.0 moved etcd's files before it took them over. After the move, it may have been killed, or may have
-/// refused the files. The current release must still take over such a directory.
+/// Release 0.2.0 first moved etcd's files, and then took over their data. Between the two steps, the member may have
+/// been killed, or may have rejected the files. The current release must still take over such a directory.
 #[tokio::test]
 async fn interrupted_takeover_of_release_0_2_0_is_resumed() {
     let scratch = TempDir::new().unwrap();
@@ -494,7 +494,7 @@ async fn fixture_of_etcd_is_taken_over() {
     let mut kv = kv(channel(member.endpoint(), DEADLINE));
     let last = kv.range(RangeRequest { revision: 60, ..get("k/000") }).await.unwrap().into_inner();
     assert_eq!(last.kvs.len(), 1);
-    // The old etcd files are not taken over again after this member's data is removed.
+    // If the member's own data is removed, it must not take over the old etcd files a second time.
     member.kill().await;
     fs::remove_dir_all(data_dir.join("member")).unwrap();
     member.restart();

@@ -97,8 +97,8 @@ async fn who_waits_longest_is_served(member: &Server, client: &mut Redis) {
 }
 
 /// Regression: a new stream entry woke all consumers of the group, and an arbitrary consumer received the entry. Also,
-/// the last consumer was counted as blocked before its first read attempt. That attempt then took the entry, although
-/// other consumers had waited longer.
+/// the consumer that arrived last was counted as blocked before it had tried to read for the first time. That first
+/// read then took the entry, although other consumers had waited longer.
 async fn consumers_are_served_in_order(member: &Server, client: &mut Redis) {
     client.call("xgroup create jobs workers $ mkstream").await;
     let mut all = Vec::new();
@@ -139,7 +139,7 @@ async fn all_commands_are_paused(member: &Server, client: &mut Redis) {
     assert_eq!(client.call("client unpause").await, "+OK");
 }
 
-/// Regression: a job that moved from one list to another was lost if memory was full.
+/// Regression: if memory was full, a transaction that moved a job from one list to another lost the job.
 async fn full_memory_refuses_whole_transactions(client: &mut Redis) {
     client.call("rpush waiting job").await;
     client.call("setrange fill 3000000 x").await;
@@ -255,7 +255,7 @@ async fn reads_count_unless_a_client_does_not_touch(member: &Server) {
     assert!(
         client.call("object idletime used").await.starts_with("-ERR An LFU maxmemory policy is")
     );
-    // Poll, because there is a short delay between setting the policy and the start of read counting.
+    // Poll, because the member starts to count reads only a short time after the policy is set.
     let deadline = clock::now() + TIMEOUT;
     while client.call("object freq used").await != ":6" {
         assert!(clock::now() < deadline, "reads are counted");
@@ -329,8 +329,8 @@ async fn monitor_shows_each_command_once(member: &Server, client: &mut Redis) {
     assert!(!slow.contains(" auth ") && !slow.contains(" hello "), "{slow}");
 }
 
-/// Regression: the slow log showed a whole transaction as one entry. It also omitted all commands of a pipeline except
-/// the first, and all commands of scripts.
+/// Regression: the slow log showed a whole transaction as one entry. It also showed only the first command of a
+/// pipeline, and none of the commands that scripts called.
 async fn slowlog_shows_every_command(client: &mut Redis) {
     client.call("config set slowlog-log-slower-than 0").await;
     client.call("slowlog reset").await;
@@ -455,7 +455,7 @@ async fn clients_of_sentinel_find_a_live_member() {
     let mut client = Redis::to(&cluster.members[other]).await;
     let mut listener = Redis::to(&cluster.members[third]).await;
     assert_eq!(listener.call("subscribe +switch-master").await, "subscribe +switch-master :1");
-    // Retry: on a busy machine a member may respond too late to be reported or counted.
+    // Retry: on a busy machine, a member may respond too late to be included in the reply to SENTINEL.
     let deadline = clock::now() + TIMEOUT;
     let mut at_third = Redis::to(&cluster.members[third]).await;
     while master(&mut client).await != old || master(&mut at_third).await != old {

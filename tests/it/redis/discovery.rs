@@ -14,7 +14,8 @@ use crate::support::server::{Server, program_under_test};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
-/// Repeats `command` until its reply contains all `parts`. On a busy machine, a member may respond too late to be listed.
+/// Repeats `command` until its reply contains all `parts`. Retries are needed because, on a busy machine, a member may
+/// respond too late to be listed in the reply.
 async fn until_contains(client: &mut Redis, command: &str, parts: &[String]) -> String {
     let deadline = clock::now() + TIMEOUT;
     loop {
@@ -59,7 +60,8 @@ async fn cluster_clients_see_one_shard_that_follows_the_leader() {
     assert!(!reply.contains(&format!(" :{} ", port(&old))), "{reply}");
 }
 
-/// Regression: Lettuce and go-redis stayed with a master that was cut off, because CLUSTERDOWN does not make them move.
+/// Regression: Lettuce and go-redis stayed with a master that was cut off, because the error CLUSTERDOWN does not make
+/// them switch to another member.
 #[tokio::test]
 async fn member_without_a_majority_redirects_cluster_clients() {
     let flags = [URLS, "--quorate-redis-cluster-mode"];

@@ -188,7 +188,7 @@ async fn exec_notices_a_watched_key_that_came_and_went() {
         assert_eq!(exec(&mut watching).await, "_", "{create}");
     }
 
-    // Changes of other keys do not matter, nor does the same name in another database.
+    // Changes to other keys do not abort EXEC, nor do changes to a key of the same name in another database.
     assert_eq!(watching.call("watch queue").await, "+OK");
     for line in ["set key 1", "del key", "select 1", "set queue 1", "del queue", "select 0"] {
         other.call(line).await;
@@ -253,7 +253,8 @@ async fn each_entry_is_delivered_to_one_consumer() {
     let mut waiting = Redis::to(&cluster.members[2]).await;
     let waits = waiting.call("xreadgroup group workers a block 0 streams jobs >");
     let goes = async {
-        // The commands go to two members and may be applied in either order; the response is the same.
+        // XREADGROUP and XGROUP DESTROY go to different members, so they may be applied in either order. XREADGROUP
+        // gets the same error in both cases.
         client.call("xgroup destroy jobs workers").await;
     };
     let (reply, ()) = tokio::join!(waits, goes);
@@ -305,7 +306,7 @@ async fn full_memory_evicts_unread_keys() {
     let fill = "for i=1,200 do redis.call('set',KEYS[1]..i,string.rep('x',1000)) end";
     assert_eq!(clients[0].call(&format!("eval \"{fill}\" 1 read:")).await, "$-1");
     for round in 0..25 {
-        // Reads through any member count for the leader's LRU eviction.
+        // The leader's LRU eviction takes the reads on all members into account.
         let reader = &mut clients[round % 3];
         for number in 1..=200 {
             let value = reader.call(&format!("get read:{number}")).await;

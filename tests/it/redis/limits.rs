@@ -20,8 +20,8 @@ use crate::support::server::{Launch, Server, program_under_test};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
-/// Regression: an inline command that begins with a NUL, such as a TLS handshake on the plain port, blocked the worker
-/// thread and filled the memory.
+/// Regression: an inline command that began with a NUL byte blocked the worker thread and filled the memory. A TLS
+/// handshake on the plain port is one source of such input.
 #[tokio::test]
 async fn binary_input_does_not_stop_the_member() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -93,7 +93,7 @@ async fn subscriber_that_has_missed_a_message_is_disconnected() {
     assert_eq!(unaffected.call("ping").await.trim_end(), "pong");
 }
 
-/// Clients that wait for an element.
+/// The number of clients that block until a list has an element.
 const BLOCKED: usize = 10;
 
 #[tokio::test]
@@ -181,8 +181,8 @@ async fn silent_clients_leave_file_descriptors_to_other_protocols() {
     member.until_line("maxclients is reduced", TIMEOUT).await;
 }
 
-/// Regression: WAIT in MULTI waited for members that do not exist. Also, the size of a transaction did not include the
-/// overhead of each command and watched key.
+/// Regression: WAIT in MULTI waited for members that do not exist. Also, the size limit of a transaction ignored the
+/// memory overhead of each command and each watched key.
 #[tokio::test]
 async fn transactions_neither_wait_nor_grow_without_limit() {
     let member = Server::start_alone_with(&program_under_test(), &[URLS]);
@@ -276,8 +276,9 @@ async fn xread_returns_although_it_began_without_a_leader() {
     assert!(reply.is_err() || reply.as_ref().is_ok_and(|it| it.starts_with('-')), "{reply:?}");
 }
 
-/// Regression: on other members, a message that was published in a transaction was overtaken by a later message. The
-/// cause was that the later message carried a lower log index than the transaction.
+/// Regression: a client published one message in a transaction, and another message afterwards. Subscribers on other
+/// members received the later message first. The cause was that the later message carried a lower log index than the
+/// transaction.
 #[tokio::test]
 #[ignore = "slow: .ci/run runs it"]
 async fn messages_of_a_client_arrive_in_order_on_other_members() {

@@ -19,7 +19,8 @@ async fn tracking(member: &Server, options: &str) -> Redis {
 
 /// The messages that `client` has received for all writes so far.
 async fn messages(client: &mut Redis) -> Vec<String> {
-    // DBSIZE waits until the member has applied all acknowledged writes, and ECHO follows their messages.
+    // DBSIZE waits until the member has applied all acknowledged writes, and the reply to ECHO comes after the
+    // invalidation messages for these writes.
     client.send("dbsize\r\necho end\r\n").await;
     let mut all = Vec::new();
     loop {
@@ -75,7 +76,8 @@ async fn every_kind_of_change_invalidates_a_key_on_another_member() {
     assert_eq!(reader.next().await, "invalidate k");
 }
 
-/// A cache that re-reads a key after each invalidation must end with the last value, whichever way it reads.
+/// A cache that re-reads a key after each invalidation must end up with the last value, whether it reads with GET or
+/// with a script.
 #[tokio::test]
 async fn caches_follow_concurrent_writes() {
     const WRITES: u32 = 200;

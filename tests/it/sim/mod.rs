@@ -5,8 +5,9 @@
 //! is violated (`invariants`), and that the checkers accept the client history (`support/checkers`). It also checks
 //! that the cluster works again within a bounded time after the faults have ended.
 //!
-//! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs a range on all
-//! cores, and with `QUORATE_SIM_SEEDS=5003` one seed. A seed that fails writes its log to `target/sim-<seed>.log`.
+//! `tests/run.sh sim_seeds` runs fresh seeds for 20 seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range of
+//! seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
+//! `target/sim-<seed>.log`.
 
 mod clients;
 mod invariants;
@@ -173,7 +174,7 @@ fn seeds_asked_for() -> Option<Vec<u64>> {
 /// For how long the test keeps starting fresh seeds, unless the environment specifies the seeds.
 const QUICK: Duration = Duration::from_secs(20);
 
-/// A fresh seed of a short run.
+/// Draws a random seed from the range that selects short runs.
 fn fresh_seed() -> u64 {
     fastrand::u64(plan::FIRST_SHORT_SEED..1 << 48)
 }

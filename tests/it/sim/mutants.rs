@@ -23,7 +23,7 @@ use crate::support::skip::skip;
 /// The number of seeds within which a mutant must be caught.
 const SEEDS_MAX: u64 = 200;
 
-/// The number of seeds that run before the scenarios.
+/// The number of seeds that are tried on a mutant before the scenarios are tried.
 const SEEDS_FIRST: u64 = 10;
 
 /// Seeds per scenario.
@@ -106,7 +106,7 @@ const MUTANTS: &[(&str, &str)] = &[
 
 /// How a mutant was caught.
 struct Caught {
-    /// The number of seeds until the violation.
+    /// The number of seeds that it took to find the violation.
     seeds: u64,
     by: String,
 }

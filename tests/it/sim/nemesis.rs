@@ -39,7 +39,7 @@ pub(crate) struct Nemesis<'w> {
     /// Damaged members that are recovering their data from the other members. Each is paired with the log index that it
     /// must apply to count as recovered.
     recovering: Vec<(usize, u64)>,
-    /// The newest copy of a disk, and its member.
+    /// The number of the member whose disk was copied last, and that copy.
     copy: Option<(usize, DiskCopy)>,
     counts: FaultCounts,
 }
@@ -329,7 +329,7 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Makes a member lose the entries that it acknowledged last, and restarts it. The member detects the loss by
+    /// Makes a member lose its most recently acknowledged entries, and restarts it. The member detects the loss by
     /// asking the other members, and then recovers the entries while further faults happen.
     ///
     /// All faults are ended first, because the member cannot detect the loss while all other members are unreachable.
@@ -366,8 +366,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Whether `victim` may be damaged. The damaged members must remain a minority, counting also members whose damage
-    /// has not been detected yet.
+    /// Whether `victim` may be damaged. The damaged members must remain a minority. A member counts as damaged even if
+    /// its damage has not been detected yet.
     fn may_damage(&self, victim: usize) -> bool {
         let is_quiet = !self.damaged.contains(&victim) && !self.hosts[victim].is_starting();
         is_quiet && (self.damaged.len() + 1) * 2 < self.hosts.len()
@@ -385,8 +385,9 @@ impl<'w> Nemesis<'w> {
     }
 
     async fn lose_segment(&mut self, victim: usize) {
-        // Inject this fault only if the log has a `.newest` file. Log format 1 cannot detect a missing segment at all,
-        // and format 2 can do so only after it has written its next record.
+        // Inject this fault only if the log has a `.newest` file. Without that file, the log cannot detect that its
+        // newest segment is missing. A log of format 1 never has the file, and a log of format 2 has it only after its
+        // next record is written.
         let disk = self.hosts[victim].disk();
         let has_note = disk.files().keys().any(|name| name.ends_with(".newest"));
         if !has_note || !self.may_damage(victim) {
@@ -400,7 +401,8 @@ impl<'w> Nemesis<'w> {
         self.schedule(self.world.plan.election_timeout * 4, Remedy::Start(victim));
     }
 
-    /// Replaces a member that never returns with one on a new machine, in a single change.
+    /// Replaces the member `victim` with a member on a new machine, in a single membership change. The old member never
+    /// returns.
     async fn replace(&mut self, victim: usize) {
         let Some(old) = self.hosts[victim].id().filter(|_| self.may_damage(victim)) else { return };
         // Allow this error before requesting the change. If the old member has joined but is not a voter yet, the
@@ -464,8 +466,8 @@ impl<'w> Nemesis<'w> {
         }
     }
 
-    /// Requests `change` from the members other than `victim` until it succeeds or a time limit has passed. Returns
-    /// whether it was made.
+    /// Sends `change` to random members other than `victim`, until it succeeds, but at most ten times. Returns whether
+    /// the change was made.
     async fn change(&mut self, victim: usize, change: &Change) -> bool {
         for _ in 0..10 {
             let contact = self.random_host();

@@ -5,8 +5,8 @@
 //! their data. Afterwards [`Operators::settle`] completes any unfinished changes, and then the membership must match
 //! the running machines.
 //!
-//! **Invariant:** no disk is wiped before its member is known to be removed. So no acknowledged write may be lost here,
-//! whatever the operators do.
+//! **Invariant:** no disk is wiped before its member is known to be removed. So whatever the operators do, every
+//! acknowledged write must survive.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -100,7 +100,8 @@ impl<'w> Operators<'w> {
         }
     }
 
-    /// Draws a change of the members in `listed`; `None` if no machine is available for it.
+    /// Draws a random change to the membership `listed`. Returns `None` if that change is not possible, for example
+    /// because no machine is free.
     fn draw(&self, rng: &mut Rng, listed: &[Member]) -> Option<(&'static str, Change)> {
         let member = rng.choice(listed)?;
         let learner = listed.iter().find(|member| member.is_learner).unwrap_or(member).id;
@@ -145,7 +146,8 @@ impl<'w> Operators<'w> {
         self.hosts.iter().find(is_there).expect("members have the URLs of machines")
     }
 
-    /// Starts a new machine at `host` if there is none yet; its member joins.
+    /// If `host` has lost its machine and is neither up nor starting, gives it a new machine and starts a member there,
+    /// which joins the cluster.
     fn start_new_machine(&self, host: &Arc<Host>) {
         if !host.is_lost() || host.is_up() || host.is_starting() {
             return;
@@ -243,8 +245,8 @@ impl<'w> Operators<'w> {
                 return Some(format!("{} starts", host.name()));
             }
             if self.is_removed(host) {
-                // This member was removed. If all members that it knows have been removed as well, no running member
-                // can notify it. So stop and retire it here.
+                // This member was removed. If all members in its own member list have been removed as well, no running
+                // member can tell it about its removal. So stop and retire it here.
                 let known = host.with(|member, _| member.members()).unwrap_or_default();
                 if !known.iter().any(|it| ids.contains(&it.id)) {
                     host.crash(Crash::Kill).await;

@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     /// The longest pause between two faults.
     pub(crate) fault_pause_max: Duration,
     pub(crate) faults: Faults,
-    /// The highest feature level that the members' first release supports.
+    /// The highest feature level of the release that is installed on the members when the run begins.
     pub(crate) release: Level,
     /// The longest flush of a healthy disk.
     pub(crate) flush_max: Duration,
@@ -70,8 +70,8 @@ pub(crate) struct Faults {
     /// Two operators change the membership concurrently, see `operators`. No disk is damaged, lost or restored in such
     /// a run.
     pub(crate) operators: bool,
-    /// The cluster grows from one member, and at the end that member's disk is restored from a copy, see `restoration`.
-    /// No other disk is damaged, lost or restored in such a run.
+    /// The cluster grows from one member. At the end, that member's disk is restored from a copy; see the module
+    /// `restoration`. No other disk is damaged, lost or restored in such a run.
     pub(crate) restoration: bool,
 }
 
@@ -136,7 +136,8 @@ impl Plan {
             restoration,
         };
         if operators || restoration {
-            // Turn these faults off, because an operator may rely on a disk as the last intact copy of the data.
+            // Turn these faults off, because an operator's change may leave a single disk with the last intact copy of
+            // the data.
             faults.bad_disks = false;
             faults.restored_disks = false;
             faults.releases = false;
@@ -169,7 +170,7 @@ impl Plan {
             blocking_max: Duration::from_micros([0, 500, 5_000][rng.usize(..3)]),
             link: link(rng, faults.noise),
             mix: mix(rng, members, is_short),
-            // The first release only supports etcd's API.
+            // Runs with release faults begin with the oldest release, which supports only etcd's API.
             redis: if faults.releases { 0 } else { redis },
             dynamodb: if faults.releases { 0 } else { dynamodb },
             zookeeper: if faults.releases { 0 } else { zookeeper },

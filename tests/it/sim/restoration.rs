@@ -1,5 +1,5 @@
-//! A cluster starts with one member and grows to three while other faults happen. Then the first disk is restored from
-//! a copy that lists only that member.
+//! A cluster starts with one member and grows to three while other faults happen. Then the first member's disk is
+//! restored from a copy whose membership lists only that member.
 //!
 //! The restored member must exit before it answers any client, because the other members have made progress since the
 //! copy. It can detect that its disk is old only if it reaches another member, so the disk is restored only after the
@@ -36,15 +36,15 @@ impl<'w> Restoration<'w> {
         Restoration { world, hosts, copy: None }
     }
 
-    /// Copies the first disk and adds members until `until`, if the plan enables it.
+    /// If the plan enables a restoration, copies the first member's disk, and then adds members until `until`.
     pub(crate) async fn run(&mut self, until: Instant) {
         if !self.world.plan.faults.restoration {
             return;
         }
         self.hosts.iter().for_each(|host| host.allow_error(NOT_ADDED));
         sleep(self.world.plan.election_timeout * 2).await;
-        // Copy the disk only after the member has claimed it. If the member was killed during its first start, the disk
-        // may still be empty, and the copy would look like the disk of a new cluster.
+        // Copy the disk only after the member has recorded itself as the disk's owner. If the member was killed during
+        // its first start, the disk may still be empty, and the copy would look like the disk of a new cluster.
         let is_claimed = async {
             while !self.hosts[0].copy().is_claimed() {
                 sleep(self.world.plan.heartbeat_interval).await;
@@ -64,7 +64,8 @@ impl<'w> Restoration<'w> {
         drop(timeout_at(until, self.grow()).await);
     }
 
-    /// Restores the first disk from the copy after all other faults have ended, and replaces the member.
+    /// Call this after all other faults have ended. Restores the first member's disk from the copy, checks that the
+    /// member exits, and replaces it.
     pub(crate) async fn settle(&self) {
         let Some(copy) = &self.copy else { return };
         if timeout(GROWN_MAX, self.grow()).await.is_err() {

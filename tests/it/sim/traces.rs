@@ -73,8 +73,8 @@ impl Trace {
             .expect("writing to a String cannot fail");
     }
 
-    /// Whether `index` belongs to the scenario, and is higher than any index that `from` has sent to `to` in a message
-    /// of the kind `what`.
+    /// Whether `index` is higher than `before`, and higher than any index that `from` has sent to `to` in a message of
+    /// the kind `what`.
     fn is_new(&mut self, (from, to): (usize, usize), what: &'static str, index: u64) -> bool {
         let sent = self.sent.entry((from, to, what)).or_insert(self.before);
         std::mem::replace(sent, index.max(*sent)) < index
@@ -104,7 +104,7 @@ pub(crate) fn applied(member: usize, index: u64) {
     });
 }
 
-/// Records a frame of a call of `method` when it is sent.
+/// Records that a frame is sent. `method` is the gRPC method of the frame's call.
 pub(crate) fn sends(route: (usize, usize), method: &str, is_request: bool, frame: &Bytes) {
     write(|trace| {
         let mut rest = frame.clone();

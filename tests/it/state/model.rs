@@ -249,9 +249,9 @@ impl Model {
 
 /// Whether two operations of a branch might modify the same key. The check simply tries every key.
 ///
-/// There are two exceptions, as in etcd. A delete whose range extends to the end of the key space conflicts only with
-/// puts that keep the old value or lease. A delete in a nested Txn does not conflict with a put in an earlier nested
-/// Txn.
+/// There are two exceptions, as in etcd. If a delete's range extends to the end of the key space, the delete conflicts
+/// only with puts that set `ignore_value` or `ignore_lease`. A delete in a nested Txn does not conflict with a put in
+/// an earlier nested Txn.
 fn clashes(ops: &[RequestOp]) -> bool {
     #[derive(Clone, Copy, PartialEq)]
     enum By {

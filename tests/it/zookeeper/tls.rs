@@ -6,7 +6,8 @@ use crate::support::certificates::{Authority, connect};
 use crate::support::server::{Server, program_under_test};
 use crate::support::zookeeper::{address, new_session};
 
-/// Regression: a certificate without a common name gave no identity, because it names no etcd user.
+/// Regression: a client got no `x509` identity if its certificate had no common name, because such a certificate names
+/// no etcd user.
 #[tokio::test]
 async fn certificate_without_a_common_name_gives_an_identity() {
     const WHO_AM_I: [u8; 12] = [0, 0, 0, 8, 0, 0, 0, 1, 0, 0, 0, 107];

@@ -294,7 +294,8 @@ async fn acls_that_would_copy_identities_too_often_are_invalid() {
     }
 }
 
-/// Regression: the interval could not be set, and deleting 2,500 containers took three minutes.
+/// Regression: the interval between checks for idle containers could not be configured, and deleting 2,500 containers
+/// took three minutes.
 #[tokio::test]
 async fn idle_containers_are_deleted_at_the_configured_interval() {
     const INTERVAL: &str = "--quorate-zookeeper-settings=znode.container.checkIntervalMs=500";

@@ -5,7 +5,7 @@
 //! whole list with one more group, guarded by a compare. Each value therefore shows the earlier values of the list,
 //! which transactions wrote them, and in which order. As in [`super::linearizable`], revisions are not trusted.
 //!
-//! The anomalies have the names that Elle (Kingsbury and Alvaro 2020) took from Adya 1999:
+//! The anomalies are named as in Elle (Kingsbury and Alvaro 2020), which took the names from Adya 1999:
 //!
 //! - G0: a cycle of writes.
 //! - G1a: a read of an aborted write.
@@ -181,7 +181,8 @@ impl<'h> Txn<'h> {
     }
 }
 
-/// All groups that were read, or that another write was based on.
+/// All groups that clients have observed, with their keys. A group is observed if a call read it, or if an acknowledged
+/// write appended to a list that contained it.
 fn observed(history: &History) -> HashSet<(&Bytes, &[u8])> {
     let mut lists = Vec::new();
     for call in &history.calls {
@@ -217,7 +218,7 @@ fn observed(history: &History) -> HashSet<(&Bytes, &[u8])> {
     observed
 }
 
-/// The groups of a list in order, with their positions.
+/// The groups of one list, in the order in which they were appended.
 #[derive(Default)]
 struct Order<'h> {
     longest: &'h [u8],
@@ -272,7 +273,7 @@ impl Order<'_> {
         ends.map(|(at, _)| at).chain([self.longest.len()]).collect()
     }
 
-    /// The number of groups of a list that is a prefix of the longest version.
+    /// The number of groups in `list`; `None` unless `list` is a prefix of the longest version.
     fn place(&self, list: &[u8]) -> Option<usize> {
         if list.is_empty() {
             return Some(0);
@@ -368,8 +369,9 @@ impl Graph {
         }
     }
 
-    /// Adds a node for the end of each transaction, in time order. Each such node has an edge from its transaction and
-    /// an edge to the next end node. It also has edges to the transactions that began between these two ends.
+    /// Adds a node for the end of each transaction, in time order. Each end node has an edge from its transaction and
+    /// an edge to the next end node. It also has an edge to each transaction that began after this end and before the
+    /// next end.
     fn add_real_time(&mut self, txns: &[Txn<'_>]) {
         let mut ends: Vec<(Duration, usize)> =
             txns.iter().enumerate().filter_map(|(at, txn)| Some((txn.end?, at))).collect();

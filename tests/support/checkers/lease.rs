@@ -1,9 +1,9 @@
-//! Checks that a lease lives at least as long as its holder was promised, and not much longer.
+//! Checks that a lease lives at least for the TTL that was promised to its holder, and not much longer.
 //!
 //! The rules:
 //!
-//! - No client observes the end of a lease before the TTL has elapsed. The TTL counts from when the last acknowledged
-//!   renewal was requested.
+//! - No client observes the end of a lease before the TTL has elapsed. The TTL counts from the moment when the client
+//!   sent the last renewal that was acknowledged.
 //! - No client observes that the lease still exists long after the last renewal was requested.
 //! - A lease that has ended is not renewed.
 //!
@@ -24,7 +24,7 @@ const SOURCE: &str =
 /// Tolerances for the end of a lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tolerance {
-    /// How early a lease may expire, to allow for clocks that round.
+    /// How early a lease may expire. This allows for rounding in clocks.
     pub(crate) early: Duration,
     /// How long after its TTL a lease may expire, because of elections and other times without a leader.
     pub(crate) late: Duration,

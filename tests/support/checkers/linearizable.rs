@@ -9,8 +9,8 @@
 //! Most values are written only once, which keeps the search small. Calls with an unknown outcome are handled as
 //! follows:
 //!
-//! - A write whose value was read took effect before that read. If the write was conditional, the value that it
-//!   compared against was written even earlier, and so on.
+//! - A write whose value was read took effect before that read. If the write was conditional, then the value that it
+//!   compared against was written even earlier. The same rule applies to that earlier write.
 //! - A write whose value was neither read nor compared against can be left out, because no response that is checked
 //!   here depends on it.
 //! - A delete may take effect at any time after it began, or never.
@@ -39,7 +39,7 @@ const CONFIGURATIONS_MAX: usize = 200_000;
 /// Maximum number of concurrent calls on one key. A key that exceeds it is reported as undecided.
 const SLOTS_MAX: usize = 128;
 
-/// Maximum number of keys in a range read that is split into reads of single keys.
+/// A range read is checked as one read of each key in the range. It is ignored if the range has more keys than this.
 const KEYS_MAX: usize = 64;
 
 /// The value of a key; `None` if it does not exist.
@@ -193,7 +193,7 @@ fn leased(op: &Op) -> Vec<Bytes> {
     keys
 }
 
-/// Records the writes that a call of unknown outcome may still make at any later time.
+/// Records the writes of a call whose outcome is unknown. They may take effect at any time after the call began.
 fn add_unknown_write<'h>(
     call: &'h Call,
     keys: &[Bytes],
@@ -234,7 +234,7 @@ fn keys_in<'k>(
     keys[from..].iter().take_while(move |key| inside(key, start, end))
 }
 
-/// The value that `key` must have for the compares of a Txn to hold, if they determine it.
+/// The value that `key` must have if the compares of `txn` hold; `None` if the compares do not determine the value.
 fn expected(txn: &TxnRequest, key: &Bytes) -> Option<Value> {
     let is_about = |compare: &&quorate::pb::etcdserverpb::Compare| {
         compare.key == key && compare.range_end.is_empty()
@@ -351,8 +351,8 @@ impl Parts<'_> {
 impl Register<'_> {
     /// Decides which writes of unknown outcome took effect, and by when.
     ///
-    /// A read of a value sets a deadline for a write only if no other call writes the same value. If several calls
-    /// write that value, the write may take effect at any time.
+    /// If a value was read, its write must have taken effect before the read ended. This deadline applies only if no
+    /// other call writes the same value. Otherwise the write may take effect at any time.
     fn resolve_unknown_writes(&mut self) {
         let mut needed_by = HashMap::<&Bytes, Duration>::new();
         for step in &self.steps {
@@ -404,8 +404,8 @@ enum Failure {
 /// A state of the search: the in-flight calls that have taken effect, as a bit mask over `Slots`, and the key's value.
 type Configuration = (u128, u32);
 
-/// The possible configurations. Each maps to the minimum number of deletes of unknown outcome that must have taken
-/// effect to reach that configuration.
+/// The possible configurations. Reaching a configuration may require that some deletes of unknown outcome have taken
+/// effect. Each configuration maps to the smallest number of such deletes.
 type Configurations = HashMap<Configuration, usize>;
 
 /// A step with its values encoded as numbers; 0 means "does not exist".

@@ -7,8 +7,8 @@
 //!   response matches the state before these changes.
 //! - A write with an unknown outcome took effect at most once. A refused write never took effect.
 //! - Every other change is the expiry of a lease, which deletes all keys of that lease.
-//! - A call takes effect after all revisions that clients knew when it began, and no client observes the effect before
-//!   the call began.
+//! - A call takes effect after every revision that any client had seen when the call began. No client observes the
+//!   effect before the call began.
 //!
 //! `serializable` compares the reads with the same revisions. Together, the two checkers verify strict serializability
 //! of the whole store. Source: etcd API guarantees (atomicity, durability, strict serializability); Herlihy and Wing
@@ -99,7 +99,7 @@ impl Seen {
         }
     }
 
-    /// When a revision of at least `revision` was first known.
+    /// The first time at which any client knew `revision` or a later revision.
     pub(crate) fn first(&self, revision: i64) -> Option<Duration> {
         let at = self.known.partition_point(|(_, known)| *known < revision);
         self.known.get(at).map(|(at, _)| *at)
@@ -226,7 +226,7 @@ impl<'h> Candidates<'h> {
     }
 }
 
-/// A revision that no response reported.
+/// A revision that no acknowledged write accounts for.
 struct UnexplainedRevision<'h> {
     revision: i64,
     events: String,
@@ -270,7 +270,7 @@ struct Search<'h, 't> {
     timeline: &'t Timeline,
     /// Acknowledged changes by their header revision.
     claims: BTreeMap<i64, Vec<&'h Call>>,
-    /// Acknowledged revocations, which may have had no keys to delete.
+    /// Acknowledged revocations by their header revision. A revocation creates no revision if its lease has no keys.
     revokes: BTreeMap<i64, Vec<&'h Call>>,
     unknown: Candidates<'h>,
     refused: Candidates<'h>,
@@ -388,7 +388,8 @@ impl<'h, 't> Search<'h, 't> {
         writer
     }
 
-    /// Finds the cause of a revision that no response reported, if it is unambiguous.
+    /// Handles a revision that no acknowledged put, delete or Txn accounts for. If an acknowledged revocation caused
+    /// it, returns that call. Otherwise records the possible causes in `unexplained`.
     fn find_writer(
         &mut self,
         store: &Store,
@@ -507,10 +508,10 @@ fn expired(store: &Store, events: &[Event]) -> Option<i64> {
     (lease != 0 && store.expiry(lease) == events).then_some(lease)
 }
 
-/// Checks that each call is ordered after all revisions known when it began, and before all calls that began after it
-/// had returned.
+/// Checks the real-time order. Each call must come after all revisions that were known when it began. It must come
+/// before all calls that began after it had returned.
 fn check_real_time(history: &History, writers: &Writers, seen: &Seen, verdict: &mut Verdict) {
-    // For each revision, record the call that began last among the calls that caused this or an earlier revision.
+    // For each revision, consider the calls that caused it or an earlier revision, and record the one that began last.
     let mut latest: Vec<(i64, &Call)> = Vec::new();
     for (&revision, writer) in writers {
         if let Writer::Call(call) = writer {

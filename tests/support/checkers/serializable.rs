@@ -2,8 +2,8 @@
 //! there is one, and otherwise the revision in the response header.
 //!
 //! This rule applies equally to linearizable reads, serializable reads and reads of past revisions. `revisions` checks
-//! how recent a linearizable read is. Reads of compacted revisions must be refused, and reads of other revisions must
-//! not. Source: etcd API guarantees (serializable reads are stale but consistent); `RangeRequest.revision`.
+//! how recent a linearizable read is. Reads of compacted revisions must be refused. Reads of other past revisions must
+//! not be refused. Source: etcd API guarantees (serializable reads are stale but consistent); `RangeRequest.revision`.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ pub(crate) fn check_history(history: &History, timeline: &Timeline) -> Verdict {
     verdict
 }
 
-/// The revision of a call that only read.
+/// The revision at which `call` read; `None` unless the call succeeded and only read keys.
 fn read_at(call: &Call) -> Option<i64> {
     let reply = call.outcome.reply()?;
     match (&call.op, reply) {

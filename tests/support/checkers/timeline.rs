@@ -1,8 +1,8 @@
 //! The history of the store, merged from the events of the watchers that watch all keys.
 //!
-//! Rules: the watchers agree about each revision, no revision is missing, and each event continues the previous state
-//! of its key (create revision, version). Source: etcd's API guarantees of watches (ordered, atomic, reliable) and of
-//! revisions (each modification increments it).
+//! Rules: the watchers agree about each revision, no revision is missing, and the create revision and version in each
+//! event follow from the key's previous state. Source: etcd's API guarantees of watches (ordered, atomic, reliable) and
+//! of revisions (each modification increments it).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(crate) struct Timeline {
     events: BTreeMap<i64, Vec<Event>>,
 }
 
-/// Whether this watcher receives all changes of the store, each revision in one response.
+/// Whether this watcher receives all changes of the store, and never gets a revision in fragments.
 pub(crate) fn sees_all(stream: &WatchedStream) -> bool {
     let request = &stream.request;
     let is_all = request.key.is_empty() || request.key[..] == *b"\0";

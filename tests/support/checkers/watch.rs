@@ -1,5 +1,5 @@
-//! Checks the guarantees of watchers: events are ordered, unique, atomic and gapless, watchers can be resumed, and
-//! progress notifications and previous pairs are correct.
+//! Checks the guarantees of watchers. Events are ordered, unique, atomic and gapless. Watchers can be resumed. Progress
+//! notifications and previous key-value pairs (`prev_kv`) are correct.
 //!
 //! Every response, whether it has events or is a progress notification, means that its watcher has received everything
 //! up to the header's revision. Source: etcd API guarantees of Watch; `WatchResponse` in etcd's rpc.proto.
@@ -48,8 +48,8 @@ fn name(stream: &WatchedStream) -> String {
     format!("{:?}..{:?} from {}", request.key, request.range_end, request.start_revision)
 }
 
-/// Returns the revision up to which a watcher has received all events once `response` has arrived. The watcher is
-/// resumed at the next revision.
+/// Returns a watcher's floor after `response` has arrived. The floor is the revision up to which the watcher has
+/// received all events. The watcher is resumed at the revision after the floor.
 ///
 /// If `response` reports that the watcher's next revision was compacted, the watcher skips ahead to the compact
 /// revision.
@@ -104,7 +104,7 @@ impl Checker<'_> {
     fn check(&self, stream: &WatchedStream) -> Result<usize, String> {
         let mut floor = stream.request.start_revision - 1;
         let mut count = 0;
-        // The events received so far of a revision that is sent in fragments.
+        // If a revision is sent in fragments, this collects its events until the last fragment arrives.
         let mut gathered: Vec<Event> = Vec::new();
         for (at, response) in &stream.responses {
             let header = response.header.as_ref().ok_or("a response without a header")?.revision;

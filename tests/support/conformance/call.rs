@@ -1,5 +1,5 @@
-//! A call that stays open while a case does other things: a bidirectional stream, or a request whose response is read
-//! later.
+//! A gRPC call that stays open while a test case does other things: a bidirectional stream, or a request whose response
+//! is read later.
 //!
 //! A separate task buffers incoming messages in memory, so that a case that reads slowly does not block other calls on
 //! the connection. Dropping a call cancels it.
@@ -58,7 +58,7 @@ impl Call {
             let queue = poll_fn(move |context| queue.poll_recv(context));
             let end = client.exchange(&path, queue, &metadata, &answer).await;
             let status = end.err().unwrap_or_else(|| Status::new(Code::Ok, ""));
-            // Fails if the case has dropped the call.
+            // Ignore the error: `send` fails only if the test case has dropped the `Call`.
             answer.send(Err(status)).ok();
         });
         Call {

@@ -69,7 +69,7 @@ impl Client {
         &self.endpoint
     }
 
-    /// Sends one HTTP/2 request, with gRPC frames as its body, unchanged.
+    /// Sends one HTTP/2 request. `body` is sent unchanged, so the caller must add the gRPC framing.
     ///
     /// # Errors
     /// A description of the error that broke the stream.
@@ -135,7 +135,7 @@ impl Client {
         self.grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut stream = self.grpc.streaming(request, path, BytesCodec).await?.into_inner();
         while let Some(message) = stream.next().await {
-            // Fails if the case has dropped the call.
+            // Ignore the error: `send` fails only if the test case has dropped the receiver of `answers`.
             answers.send(Ok(message?)).ok();
         }
         Ok(())

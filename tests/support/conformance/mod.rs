@@ -46,16 +46,16 @@
 //! | `authenable` `authdisable` `login` `adduser` `getuser` `listusers` `deleteuser` `password` `grantrole` `revokerole` | Auth: users |
 //! | `addrole` `getrole` `listroles` `deleterole` `grantpermission` `revokepermission` | Auth: roles |
 //!
-//! `users` as the first line creates users, enables auth for this case, and makes the client root; see the module
-//! `users`. `as reader` sends the following requests as that user. `by nobody,reader VERB …` repeats one request for
-//! each of the users.
+//! If the first line is `users`, the runner creates users, enables auth for this case, and logs the client in as root;
+//! see the module `users`. `as reader` sends the following requests as that user. `by nobody,reader VERB …` repeats one
+//! request for each of the users.
 //!
 //! `quiet` before a verb prints only errors. `times=3` repeats a line with `%` replaced by 000, 001, 002.
 //! `meta.NAME=VALUE` adds request metadata.
 //!
-//! A header line `# needs: fresh store` marks a file that runs only at revision 1. Each
-//! `# needs: method /SERVICE/METHOD` names a method that the file requires. It may be followed by `body=…`, a harmless
-//! message with which the runner probes the method. If the server does not implement the method, the run fails.
+//! A header line `# needs: fresh store` marks a file that runs only at revision 1. Each header line
+//! `# needs: method /SERVICE/METHOD` names a method that the file requires. The line may end in `body=…`, a harmless
+//! message that the runner sends to probe the method. If the server does not implement the method, the run fails.
 //!
 //! If Quorate differs from etcd on purpose, the recorded response is followed by a line `--- quorate: reason`, and then
 //! by Quorate's response.
@@ -96,9 +96,9 @@
 //!
 //! # Files
 //!
-//! `script` reads and writes the files, `scope` and `request` turn lines into messages, `client` sends bytes, `web`
-//! sends text, `call` holds an open call, `print` formats responses, `session` runs one case, `run` all of them, and
-//! `table` writes docs/etcd.md.
+//! `script` reads and writes the files. `scope` and `request` turn lines into messages. `client` sends bytes, `web`
+//! sends text, and `call` holds an open call. `print` formats responses. `session` runs one case, and `run` runs all
+//! cases. `table` writes docs/etcd.md.
 
 pub(crate) mod call;
 pub(crate) mod client;

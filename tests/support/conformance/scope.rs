@@ -96,7 +96,7 @@ impl Scope {
         }
     }
 
-    /// The `number`th lease whose id was chosen by the server.
+    /// The id of the lease `N<number>`, one of the leases whose ids the server chose.
     fn chosen(&self, number: &str) -> i64 {
         let at: usize = number.parse().unwrap_or_else(|_| panic!("N{number} is not a lease"));
         let chosen = self.chosen.borrow();
@@ -127,7 +127,7 @@ impl Scope {
         given.chain(self.chosen.borrow().iter().copied()).collect()
     }
 
-    /// The number from 1 to 9 of a lease named `L1` to `L9`.
+    /// If `lease` is the id of one of the leases `L1` to `L9`, returns the number in that name.
     fn number_of(&self, lease: i64) -> Option<i64> {
         let number = lease.wrapping_sub(self.leases);
         (1..LEASES_PER_CASE).contains(&number).then_some(number)

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 /// The line between the requests of a case and the recorded response.
 const SEPARATOR: &str = "---";
 
-/// Prefix of the line before a deliberately different response of Quorate; the reason follows.
+/// Prefix of the line that introduces Quorate's response where it deliberately differs from etcd's. The rest of the
+/// line gives the reason.
 const DEVIATION: &str = "--- quorate: ";
 
 /// The header line of a file whose cases need a store without any writes.

@@ -392,8 +392,8 @@ impl<'a> Session<'a> {
         self.printer.finish()
     }
 
-    /// Prints the unread messages of a watch stream. To find them, it watches and puts the fence key, and collects all
-    /// messages that arrive before the event of that put.
+    /// Prints the unread messages of a watch stream. To find them, creates a watcher on the fence key and puts that
+    /// key. All other messages that arrive before the event of that put are unread.
     async fn fence(&mut self, name: &str, call: &mut Call) {
         let key = self.scope.fence_key();
         call.send(request::watch::create_on(&key, FENCE_WATCHER));

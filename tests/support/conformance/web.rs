@@ -2,9 +2,9 @@
 //! responses.
 //!
 //! A request body may contain placeholders, as in `{"key":"</a>","lease":"#L1#"}`. `<…>` is replaced by the base64
-//! encoding of its contents, which are treated as a key if they begin with `/`. `#…#` is replaced by a number such as a
-//! lease ID or a revision (see `Scope::number`). Responses are printed in the same notation, without the spaces that Go
-//! inserts at random between JSON tokens. `~` marks values that differ between servers.
+//! encoding of its contents. Contents that begin with `/` are a key below the case's prefix. `#…#` is replaced by a
+//! number such as a lease ID or a revision (see `Scope::number`). Responses are printed in the same notation, without
+//! the spaces that Go inserts at random between JSON tokens. `~` marks values that differ between servers.
 
 use std::fmt::Write;
 use std::time::Duration;

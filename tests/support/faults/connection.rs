@@ -25,8 +25,8 @@ const NO_CONNECTION: &str = "no connection";
 /// Timeout of a client's call.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Interval of the keep-alive probes that close a watch stream to an unresponsive machine. A process that was killed
-/// while its network link was down cannot close the connection itself.
+/// The interval of TCP keep-alive probes on a watch stream. Unanswered probes close the stream. A process that was
+/// killed while its network link was down cannot close the connection itself.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 4;
 

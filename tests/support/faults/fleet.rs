@@ -124,7 +124,7 @@ impl Fleet {
         self.members.iter().map(|member| member.server.endpoint().to_owned()).collect()
     }
 
-    /// The command prefix that gives a program the clock and the flush delays of the member.
+    /// A command prefix that runs a program with the same clock shift and flush delays as the member `at`.
     pub(crate) fn interposed(&self, at: usize) -> Vec<OsString> {
         self.members[at].page.within(&self.library)
     }

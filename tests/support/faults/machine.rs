@@ -11,7 +11,8 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Prefix of scratch directories and namespaces; the id of the process that created them follows.
+/// The names of scratch directories and namespaces begin with this prefix, followed by the id of the process that
+/// created them.
 const PREFIX: &str = "quorate-faults-";
 
 /// Prefix of bridges. Their alias contains the process id.
@@ -126,7 +127,7 @@ fn is_orphan(name: &str) -> bool {
     rest.and_then(|rest| rest.split('-').next()).is_some_and(is_gone)
 }
 
-/// Whether a process has exited; it may still be a zombie.
+/// Whether a process has exited. A zombie counts as exited.
 fn is_gone(process: &str) -> bool {
     if process.parse::<u32>().is_err() {
         return false;

@@ -24,7 +24,7 @@ const PEER_PORT: u16 = 2380;
 /// The network of one fleet. Dropping it removes everything.
 #[derive(Debug)]
 pub(crate) struct Network {
-    /// The two middle bytes that all its addresses share; chosen at random.
+    /// The second and third byte of all IPv4 addresses in this network, chosen at random.
     subnet: (u8, u8),
     count: usize,
     wire_program: PathBuf,

@@ -12,8 +12,8 @@ use quorate::clock;
 use super::fleet::Fleet;
 use super::network::{Cut, LinkQuality};
 
-/// If a write is acknowledged at least this long after the start of a fault, it is assumed to have been sent during the
-/// fault, not before it.
+/// A write counts as sent during a fault, rather than before the fault, if it is acknowledged at least this long after
+/// the fault began.
 const NOTICED_AFTER: Duration = Duration::from_millis(500);
 
 /// All kinds of faults.
@@ -171,7 +171,7 @@ pub(crate) struct Nemesis {
     rng: Rng,
     /// The number of injected faults per kind.
     pub(crate) done: BTreeMap<Kind, usize>,
-    /// Requests a high write volume from the workload, so that a full disk has an effect.
+    /// The nemesis sets this flag to make the workload write a lot of data, so that a full disk has an effect.
     needs_bulk: Rc<Cell<bool>>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The model guarantees no more than POSIX does. The bytes and the size of a file are durable after a sync of the file.
 //! The name of a file is durable after a sync of its directory. Two changes are ordered only if there is a sync between
-//! them. Real file systems guarantee more, so a program that relies on those extra guarantees works on them, but fails
-//! with this model.
+//! them. Real file systems guarantee more. A program that relies on those extra guarantees works on a real file system,
+//! but fails with this model.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -205,8 +205,8 @@ impl Disk {
         self.pending.push((self.next, change));
     }
 
-    /// Handles the return of a sync: the changes to its file or directory that were made before the sync began become
-    /// durable.
+    /// Handles the return of a sync of a file or directory. Its changes become durable if they were made before the
+    /// sync began.
     fn synced(&mut self, number: u64) {
         let Some((begun, what)) = self.syncs.remove(&number) else { return };
         match what {
@@ -287,7 +287,8 @@ impl Disk {
             }
         }
         for (path, content) in &found {
-            // Allow an unknown empty file: the creation of a file is recorded only after it happened.
+            // Allow an empty file that the model does not know, because the creation of a file is recorded only after
+            // it has happened.
             let is_empty = content.as_ref().is_some_and(Vec::is_empty);
             let is_known = expected.contains_key(path) || is_last(path) || is_empty;
             assert!(is_known, "the layer has missed the making of {path:?}");
@@ -331,8 +332,8 @@ fn apply_name(names: &mut Names, change: &Name) {
             names.remove(path);
         }
         Name::Rename(from, to, node) => {
-            // Remove the old name only if it refers to this file. If the change that gave this file the old name was
-            // lost, the name may still belong to another file.
+            // Remove the old name only if it refers to this file. The name may still belong to another file, if the
+            // power loss has undone the change that gave the name to this file.
             if names.get(from) == Some(node) {
                 names.remove(from);
             }

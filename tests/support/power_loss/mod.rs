@@ -1,5 +1,5 @@
-//! Simulated power loss. A program is killed, and then restarted on disk contents that a real power loss could have
-//! left.
+//! Simulated power loss. A program is killed. Its files are then changed to a state that a real power loss could have
+//! left, and the program is restarted.
 //!
 //! ```text
 //!  member ──► file_layer.so ──► files below the root
@@ -12,8 +12,8 @@
 //! [`disk::Disk`] determines which changes were durable when the process died, and chooses at random which other
 //! changes survive. A sync never reaches the real disk: the layer only sleeps for a random time.
 //!
-//! After each run, the model with all recorded changes applied must match the real files byte for byte. The test
-//! therefore fails if the program changes a file through a call that the layer does not intercept.
+//! After each run, all recorded changes are applied to the model. The result must match the real files byte for byte.
+//! The test therefore fails if the program changes a file through a call that the layer does not intercept.
 //!
 //! A test needs one [`SimulatedDisk`] per program.
 
@@ -112,7 +112,7 @@ impl SimulatedDisk {
 }
 
 impl Drop for SimulatedDisk {
-    /// If the test has failed, preserves the files on which the program was last started.
+    /// If the test has failed, saves the files as they were at the program's last two starts.
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (image, name) in self.started_on.iter().zip(["started-on", "started-on-before"]) {

@@ -1,4 +1,4 @@
-//! A write load through the ZooKeeper and DynamoDB APIs, whose records the member stores in separate files.
+//! A write load through the ZooKeeper and DynamoDB APIs. A member stores the records of these APIs in separate files.
 //!
 //! Both clients overwrite a few large values in turn, so that these files are constantly created, merged and deleted.
 

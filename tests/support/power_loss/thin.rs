@@ -64,8 +64,8 @@ impl ThinVolume {
         self.give(room_kib)
     }
 
-    /// Mounts the file system again if it has become read-only. That happens when ext4 aborts its journal because it
-    /// cannot write a metadata block that was allocated after `mkfs`, such as a directory or a list of extents.
+    /// Mounts the file system again if it has become read-only. That happens when ext4 aborts its journal. It does so
+    /// if it cannot write a metadata block that was allocated after `mkfs`, such as a directory or a list of extents.
     pub(crate) fn repair(&self) -> Result<(), String> {
         let probe =
             fs::File::create(self.mount_point.join("probe")).and_then(|file| file.sync_all());

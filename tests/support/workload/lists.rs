@@ -14,8 +14,8 @@ use crate::support::history::{Op, Reply};
 const LIST_BYTES_MAX: usize = 200;
 
 impl Workload {
-    /// Reads some lists. Then sends one Txn that appends to some of these lists and reads the rest, provided that no
-    /// list has changed in between.
+    /// Reads some lists. Then sends one Txn that appends to some of these lists and reads the rest. The Txn appends
+    /// only if none of the lists has changed since the first read.
     pub(super) async fn appends<D: ClusterClient>(&self, client: Client<'_, D>, mut rng: Rng) {
         while !self.stopped.get() {
             let keys = self.draw_lists(&mut rng);

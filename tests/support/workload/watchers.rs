@@ -24,7 +24,7 @@ pub(super) struct Watcher {
     pub(super) number: usize,
     /// Its request, with the start revision of its first stream.
     pub(super) request: WatchCreateRequest,
-    /// If set, the watcher watches all keys, and compactions wait for it.
+    /// If set, the watcher watches all keys, and the workload compacts only revisions that this watcher has received.
     pub(super) is_reference: bool,
 }
 
@@ -116,7 +116,8 @@ impl Workload {
         }
     }
 
-    /// Records a response. Returns the revision from which the watcher would be resumed; 0 means the next revision.
+    /// Records a response. Returns the start revision for the watcher's next stream. 0 means that none is known yet, so
+    /// that stream starts after the member's current revision.
     fn take(&self, watcher: &Watcher, start: i64, now: Duration, response: WatchResponse) -> i64 {
         let floor = match (start, &response) {
             // A watcher without a start revision begins just after the revision that was current when it was created.

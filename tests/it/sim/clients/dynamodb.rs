@@ -40,7 +40,7 @@ struct Observed {
     counters: [Increments; COUNTERS],
     /// Intervals in which a client held the lock.
     held: Vec<(Duration, Duration)>,
-    /// The sum of all amounts that were moved to each account.
+    /// The expected balance of each account, computed from the acknowledged transfers.
     balances: [i64; ACCOUNTS],
     /// The number of transfers with unknown outcome.
     transfers_in_doubt: usize,
@@ -254,7 +254,7 @@ impl<'w> Clients<'w> {
                 holder.to_owned()
             }
         };
-        // If this very call is the holder, one of its earlier attempts has taken the lock.
+        // `holder` equals `owner` if the put succeeded, or if an earlier attempt of the same call took the lock.
         if holder == owner {
             let from = self.now();
             sleep(Duration::from_millis(rng.u64(..HELD_MS_MAX))).await;

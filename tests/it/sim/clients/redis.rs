@@ -124,7 +124,8 @@ impl<'w> Clients<'w> {
         &self.hosts[rng.usize(..self.hosts.len())]
     }
 
-    /// Runs a write at a random member; `None` if its outcome is unknown, `Some(None)` if a watched key has changed.
+    /// Runs a write at a random member. Returns `None` if the outcome is unknown, and `Some(None)` if a watched key has
+    /// changed.
     async fn write(&self, rng: &mut Rng, commands: RedisCommands) -> Option<Option<Vec<Reply>>> {
         let call = async |host: &Arc<Host>| {
             host.call(|member, client| async move { member.redis_write(&client, commands).await })
@@ -213,7 +214,7 @@ impl<'w> Clients<'w> {
             .await;
     }
 
-    /// Reads a key at random members while it expires.
+    /// Sets a key with a short TTL, and reads it at random members around the time when it expires.
     async fn see_end(&self, rng: &mut Rng) {
         let key = self.number();
         let ttl_ms = rng.u64(200..600);
@@ -401,9 +402,9 @@ pub(crate) fn expiring_keys_do_not_repeat_a_read(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: a leader whose wall clock was a day ahead expired all keys with a TTL, including locks, and shifted the
-/// cluster's time permanently. One wrong clock out of three must have no effect. When a majority of the clocks is
-/// corrected, the cluster's time must follow at once.
+/// Regression: a leader's wall clock was a day ahead. That leader expired all keys with a TTL, including locks, and
+/// shifted the cluster's time permanently. One wrong clock out of three must have no effect. When a majority of the
+/// clocks is corrected, the cluster's time must follow at once.
 pub(crate) fn wrong_wall_clocks_move_no_lock(seed: u64) -> Vec<String> {
     const DAY_MS: i64 = 86_400_000;
     run_scenario(seed, async |cluster| {

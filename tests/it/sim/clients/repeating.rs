@@ -1,8 +1,8 @@
 //! etcd clients that send their writes with request ids, and retry them on other members.
 //!
 //! The history records all attempts of a write as one call. The checkers therefore require that the write took effect
-//! once, and that the client got the response of that one execution. This also holds in runs with lost or restored
-//! disks: those faults lose no committed entry, so the cluster still knows every request id.
+//! once, and that the client got the response of that one execution. They require this even in runs with lost or
+//! restored disks: those faults lose no committed entry, so the cluster still knows every request id.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::support::workload::ClusterClient;
 /// attempts are made well within the lifetime of a request id.
 const REPETITIONS_MAX: u32 = 3;
 
-/// One in this many successful writes is retried as if its response had been lost. The injected faults alone lose few
-/// responses.
+/// One in this many successful writes is retried as if its response had been lost, because the injected faults alone
+/// lose few responses.
 const WRITES_PER_LOST_RESPONSE: u64 = 16;
 
 /// A connection that retries writes with an unknown outcome, provided that its client uses request ids.

@@ -17,7 +17,8 @@ pub(crate) struct AppliedInOrder {
 enum Last {
     /// A new, empty state.
     Nothing,
-    /// The applied index after a restart; `None` after a snapshot, whose index is not reported here.
+    /// The applied index after a restart. It is `None` after a snapshot was installed, because this check is not told
+    /// the snapshot's index.
     At(Option<u64>),
     Commit {
         index: u64,

@@ -1,8 +1,8 @@
 //! All committed entries of a term come from one leader.
 //!
 //! Source: Raft, figure 3, Election Safety: at most one leader can be elected in a given term. The check covers only
-//! committed entries, because openraft's leader ids consist of a term and a node. With such ids, a second node may win
-//! the same term, as long as the first node has committed nothing in that term.
+//! committed entries, because openraft allows a second node to win the same term as long as the first node has
+//! committed nothing in that term. This is possible because openraft identifies a leader by a term and a node.
 
 use std::collections::BTreeMap;
 

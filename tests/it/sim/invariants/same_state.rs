@@ -69,9 +69,9 @@ fn last_stamp(mut block: &[u8]) -> String {
 
 /// Whether a write is local to the member, and may differ between members.
 fn is_own(key: &[u8], is_put: bool) -> bool {
-    // Two kinds of writes are local. The first records how far the deletion of compacted revisions has progressed. The
-    // second removes obsolete records of Redis keys, the ZooKeeper tree and DynamoDB tables. A member deletes such a
-    // record once no snapshot reads it, and stores a tombstone until then. A tombstone has a nonzero `Slot::sub`.
+    // Two kinds of writes are local. One kind stores how far the deletion of compacted revisions has progressed. The
+    // other kind removes obsolete records of Redis keys, the ZooKeeper tree and DynamoDB tables. A member deletes such
+    // a record once no snapshot reads it, and stores a tombstone until then. A tombstone has a nonzero `Slot::sub`.
     let is_of_model = key.first().is_some_and(|first| b"dkl".contains(first)) && key.len() >= 13;
     key == b"mcompact" || is_of_model && (!is_put || key[9..13] != [0; 4])
 }

@@ -72,10 +72,10 @@ struct Inner {
     process: Option<Process>,
     /// Whether a member has run on the disk since `apply_crash` last decided which writes survive.
     is_used: bool,
-    /// Initial data, on a disk that no member has claimed yet.
+    /// The data of a former etcd member. The member imports it if the disk has no owner yet.
     etcd_data: Option<EtcdData>,
-    /// Set if this machine cannot start a member: no member was ever added for it, the member's acknowledged data is
-    /// damaged, or the member was removed.
+    /// Set if this machine cannot start a member. There are three possible reasons: no member was ever added for the
+    /// machine; the member's acknowledged data is damaged; the member was removed.
     is_lost: bool,
 }
 
@@ -105,7 +105,7 @@ pub(crate) const DAMAGED: &[&str] = &["is damaged", "is missing"];
 /// Error texts of a member that has lost its disk.
 pub(crate) const EMPTY: &[&str] = &["has already been bootstrapped"];
 
-/// Error texts of a joining member that was not yet listed by any of the members that it reached. The error is
+/// Error texts of a joining member if none of the members that it reached has it in the member list yet. The error is
 /// transient, because the next start may reach other members.
 pub(crate) const NOT_ADDED: &[&str] = &["no new member of the running cluster"];
 
@@ -266,7 +266,7 @@ impl Host {
         }
     }
 
-    /// Handles a member that refuses to start on the data of its previous run.
+    /// Handles a member that refuses to start with the data that its previous run left on the disk.
     fn refused(&self, refusal: &str) {
         self.machine.upgrade_if_required(refusal);
         self.world.log.record(self.name(), format_args!("does not start: {refusal}"));
@@ -402,7 +402,7 @@ impl Host {
         self.inner.lock().is_lost = true;
     }
 
-    /// Requests a membership change from this member; `None` if the member is down or stops meanwhile.
+    /// Asks this member to change the membership; `None` if the member is down or stops meanwhile.
     pub(crate) async fn change_members(&self, change: Change) -> Option<Result<u64, Error>> {
         let member = self.with(|member, _| Arc::clone(member))?;
         let scope = self.inner.lock().process.as_ref().map(|process| process.scope.clone())?;
@@ -446,7 +446,7 @@ impl Host {
         disk.delete(newest.expect("a log has a segment"));
     }
 
-    /// Installs a release that supports feature levels up to `known_level`, from the next start on.
+    /// Installs a release that supports feature levels up to `known_level`. It takes effect at the next start.
     pub(crate) fn install_release(&self, known_level: Level) {
         self.machine.known_level.store(known_level.0, Ordering::Relaxed);
     }
@@ -715,7 +715,8 @@ async fn boot(
     Ok((member, worker, log, services))
 }
 
-/// The membership flags of the member `number`: the first members bootstrap the cluster, later ones join it.
+/// The initial membership of the member `number`, as its flags would specify it. The first members bootstrap the
+/// cluster, and later ones join it.
 fn membership(plan: &Plan, number: usize, joins: bool) -> InitialMembership {
     let node = |number: usize| {
         let name = format!("m{number}");
@@ -754,8 +755,8 @@ fn open_state(
     State::open(Arc::new(state_dir.open()), options)
 }
 
-/// Checks that the log and the state fit together, as `src/bootstrap/open.rs` does. Rejects a gap between them, and
-/// rejects a non-empty state whose log is new.
+/// Checks that the log and the state fit together, as `src/bootstrap/open.rs` does. Fails if entries are missing
+/// between the state and the log, or if the log is new but the state is not empty.
 fn check_together(log: &LogStore, applied: Option<u64>) -> Result<(), String> {
     let applied = applied.unwrap_or(0);
     if log.is_fresh() && applied > 0 {

@@ -38,7 +38,7 @@ use tonic::{ConnectError, Status};
 use super::log::now;
 use crate::sim::traces;
 
-/// The first client number. Members are numbered from 0.
+/// The endpoint number of the first client. The endpoints of members are numbered from 0.
 pub(crate) const FIRST_CLIENT: usize = 100;
 
 /// Connection timeout.
@@ -132,7 +132,7 @@ struct State {
 struct LinkState {
     link: Link,
     blocked_since: Option<Instant>,
-    /// Connections of earlier epochs are broken.
+    /// Incremented to break the link's connections. A connection is broken if it was opened in an earlier epoch.
     epoch: u64,
     free_at: Instant,
 }
@@ -191,7 +191,8 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
-    /// Takes down the network of the members' first peer URLs, and breaks its connections.
+    /// Makes the first peer URL of every member unreachable, and breaks the connections to these URLs. Each member has
+    /// two peer URLs, on separate networks.
     pub(crate) fn fail_first_network(&self) {
         let mut state = self.inner.state.lock();
         state.is_first_down = true;
@@ -383,7 +384,7 @@ struct SimConnection {
     net: Net,
     from: usize,
     to: usize,
-    /// Whether the connection uses the first network of the members.
+    /// Whether the connection goes to the member's first peer URL.
     is_first: bool,
 }
 
@@ -547,7 +548,8 @@ async fn send_call(
     }
 }
 
-/// Whether the call `path` is idempotent, as votes and queries are. Proposals are not, and are never duplicated.
+/// Whether the call `path` is idempotent, as votes and queries are. Proposals are not idempotent, so they are never
+/// duplicated.
 fn is_idempotent(path: &str) -> bool {
     ["/Vote", "/PreVote", "/ReadIndex", "/TransferLeader", "/LeaseTimeToLive", "/LeaseRenew"]
         .iter()

@@ -27,7 +27,7 @@ pub(crate) struct Volume {
     /// True for the member's current state, false for a snapshot that is being received.
     counts: AtomicBool,
     disk: Mutex<Written>,
-    /// Whether the disk hangs. If so, the storage reports a backlog that is too long for further commits.
+    /// Whether the disk hangs. If so, the storage reports so large a backlog that the member makes no further commits.
     is_hung: AtomicBool,
     on_drain: Mutex<Option<Box<dyn Fn() + Send + Sync>>>,
 }
@@ -82,11 +82,12 @@ impl Volume {
     }
 }
 
-/// The states of one member. Clones share them.
+/// The simulated directory that holds a member's state. Clones share its contents.
 #[derive(Clone)]
 pub(crate) struct SimStateDir {
     current: Arc<Mutex<Arc<Volume>>>,
-    /// The contents of a real member's IDENTITY file, once a member has claimed the disk.
+    /// This field and `owner` hold what a real member stores in its IDENTITY file. They are set when a member claims
+    /// the disk, that is, records itself as the owner.
     cluster_version: Arc<Mutex<Option<ClusterVersion>>>,
     owner: Arc<Mutex<Option<Identity>>>,
     checks: Arc<Checks>,

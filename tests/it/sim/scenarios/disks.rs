@@ -50,8 +50,8 @@ impl SimCluster {
     }
 }
 
-/// Two members lose their disks while the third is unreachable, and bootstrap a new cluster. Neither the third member
-/// nor the new cluster may lose its data.
+/// Two members lose their disks while the third is unreachable. The two then bootstrap a new cluster. Neither the third
+/// member nor the new cluster may lose its data.
 pub(crate) fn two_disks_are_lost_beside_a_silent_member(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let third = (cluster.leader(0..3).await + cluster.world.plan.seed as usize) % 3;
@@ -192,8 +192,8 @@ pub(crate) fn releases_change_one_by_one(seed: u64) -> Vec<String> {
             cluster.hosts[at].install_release(known);
             cluster.hosts[at].start().await;
             cluster.put(at, 10, 100).await;
-            // Transfer the leadership to the member that was just restarted. Only the leader raises the feature level,
-            // and without the transfer, the restarts of the other members would leave m2 as the leader.
+            // Transfer the leadership to the member that was just restarted. Only the leader raises the feature level.
+            // Without the transfer, the restarts of m0 and m1 would leave m2, which has the old release, as the leader.
             let leader = cluster.leader(0..3).await;
             if leader != at {
                 let id = member_id(at);

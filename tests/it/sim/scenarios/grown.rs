@@ -146,8 +146,8 @@ pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
 }
 
 /// The copy lists a learner that has since become a voter. If that voter is unreachable when the first member starts
-/// from the copy, the first member acts as the leader. It exits once it reaches the voter and learns that its disk is
-/// outdated.
+/// from the copy, the first member acts as the leader. Once the first member reaches the voter, it learns that its own
+/// disk is outdated, and exits.
 pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 2), async |cluster| {
         let copy = cluster.grow_by_a_learner().await;
@@ -171,8 +171,9 @@ pub(crate) fn a_first_member_is_restored_with_its_learner(seed: u64) -> Vec<Stri
     })
 }
 
-/// Regression: the other voter had just become the leader, and could not commit anything alone. It therefore did not
-/// report its commit index. The restored member then became the leader, with its old state.
+/// Regression: when the restored member started, the second member had just become the leader and could not commit
+/// anything alone. The second member therefore did not report its commit index. The restored member then became the
+/// leader, with its old state.
 pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 1), async |cluster| {
         cluster.leader(0..1).await;
@@ -198,9 +199,9 @@ pub(crate) fn a_first_member_is_restored_beside_its_new_leader(seed: u64) -> Vec
     })
 }
 
-/// Regression: after an outage of all machines, the restored member led alone until the other members were back. Its
-/// former learner then voted only for candidates with the entries that the restored member had committed alone. No
-/// other member had these entries, so no leader could be elected.
+/// Regression: after an outage of all machines, the restored member led alone until the other members were back. The
+/// second member, which the old disk lists as a learner, then refused to vote for any candidate that lacked the entries
+/// that the restored member had committed alone. No other member had these entries, so no leader could be elected.
 pub(crate) fn a_learner_returns_after_its_restored_leader(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 2), async |cluster| {
         let copy = cluster.grow_by_a_learner().await;
@@ -224,7 +225,7 @@ pub(crate) fn a_learner_returns_after_its_restored_leader(seed: u64) -> Vec<Stri
 }
 
 /// A member is down while both other members are replaced, and learns about the new members from a snapshot. Then its
-/// disk is restored from a copy, and its rejoin check has to query the new members.
+/// disk is restored from a copy. To detect the lost entries, it has to query the new members.
 pub(crate) fn a_snapshot_brings_other_members(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { spares: 2, ..Plan::without_faults(seed) }, async |cluster| {
         let away = cluster.leader(0..3).await;

@@ -65,7 +65,7 @@ pub(crate) fn round_trips_outlast_heartbeat_intervals(seed: u64) -> Vec<String> 
     })
 }
 
-/// Regression: a leader requested read confirmations only from voters that are adjacent in the member list. If silent
+/// Regression: to confirm a read, a leader asked only a group of voters that are adjacent in the member list. If silent
 /// and responsive voters alternated in that list, each read waited for a timeout.
 pub(crate) fn silent_voters_delay_one_read(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { members: 5, ..Plan::without_faults(seed) }, async |cluster| {
@@ -86,8 +86,8 @@ pub(crate) fn silent_voters_delay_one_read(seed: u64) -> Vec<String> {
     })
 }
 
-/// Regression: a leader lost contact with a member and then stepped down. It never sent that member a pub/sub message
-/// again.
+/// Regression: a leader lost contact with a member and then stepped down. The former leader never sent that member a
+/// pub/sub message again.
 pub(crate) fn messages_reach_a_member_that_is_back(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;

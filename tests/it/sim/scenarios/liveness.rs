@@ -130,7 +130,7 @@ pub(crate) fn leases_outlast_expensive_entries(seed: u64) -> Vec<String> {
     };
     run_scenario_in(plan, async |cluster| {
         let leader = cluster.leader(0..3).await;
-        // Wait until the feature level has risen, because applying that change blocks for as long as a script.
+        // Wait until the feature level has risen, because applying that change may take as long as running a script.
         sleep(2 * script_time).await;
         cluster.grant(leader).await;
         let is_over = Cell::new(false);
@@ -198,7 +198,7 @@ fn with_each(troubles: &[Trouble], scenario: impl Fn(Trouble) -> Vec<String>) ->
     troubles.iter().flat_map(run).collect()
 }
 
-/// Regression: the member that was elected after an outage counted the time without a leader against the TTL.
+/// Regression: after an outage, the new leader subtracted the time without a leader from the TTL of leases.
 pub(crate) fn new_leader_does_not_count_an_outage(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let leader = cluster.leader(0..3).await;

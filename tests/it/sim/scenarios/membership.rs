@@ -45,8 +45,8 @@ pub(crate) fn a_member_that_never_starts_gets_no_vote(seed: u64) -> Vec<String> 
     })
 }
 
-/// A leader fails when the others have received its membership change, but before it is committed. The next leader
-/// completes the change.
+/// A leader fails after the other members have received its membership change, but before the change is committed. The
+/// next leader completes the change.
 pub(crate) fn an_interrupted_change_is_completed(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;
@@ -76,7 +76,7 @@ pub(crate) fn an_interrupted_change_is_completed(seed: u64) -> Vec<String> {
 }
 
 /// Regression: a learner was partitioned while it was removed. No leader contacted it afterwards, and learners request
-/// no votes, so it waited forever.
+/// no votes. So it never learned of its removal, and waited forever.
 pub(crate) fn a_removed_learner_is_notified(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
         let leader = cluster.leader(0..3).await;

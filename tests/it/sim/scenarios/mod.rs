@@ -167,7 +167,7 @@ fn watch_all() -> WatchCreateRequest {
 
 /// A leader whose disk hangs must be replaced. In etcd, a leader sends no heartbeats while it waits for its disk. In
 /// Quorate the leader keeps sending heartbeats, and the followers acknowledge them. Without a separate check for a hung
-/// disk, it would stay the leader but never answer a keep-alive.
+/// disk, the leader would keep its leadership but never answer a keep-alive.
 fn disk_of_the_leader_hangs(seed: u64) -> Vec<String> {
     run_scenario(seed, async |cluster| {
         let first = cluster.leader(0..3).await;
@@ -312,8 +312,8 @@ fn deposed_leader_requests_confirmation(seed: u64) -> Vec<String> {
 }
 
 /// A leader is partitioned, an interim leader takes over, and then the first leader is elected again. The interim
-/// leader's lease clock is behind. The interim leader writes nothing to the log, but answers a keep-alive from memory.
-/// The lease must last for a full TTL after that answer.
+/// leader's lease clock is behind that of the first leader. The interim leader writes nothing to the log, but answers a
+/// keep-alive from memory. The lease must last for a full TTL after that answer.
 fn leader_with_a_fast_lease_clock_returns(seed: u64) -> Vec<String> {
     const TTL_SECONDS: i64 = 20;
     run_scenario(seed, async |cluster| {
@@ -401,8 +401,8 @@ fn keep_alive_waits_for_a_pending_expiry(seed: u64) -> Vec<String> {
     })
 }
 
-/// Leadership is transferred after a long time without writes. With even seeds, the new leader is a member that was
-/// partitioned until shortly before. The idle time counts towards the TTL of leases.
+/// Leadership is transferred after a long time without writes. If the seed is even, the new leader is a member that was
+/// partitioned until shortly before the transfer. The idle time counts towards the TTL of leases.
 fn idle_time_counts_towards_ttls(seed: u64) -> Vec<String> {
     const TTL: Duration = Duration::from_secs(60);
     run_scenario(seed, async |cluster| {
@@ -464,8 +464,9 @@ fn slow_follower_holds_no_log(seed: u64) -> Vec<String> {
             let retained = cluster.hosts[leader].with(|_, log| log.retained_bytes());
             longest = longest.max(retained.unwrap_or_default());
         }
-        // The leader retains its log, up to a limit, while the follower receives a snapshot and for half a minute
-        // afterwards. Add a margin to that limit, because the purge runs a few seconds after the limit is reached.
+        // The leader does not purge its log while the follower receives a snapshot, nor for half a minute afterwards,
+        // unless the log reaches a size limit. Add a margin to that limit, because the purge runs a few seconds after
+        // the limit is reached.
         let limit = (limits::LOG_PINNED_TIMES_MAX + 8) * cluster.world.plan.log_retained_bytes_max;
         if longest > limit {
             let text = format!("{longest} bytes of {} were kept", ROUNDS * 32 * (16 << 10));
@@ -503,9 +504,9 @@ fn with_short_log(seed: u64, retained_kib: u64) -> Plan {
     Plan { log_retained_bytes_max: retained_kib << 10, ..Plan::without_faults(seed) }
 }
 
-/// Lets a member that needs purged entries catch up with a snapshot of 1 MiB, which is transferred at `kib_per_second`.
-/// Meanwhile clients write `kib_written` KiB per second for `seconds`. Returns the maximum size of the leader's log and
-/// the number of installed snapshots.
+/// Makes a member lag until the entries that it needs are purged. It then catches up by a snapshot of 1 MiB, which is
+/// transferred at `kib_per_second`. Meanwhile clients write `kib_written` KiB per second for `seconds`. Returns the
+/// maximum size of the leader's log and the number of installed snapshots.
 async fn catch_up(
     cluster: &SimCluster,
     kib_per_second: u64,

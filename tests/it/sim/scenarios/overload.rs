@@ -60,7 +60,7 @@ pub(crate) fn large_values_starve_no_follower(seed: u64) -> Vec<String> {
     })
 }
 
-/// Scripts are applied on a separate thread. Here each takes up to three election timeouts.
+/// Scripts are applied on a separate thread. In this scenario, each script takes up to three election timeouts.
 pub(crate) fn long_scripts_cost_no_leadership(seed: u64) -> Vec<String> {
     const SCRIPTS: usize = 6;
     let defaults = Plan::without_faults(seed);

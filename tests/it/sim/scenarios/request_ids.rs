@@ -41,7 +41,7 @@ struct Clients<'c> {
     cluster: &'c SimCluster,
     is_stopped: Cell<bool>,
     acknowledged: RefCell<Vec<Increment>>,
-    /// The number of increments whose acknowledged attempt was a retry of a write that had already been applied.
+    /// The number of increments that had already been applied when a retry got them acknowledged.
     replayed: Cell<usize>,
 }
 

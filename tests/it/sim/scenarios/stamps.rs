@@ -27,7 +27,7 @@ const TWO_POLLS: Duration = Duration::from_secs(25);
 struct Write {
     situation: &'static str,
     revision: i64,
-    /// The range of true times of day between the start and the end of the call.
+    /// The correct time of day at the start and at the end of the call, widened by `TOLERANCE_MS`.
     unix_ms: RangeInclusive<u64>,
 }
 

@@ -20,7 +20,7 @@ use super::client::HttpAnswer;
 use super::request::{Shape, Step};
 use super::scope::{Scope, show_bytes, show_text};
 
-/// The cluster and the member that have responded so far. All responses of a run come from the same member.
+/// The cluster id, member id and term in the latest response header. All responses of a run come from the same member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Identity {
     cluster_id: u64,

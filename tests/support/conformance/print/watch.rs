@@ -87,8 +87,8 @@ impl Printer<'_> {
         }
     }
 
-    /// Prints only the events. Use this where the server is free to split the events into responses as it likes, which
-    /// also affects the header revisions.
+    /// Prints only the events. Use this where the server is free to split the events into responses in any way, so that
+    /// neither the responses nor their header revisions are predictable.
     pub(crate) fn watch_events(&mut self, name: &str, messages: &[Bytes], log: &mut WatchLog) {
         let mut watchers: BTreeMap<i64, (bool, Vec<Event>)> = BTreeMap::new();
         for message in messages {

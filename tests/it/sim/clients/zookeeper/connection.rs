@@ -207,7 +207,7 @@ impl ClientConnection {
         self.update_known(|known| known.last_zxid = zxid);
     }
 
-    /// Reads the tree as requests do.
+    /// Reads the tree in the same way as the front end does for a client's read request.
     async fn read<T>(&self, open: &mut OpenSession, read: impl FnOnce(&Tree) -> T) -> T {
         open.member.wait_apply_idle().await;
         let watched = open.watched;
@@ -293,8 +293,8 @@ impl ClientConnection {
         // Keeps the number of nodes small.
         let known = self.known.lock().nodes.first().cloned();
         if let Some(path) = known.filter(|_| self.rng.bool()) {
-            // Forget the node directly instead of through `update_known`, because the delete may be executed even if
-            // the client has abandoned this connection.
+            // Remove the node from `known` directly. `update_known` would do nothing if the client has abandoned this
+            // connection, but the delete may be executed even then.
             self.known.lock().nodes.remove(&path);
             let deleted = self.write(open, Write::Delete { path: &path, version: -1 }).await?;
             if !matches!(deleted, None | Some(Ok(_))) {
@@ -329,8 +329,8 @@ impl ClientConnection {
         let begun = self.now();
         let command = Command::RenewSessions(vec![open.caller.session]);
         open.member.zookeeper_write(&open.client, &command).await?;
-        // The renewal counts only if the session still exists. The local state is recent enough to tell: if the session
-        // expired before the renewal, this member has applied the expiry by now.
+        // The renewal counts only if the session still exists. The local state is recent enough for this check: if the
+        // session expired before the renewal, this member has applied the expiry by now.
         let session = open.caller.session;
         if open.connection.read(|tree, _, _| tree.session(session).is_some()) {
             self.update_known(|known| known.renewed = Some(begun));
