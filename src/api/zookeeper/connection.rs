@@ -210,10 +210,8 @@ impl Connection {
         Poll::Ready(())
     }
 
+    /// Writes the output. Flushes even if there is no output, because TLS may still hold the end of the previous one.
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.output.is_empty() {
-            return Poll::Ready(Ok(()));
-        }
         while self.sent < self.output.len() {
             let socket = Pin::new(&mut self.socket);
             match ready!(socket.poll_write(context, &self.output[self.sent..]))? {
