@@ -29,6 +29,22 @@ pub(crate) fn put_list<T>(out: &mut Vec<u8>, list: &[T], put: impl Fn(&mut Vec<u
     list.iter().for_each(|member| put(out, member));
 }
 
+/// Appends whether there is a value, then the value.
+pub(crate) fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: impl Fn(&mut Vec<u8>, &T)) {
+    out.push(value.is_some().into());
+    if let Some(value) = value {
+        put(out, value);
+    }
+}
+
+/// Reads what [`put_option`] writes.
+pub(crate) fn read_option<'a, T>(
+    reader: &mut Reader<'a>,
+    read: impl FnOnce(&mut Reader<'a>) -> Option<T>,
+) -> Option<Option<T>> {
+    if reader.flag()? { read(reader).map(Some) } else { Some(None) }
+}
+
 /// Reads what the functions above write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reader<'a> {

@@ -70,13 +70,29 @@ impl Member {
                 self.read_changes(client, &accesses, changes, memory).await
             }
             Request::Write(write) => {
-                let envelope = self.dynamodb_envelope();
-                self.check_dynamodb_room(write, envelope)?;
-                let call = WriteCall { client, accesses, write, envelope };
-                let (command, responder) = self.prepare(&call).await?;
-                Ok(responder.body(&self.execute(&call, command).await?))
+                let (responder, outcome) = self.write_tables(client, accesses, write).await?;
+                Ok(responder.body(&outcome))
             }
         }
+    }
+
+    /// Executes a request that writes. Returns the result, and the responder that turns the result into the response.
+    pub(super) async fn write_tables(
+        &self,
+        client: &Client,
+        accesses: Vec<Access>,
+        write: &Write,
+    ) -> Result<(Responder, Outcome), DynamoDbError> {
+        let envelope = self.dynamodb_envelope();
+        self.check_dynamodb_room(write, envelope)?;
+        let call = WriteCall { client, accesses, write, envelope };
+        let (command, responder) = self.prepare(&call).await?;
+        let unprotected = command.table_with_nominal_protection().map(str::to_owned);
+        let outcome = self.execute(&call, command).await?;
+        if let Some(table) = unprotected {
+            tracing::warn!(%table, "a client enabled encryption or point-in-time recovery for a DynamoDB table, but these settings have no effect");
+        }
+        Ok((responder, outcome))
     }
 
     /// Statistics of the tables, updated several times per second.
@@ -171,6 +187,9 @@ impl Member {
             self.read_tables(call.client, &call.accesses, false, prepare).await?;
         if command.needs_envelope() && call.envelope.is_none() {
             return Err(Error::NotCapable.into());
+        }
+        if call.envelope.is_none() {
+            command.check_without_envelope()?;
         }
         Ok((command.with_envelope(call.envelope), responder))
     }

@@ -1,16 +1,15 @@
 //! Writes the `TableDescription` of responses.
 
+use super::nominal::{put_encryption, put_units};
 use crate::digest::digest;
 use crate::json::Object;
-use crate::tables::definition::{Projected, Throughput, WHOLE_TABLE};
+use crate::tables::definition::Projected;
 use crate::tables::key::{KeyAttribute, KeySchema};
 use crate::tables::outcome::{IndexSummary, Summary};
+use crate::tables::settings::{Settings, Throughput, WHOLE_TABLE};
 use crate::tables::stream::StreamDefinition;
 use crate::time::show_time_ms;
 use crate::value::write::put_array;
-
-/// The warm throughput of a new on-demand table at AWS.
-const WARM_DEFAULT: Throughput = Throughput { read: 12_000, write: 4000 };
 
 /// The ARN of a table. Its account is always 0, since Quorate has no accounts.
 pub(crate) fn arn(region: &str, table: &str) -> String {
@@ -42,7 +41,8 @@ pub(crate) fn put_table(out: &mut Vec<u8>, table: &Summary, region: &str, status
     put_keys(&mut object, &definition.keys);
     put_definitions(&mut object, table);
     put_throughput(&mut object, definition.throughput);
-    put_warm(&mut object, definition.warm.get(WHOLE_TABLE));
+    put_units(&mut object, &definition.settings, WHOLE_TABLE);
+    put_encryption(&mut object, &definition.settings, region);
     if definition.throughput.is_none() {
         let mut billing = object.object("BillingModeSummary");
         billing.text("BillingMode", "PAY_PER_REQUEST");
@@ -74,7 +74,7 @@ pub(crate) fn put_table(out: &mut Vec<u8>, table: &Summary, region: &str, status
             put_array(object.member(member), indexes, |out, index| {
                 // Estimate the size of the index by assuming that each entry is as large as the table's average item.
                 let bytes = table.bytes * index.entries as u64 / table.items.max(1) as u64;
-                put_index(out, &arn, index, bytes, definition.warm.get(&index.definition.name));
+                put_index(out, &arn, index, bytes, &definition.settings);
             });
         }
     }
@@ -97,7 +97,7 @@ fn put_index(
     table: &str,
     summary: &IndexSummary,
     bytes: u64,
-    warm: Option<&Throughput>,
+    settings: &Settings,
 ) {
     let IndexSummary { definition: index, entries, is_complete } = summary;
     let mut object = Object::new(out);
@@ -124,7 +124,7 @@ fn put_index(
             object.plain("Backfilling", true);
         }
         put_throughput(&mut object, index.throughput);
-        put_warm(&mut object, warm);
+        put_units(&mut object, settings, &index.name);
     }
     object.end();
 }
@@ -165,15 +165,5 @@ fn put_throughput(object: &mut Object<'_>, throughput: Option<Throughput>) {
     inner.plain("NumberOfDecreasesToday", 0);
     inner.plain("ReadCapacityUnits", throughput.read);
     inner.plain("WriteCapacityUnits", throughput.write);
-    inner.end();
-}
-
-/// Appends the warm throughput. After creating a table or an index, Terraform waits for the status in this field.
-fn put_warm(object: &mut Object<'_>, specified: Option<&Throughput>) {
-    let warm = specified.map_or(WARM_DEFAULT, |specified| specified.or(WARM_DEFAULT));
-    let mut inner = object.object("WarmThroughput");
-    inner.plain("ReadUnitsPerSecond", warm.read);
-    inner.plain("WriteUnitsPerSecond", warm.write);
-    inner.text("Status", "ACTIVE");
     inner.end();
 }

@@ -37,6 +37,19 @@ impl<'a> Fields<'a> {
         self.faults.extend(inner.faults.into_iter().take(room));
     }
 
+    /// Reads the structure `name` with `read`.
+    pub(crate) fn structure<T>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce(&mut Fields<'a>) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        let Some(json) = self.get(name) else { return Ok(None) };
+        let mut inner = self.inner(name, json)?;
+        let structure = read(&mut inner)?;
+        self.absorb(inner);
+        Ok(Some(structure))
+    }
+
     /// Reads a list of structures, each with `read_member`.
     pub(crate) fn structures<T>(
         &mut self,
@@ -124,6 +137,21 @@ impl<'a> Fields<'a> {
             self.note(name, Some(&number.to_string()), &constraint);
         }
         Ok(u64::try_from(number).ok())
+    }
+
+    /// A whole number from `min` to `max`.
+    pub(crate) fn number_in(
+        &mut self,
+        name: &str,
+        min: i64,
+        max: u64,
+    ) -> Result<Option<u64>, Error> {
+        let number = self.number(name, min)?;
+        if let Some(number) = number.filter(|number| *number > max) {
+            let constraint = format!("have value less than or equal to {max}");
+            self.note(name, Some(&number.to_string()), &constraint);
+        }
+        Ok(number)
     }
 
     /// One of `choices`, which are separated by `, ` as in AWS's error messages.

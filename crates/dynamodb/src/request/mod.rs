@@ -6,6 +6,7 @@
 //!   consume.
 //! - `copies`: copies of the items that are read. `page`: the items of a Query or Scan.
 //! - `table`, `settings`: operations on tables. `stream`, `changes`: operations on streams.
+//! - `nominal`: the settings of tables that have no effect.
 
 mod batch;
 mod capacity;
@@ -16,6 +17,7 @@ mod fields;
 mod item;
 mod key;
 mod lookup;
+mod nominal;
 mod page;
 mod reply;
 mod search;
@@ -190,6 +192,9 @@ impl Request {
             "UpdateTimeToLive" => {
                 let (body, reply) = settings::time_to_live(fields)?;
                 write(Writing::Table(body, reply))
+            }
+            "UpdateContinuousBackups" => {
+                write(Writing::Table(nominal::update_backups(fields)?, Reply::Backups))
             }
             "ListTables" => question(Question::list_tables(fields)?),
             "DescribeTable" => {
@@ -411,6 +416,11 @@ impl Write {
                 (Body::Transact { writes, token }, reply)
             }
             Writing::Table(body, reply) => {
+                if let (Reply::Backups, Some(name)) = (reply, body.table())
+                    && tables.table(name).is_none()
+                {
+                    return Err(nominal::table_not_found(name));
+                }
                 if let (Body::Tag { table, .. }, None) =
                     (body, body.table().and_then(|it| tables.table(it)))
                 {

@@ -3,6 +3,7 @@
 use super::capacity::Consumed;
 use super::describe::put_table;
 use super::fields::{Report, TableName, entry_of};
+use super::nominal::put_backups;
 use crate::json::Object;
 use crate::tables::outcome::Written;
 use crate::tables::outcome::{Done, Outcome};
@@ -25,6 +26,8 @@ pub(crate) enum Reply {
     Table { status: &'static str, region: String },
     /// UpdateTimeToLive.
     Expiry { attribute: String, is_enabled: bool },
+    /// UpdateContinuousBackups.
+    Backups,
     /// An object without members.
     Empty,
     /// TagResource and UntagResource have an empty body.
@@ -84,6 +87,11 @@ impl Reply {
                 expiry.text("AttributeName", attribute);
                 expiry.plain("Enabled", is_enabled);
                 expiry.end();
+            }
+            Reply::Backups => {
+                if let Done::Table(table) = done {
+                    put_backups(&mut body, &table.definition.settings);
+                }
             }
             Reply::Empty | Reply::Nothing => {}
         }

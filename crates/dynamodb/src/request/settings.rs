@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe::{arn, put_table};
 use super::fields::{Fields, table_of_arn};
+use super::nominal::{put_backups, table_not_found};
 use super::reply::Reply;
 use crate::error::{Error, ErrorKind};
 use crate::json::{Object, put_string};
@@ -47,11 +48,7 @@ impl Question {
         if let Some(after) = after {
             fields.check_name("ExclusiveStartTableName", after, 3);
         }
-        let limit = fields.number("Limit", 1)?.unwrap_or(LIMIT_MAX);
-        if limit > LIMIT_MAX {
-            let constraint = format!("have value less than or equal to {LIMIT_MAX}");
-            fields.note("Limit", Some(&limit.to_string()), &constraint);
-        }
+        let limit = fields.number_in("Limit", 1, LIMIT_MAX)?.unwrap_or(LIMIT_MAX);
         fields.check()?;
         let after = after.unwrap_or_default().to_owned();
         Ok(Question::ListTables { after, limit: limit as usize })
@@ -96,16 +93,8 @@ impl Question {
                 inner.end();
             }
             Question::DescribeContinuousBackups { table } => {
-                if tables.table(table).is_none() {
-                    let message = format!("Table not found: {table}");
-                    return Err(Error::new(ErrorKind::TableNotFound, message));
-                }
-                let mut inner = body.object("ContinuousBackupsDescription");
-                inner.text("ContinuousBackupsStatus", "DISABLED");
-                let mut recovery = inner.object("PointInTimeRecoveryDescription");
-                recovery.text("PointInTimeRecoveryStatus", "DISABLED");
-                recovery.end();
-                inner.end();
+                let found = tables.table(table).ok_or_else(|| table_not_found(table))?;
+                put_backups(&mut body, &found.definition.settings);
             }
             Question::ListTags { arn } => put_tags(&mut body, arn, tables)?,
             Question::DescribeLimits => {

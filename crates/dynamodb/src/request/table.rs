@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::fields::Fields;
+use super::nominal::{self, NominalUnits};
 use super::settings::tags;
 use crate::error::{Error, ErrorKind};
 use crate::tables::change::{GLOBAL_INDEXES_MAX, INCLUDED_ATTRIBUTES_MAX};
 use crate::tables::command::{Body, TableUpdate};
-use crate::tables::definition::{
-    Billing, Definition, Projected, SecondaryIndex, Throughput, WHOLE_TABLE, WarmThroughputs,
-};
+use crate::tables::definition::{Billing, Definition, Projected, SecondaryIndex};
 use crate::tables::key::{KeyAttribute, KeySchema};
+use crate::tables::settings::Throughput;
 use crate::tables::stream::View;
 use crate::tape::Json;
 use crate::value::Kind;
@@ -135,24 +135,6 @@ fn throughput(fields: &mut Fields<'_>) -> Result<Option<Throughput>, Error> {
     Ok(Some(Throughput { read, write }))
 }
 
-/// Reads `WarmThroughput`. Units that are not specified are 0.
-fn warm_throughput(fields: &mut Fields<'_>) -> Result<Option<Throughput>, Error> {
-    action(fields, "WarmThroughput", |fields| {
-        let read = fields.number("ReadUnitsPerSecond", 0)?.unwrap_or(0);
-        let write = fields.number("WriteUnitsPerSecond", 0)?.unwrap_or(0);
-        Ok(Throughput { read, write })
-    })
-}
-
-/// The warm throughputs that are specified for a table and for its global `indexes`.
-fn warm_throughputs<'a>(
-    fields: &mut Fields<'_>,
-    indexes: impl Iterator<Item = (&'a str, Option<Throughput>)>,
-) -> Result<WarmThroughputs, Error> {
-    let all = indexes.chain([(WHOLE_TABLE, warm_throughput(fields)?)]);
-    Ok(all.filter_map(|(name, warm)| Some((name.to_owned(), warm?))).collect())
-}
-
 fn check_units(throughput: Option<Throughput>) -> Result<(), Error> {
     let Some(Throughput { read, write }) = throughput else { return Ok(()) };
     for (name, units) in [("ReadCapacityUnits", read), ("WriteCapacityUnits", write)] {
@@ -171,12 +153,12 @@ struct IndexFields {
     /// `ProjectionType` and `NonKeyAttributes`.
     projection: (Option<String>, Option<Vec<String>>),
     throughput: Option<Throughput>,
-    warm: Option<Throughput>,
+    units: NominalUnits,
 }
 
 impl IndexFields {
-    fn warm(&self) -> (&str, Option<Throughput>) {
-        (&self.name, self.warm)
+    fn units(&self) -> (&str, NominalUnits) {
+        (&self.name, self.units)
     }
 
     fn parse(fields: &mut Fields<'_>) -> Result<IndexFields, Error> {
@@ -201,8 +183,8 @@ impl IndexFields {
             fields.absorb(inner);
         }
         let throughput = throughput(fields)?;
-        let warm = warm_throughput(fields)?;
-        Ok(IndexFields { name: name.unwrap_or_default(), elements, projection, throughput, warm })
+        let units = NominalUnits::parse(fields)?;
+        Ok(IndexFields { name: name.unwrap_or_default(), elements, projection, throughput, units })
     }
 
     fn finish(self, definitions: &Definitions, is_local: bool) -> Result<SecondaryIndex, Error> {
@@ -298,7 +280,7 @@ pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error
     let elements = elements(&mut fields)?;
     let locals = fields.structures("LocalSecondaryIndexes", IndexFields::parse)?;
     let globals = fields.structures("GlobalSecondaryIndexes", IndexFields::parse)?;
-    let warm = warm_throughputs(&mut fields, globals.iter().flatten().map(IndexFields::warm))?;
+    let settings = nominal::parse(&mut fields, globals.iter().flatten().map(IndexFields::units))?;
     let class = fields.choice("TableClass", "STANDARD, STANDARD_INFREQUENT_ACCESS")?;
     let stream = stream(&mut fields)?;
     fields.check()?;
@@ -339,7 +321,7 @@ pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error
         is_protected: fields.flag("DeletionProtectionEnabled")?.unwrap_or(false),
         class: class.map(str::to_owned),
         tags: tags(&mut fields)?.unwrap_or_default(),
-        warm,
+        settings,
     };
     Ok(Body::CreateTable { definition, indexes, stream })
 }
@@ -423,8 +405,8 @@ pub(crate) fn update(mut fields: Fields<'_>) -> Result<(Body, Vec<String>), Erro
     let (is_on_demand, throughput) = billing(&mut fields)?;
     let definitions = definitions(&mut fields)?;
     let indexes = fields.structures("GlobalSecondaryIndexUpdates", IndexUpdate::parse)?;
-    let warm =
-        warm_throughputs(&mut fields, indexes.iter().flatten().filter_map(IndexUpdate::warm))?;
+    let settings =
+        nominal::parse(&mut fields, indexes.iter().flatten().filter_map(IndexUpdate::units))?;
     let class = fields.choice("TableClass", "STANDARD, STANDARD_INFREQUENT_ACCESS")?;
     let stream = stream(&mut fields)?;
     fields.check()?;
@@ -454,7 +436,7 @@ pub(crate) fn update(mut fields: Fields<'_>) -> Result<(Body, Vec<String>), Erro
         class: class.map(str::to_owned),
         is_protected: fields.flag("DeletionProtectionEnabled")?,
         stream,
-        warm,
+        settings,
         ..TableUpdate::default()
     };
     check_distinct(&definitions)?;
@@ -478,30 +460,30 @@ struct IndexUpdate {
     /// The name of the index to update, and its new throughput. The throughput is `None` if the request gives only
     /// parameters that have no effect.
     update: Option<(String, Option<Throughput>)>,
-    /// The `WarmThroughput` for the index in `update`.
-    updated_warm: Option<Throughput>,
+    /// The warm and on-demand throughput for the index in `update`.
+    updated_units: NominalUnits,
 }
 
 impl IndexUpdate {
     fn parse(fields: &mut Fields<'_>) -> Result<IndexUpdate, Error> {
-        let create = action(fields, "Create", IndexFields::parse)?;
-        let delete = action(fields, "Delete", index_name)?;
-        let mut updated_warm = None;
-        let update = action(fields, "Update", |fields| {
-            updated_warm = warm_throughput(fields)?;
+        let create = fields.structure("Create", IndexFields::parse)?;
+        let delete = fields.structure("Delete", index_name)?;
+        let mut updated_units = NominalUnits::default();
+        let update = fields.structure("Update", |fields| {
+            updated_units = NominalUnits::parse(fields)?;
             let name = index_name(fields)?;
             if !WITHOUT_EFFECT.iter().any(|name| fields.get(name).is_some()) {
                 fields.required("ProvisionedThroughput");
             }
             Ok((name, throughput(fields)?))
         })?;
-        Ok(IndexUpdate { create, delete, update, updated_warm })
+        Ok(IndexUpdate { create, delete, update, updated_units })
     }
 
-    /// The index that is created or updated, and the warm throughput that is specified for it.
-    fn warm(&self) -> Option<(&str, Option<Throughput>)> {
-        let updated = self.update.as_ref().map(|(name, _)| (name.as_str(), self.updated_warm));
-        self.create.as_ref().map(IndexFields::warm).or(updated)
+    /// The index that is created or updated, and the throughputs that are specified for it.
+    fn units(&self) -> Option<(&str, NominalUnits)> {
+        let updated = self.update.as_ref().map(|(name, _)| (name.as_str(), self.updated_units));
+        self.create.as_ref().map(IndexFields::units).or(updated)
     }
 
     /// The names of the indexes that the actions change.
@@ -509,19 +491,6 @@ impl IndexUpdate {
         let created = self.create.as_ref().map(|index| &index.name);
         created.into_iter().chain(&self.delete).chain(self.update.as_ref().map(|(name, _)| name))
     }
-}
-
-/// Reads the structure `name` with `read`.
-fn action<'a, T>(
-    fields: &mut Fields<'a>,
-    name: &str,
-    read: impl FnOnce(&mut Fields<'a>) -> Result<T, Error>,
-) -> Result<Option<T>, Error> {
-    let Some(json) = fields.get(name) else { return Ok(None) };
-    let mut inner = fields.inner(name, json)?;
-    let action = read(&mut inner)?;
-    fields.absorb(inner);
-    Ok(Some(action))
 }
 
 fn index_name(fields: &mut Fields<'_>) -> Result<String, Error> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::command::{AccessKey, TableUpdate};
-use super::definition::{Billing, Definition, SecondaryIndex, WHOLE_TABLE};
+use super::definition::{Billing, Definition, SecondaryIndex};
 use super::index::{Index, Rule};
 use super::key::{AsKeyRef, Key, KeyAttribute, KeyRef, KeySchema};
 use super::outcome::{Done, Summary};
@@ -137,14 +137,15 @@ fn check_throughput(table: &Table, update: &TableUpdate) -> Result<(), Error> {
     Err(Error::invalid(format_args!("ProvisionedThroughput must be specified for index: {names}")))
 }
 
-/// Stores the warm throughputs of `update`, after its indexes were added or removed.
-fn update_warm(table: &mut Table, update: &TableUpdate) {
-    let mut warm = std::mem::take(&mut table.definition.warm);
-    for (name, units) in &update.warm {
-        warm.entry(name.clone()).and_modify(|old| *old = units.or(*old)).or_insert(*units);
+/// Stores the settings of `update`, after its indexes were added or removed.
+fn update_settings(table: &mut Table, update: &TableUpdate) {
+    let mut settings = std::mem::take(&mut table.definition.settings);
+    if update.billing.and_then(Billing::throughput).is_some() {
+        // A provisioned table has no on-demand limits.
+        settings.on_demand.clear();
     }
-    warm.retain(|name, _| name == WHOLE_TABLE || table.has_global_index(name));
-    table.definition.warm = warm;
+    settings.merge(&update.settings, |name| table.has_global_index(name));
+    table.definition.settings = settings;
 }
 
 /// The entries of the TTL index, ordered by expiry time. The `hash` field of each entry holds its expiry time.
@@ -240,7 +241,7 @@ impl Tables {
             // Run the first step of building the index now, which is enough for a small table.
             table.cover_some(step_bytes);
         }
-        update_warm(table, update);
+        update_settings(table, update);
         table.save(false, &mut self.writer);
         let summary = Summary::new(table);
         self.discard(removed);

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use super::definition::{
-    Billing, Definition, SecondaryIndex, Throughput, WarmThroughputs, put_billing, put_option,
-    put_tags, put_throughput, read_billing, read_option, read_tags, read_throughput,
+    Billing, Definition, SecondaryIndex, put_billing, put_tags, read_billing, read_tags,
 };
 use super::envelope::Envelope;
 use super::key::Key;
+use super::settings::{Settings, Throughput, put_throughput, read_throughput};
 use super::stream::View;
-use crate::codec::{Reader, put_bytes, put_list, put_number};
+use crate::codec::{Reader, put_bytes, put_list, put_number, put_option, read_option};
 use crate::digest::Digest;
 use crate::error::Error;
 use crate::expression::encoding::{put_condition, put_update, read_condition, read_update};
@@ -80,9 +80,8 @@ pub(crate) struct TableUpdate {
     pub(crate) index_throughputs: Vec<(String, Throughput)>,
     /// `Some(Some(view))` enables a stream with that view, and `Some(None)` disables the stream.
     pub(crate) stream: Option<Option<View>>,
-    /// The warm throughputs. They are encoded in the command's `Envelope`, so they are lost if the command has no
-    /// envelope.
-    pub(crate) warm: WarmThroughputs,
+    /// The settings are encoded in the command's `Envelope`, so they are lost if the command has no envelope.
+    pub(crate) settings: Settings,
 }
 
 /// An access key, with which clients sign requests.
@@ -330,7 +329,7 @@ impl TableUpdate {
             index_throughputs: reader
                 .list(|reader| Some((owned(reader)?, read_throughput(reader)?)))?,
             stream: read_rest(reader, |reader| read_option(reader, read_view))?,
-            warm: WarmThroughputs::new(),
+            settings: Settings::default(),
         })
     }
 }
@@ -370,11 +369,6 @@ impl Command {
     /// Attaches `envelope` to the command. `envelope` must be `None` below feature level 3.
     pub fn with_envelope(self, envelope: Option<Envelope>) -> Command {
         Command { envelope, ..self }
-    }
-
-    /// Whether the command exists only from feature level 3 on.
-    pub fn needs_envelope(&self) -> bool {
-        matches!(self.body, Body::DropStreams { .. })
     }
 
     /// Whether the command must not make items larger.
@@ -425,11 +419,7 @@ impl Command {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if let Some(envelope) = &self.envelope {
-            match &self.body {
-                Body::CreateTable { definition, .. } => envelope.put(&definition.warm, &mut out),
-                Body::UpdateTable { update, .. } => envelope.put(&update.warm, &mut out),
-                _ => envelope.put(&WarmThroughputs::new(), &mut out),
-            }
+            envelope.put(self.body.settings().unwrap_or(&Settings::default()), &mut out);
         }
         let mut begin = |code, name: &str| {
             out.push(code);
@@ -457,11 +447,11 @@ impl Command {
     /// Reads what [`Command::encode`] returned; `None` if it is damaged.
     pub fn decode(encoded: &[u8]) -> Option<Command> {
         let mut reader = Reader::new(encoded);
-        let (envelope, warm) = Envelope::read(&mut reader)?;
+        let (envelope, settings) = Envelope::read(&mut reader)?;
         let mut body = Body::read(&mut reader)?;
         match &mut body {
-            Body::CreateTable { definition, .. } => definition.warm = warm,
-            Body::UpdateTable { update, .. } => update.warm = warm,
+            Body::CreateTable { definition, .. } => definition.settings = settings,
+            Body::UpdateTable { update, .. } => update.settings = settings,
             _ => {}
         }
         reader.is_empty().then_some(Command { body, envelope })
@@ -478,6 +468,15 @@ impl Body {
             | Body::DropStreams { table }
             | Body::Tag { table, .. }
             | Body::SetExpiry { table, .. } => Some(table),
+            _ => None,
+        }
+    }
+
+    /// The settings that the command specifies for a table.
+    pub(super) fn settings(&self) -> Option<&Settings> {
+        match self {
+            Body::CreateTable { definition, .. } => Some(&definition.settings),
+            Body::UpdateTable { update, .. } => Some(&update.settings),
             _ => None,
         }
     }

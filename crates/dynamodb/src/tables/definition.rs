@@ -3,31 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::key::{KeyAttribute, KeySchema};
-use crate::codec::{Reader, put_bytes, put_list, put_number};
+use super::settings::{Settings, Throughput, put_throughput, read_throughput};
+use crate::codec::{Reader, put_bytes, put_list, put_number, put_option, read_option};
 use crate::error::Error;
 use crate::value::Kind;
-
-/// The provisioned capacity of a table or an index. It is only reported: Quorate does not limit throughput.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Throughput {
-    pub(crate) read: u64,
-    pub(crate) write: u64,
-}
-
-/// The `WarmThroughput` values that clients have specified. The key is the name of a global index, or [`WHOLE_TABLE`].
-/// The values are only reported back and have no effect. Units that were not specified are 0.
-pub(crate) type WarmThroughputs = BTreeMap<String, Throughput>;
-
-/// The key of the table itself in [`WarmThroughputs`].
-pub(crate) const WHOLE_TABLE: &str = "";
-
-impl Throughput {
-    /// Returns `self` with each value that is 0 replaced by the corresponding value of `other`.
-    pub(crate) fn or(self, other: Throughput) -> Throughput {
-        let or = |units, other| if units == 0 { other } else { units };
-        Throughput { read: or(self.read, other.read), write: or(self.write, other.write) }
-    }
-}
 
 /// A change of a table's billing mode or throughput.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +40,8 @@ pub(crate) struct Definition {
     /// `STANDARD` or `STANDARD_INFREQUENT_ACCESS`, if a client has specified it.
     pub(crate) class: Option<String>,
     pub(crate) tags: BTreeMap<String, String>,
-    /// The warm throughputs. [`Definition::put`] does not encode them, because release 0.3.0 could not read the result.
-    pub(crate) warm: WarmThroughputs,
+    /// [`Definition::put`] does not encode the settings, because release 0.3.0 could not read the result.
+    pub(crate) settings: Settings,
 }
 
 /// Which attributes can be read through an index.
@@ -126,22 +105,6 @@ fn read_text(reader: &mut Reader<'_>) -> Option<String> {
     reader.text().map(str::to_owned)
 }
 
-/// Appends whether there is a value, then the value.
-pub(crate) fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: impl Fn(&mut Vec<u8>, &T)) {
-    out.push(value.is_some().into());
-    if let Some(value) = value {
-        put(out, value);
-    }
-}
-
-/// Reads what [`put_option`] writes.
-pub(crate) fn read_option<'a, T>(
-    reader: &mut Reader<'a>,
-    read: impl FnOnce(&mut Reader<'a>) -> Option<T>,
-) -> Option<Option<T>> {
-    if reader.flag()? { read(reader).map(Some) } else { Some(None) }
-}
-
 fn put_attribute(out: &mut Vec<u8>, attribute: &KeyAttribute) {
     put_text(out, &attribute.name);
     out.push(attribute.kind as u8);
@@ -160,15 +123,6 @@ fn put_keys(out: &mut Vec<u8>, keys: &KeySchema) {
 
 fn read_keys(reader: &mut Reader<'_>) -> Option<KeySchema> {
     Some(KeySchema { hash: read_attribute(reader)?, range: read_option(reader, read_attribute)? })
-}
-
-pub(crate) fn put_throughput(out: &mut Vec<u8>, throughput: &Throughput) {
-    put_number(out, throughput.read);
-    put_number(out, throughput.write);
-}
-
-pub(crate) fn read_throughput(reader: &mut Reader<'_>) -> Option<Throughput> {
-    Some(Throughput { read: reader.number()?, write: reader.number()? })
 }
 
 pub(crate) fn put_billing(out: &mut Vec<u8>, billing: Option<Billing>) {
@@ -193,19 +147,6 @@ pub(crate) fn read_billing(reader: &mut Reader<'_>) -> Option<Option<Billing>> {
         2 => Some(Billing::Throughput(read_throughput(reader)?)),
         _ => return None,
     })
-}
-
-pub(crate) fn put_warm(out: &mut Vec<u8>, warm: &WarmThroughputs) {
-    put_number(out, warm.len() as u64);
-    for (name, throughput) in warm {
-        put_text(out, name);
-        put_throughput(out, throughput);
-    }
-}
-
-pub(crate) fn read_warm(reader: &mut Reader<'_>) -> Option<WarmThroughputs> {
-    let warm = reader.list(|reader| Some((read_text(reader)?, read_throughput(reader)?)))?;
-    Some(warm.into_iter().collect())
 }
 
 pub(crate) fn put_tags(out: &mut Vec<u8>, tags: &BTreeMap<String, String>) {
@@ -241,7 +182,7 @@ impl Definition {
             is_protected: reader.flag()?,
             class: read_option(reader, read_text)?,
             tags: read_tags(reader)?,
-            warm: WarmThroughputs::new(),
+            settings: Settings::default(),
         })
     }
 }

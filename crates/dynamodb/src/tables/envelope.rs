@@ -4,7 +4,7 @@
 //! 0.3.0 cannot read an envelope, so commands get an envelope only from feature level 3 on. A command without an
 //! envelope is applied as in release 0.3.0.
 
-use super::definition::{WarmThroughputs, put_warm, read_warm};
+use super::settings::Settings;
 use crate::codec::{Reader, put_number};
 
 /// The byte that marks the start of an envelope. No command uses this code, so the first byte shows whether there is an
@@ -44,21 +44,21 @@ pub(crate) fn used_slots_end(next_slot: u64, unix_ms: u64) -> u64 {
 }
 
 impl Envelope {
-    /// Appends the envelope and the `warm` throughputs of its command. The throughputs are stored in the envelope
-    /// because they, too, are unknown to release 0.3.0.
-    pub(super) fn put(&self, warm: &WarmThroughputs, out: &mut Vec<u8>) {
+    /// Appends the envelope and the `settings` of its command. The settings are stored in the envelope because they,
+    /// too, are unknown to release 0.3.0.
+    pub(super) fn put(&self, settings: &Settings, out: &mut Vec<u8>) {
         out.push(ENVELOPE);
         put_number(out, self.unix_ms);
         put_number(out, self.stream_bytes_max);
         out.push(self.is_full.into());
-        put_warm(out, warm);
+        settings.put(out);
     }
 
     /// Reads what [`Envelope::put`] writes, if the command starts with an envelope. Returns `None` if the envelope is
     /// damaged.
-    pub(super) fn read(reader: &mut Reader<'_>) -> Option<(Option<Envelope>, WarmThroughputs)> {
+    pub(super) fn read(reader: &mut Reader<'_>) -> Option<(Option<Envelope>, Settings)> {
         if reader.rest().first() != Some(&ENVELOPE) {
-            return Some((None, WarmThroughputs::new()));
+            return Some((None, Settings::default()));
         }
         reader.byte()?;
         let envelope = Envelope {
@@ -66,7 +66,7 @@ impl Envelope {
             stream_bytes_max: reader.number()?,
             is_full: reader.flag()?,
         };
-        Some((Some(envelope), read_warm(reader)?))
+        Some((Some(envelope), Settings::read(reader)?))
     }
 
     /// A reader of the command in `encoded`, after its envelope.

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::definition::{SecondaryIndex, put_option, read_option};
+use super::definition::SecondaryIndex;
 use super::key::{
     AsKeyRef, HASH_BYTES_MAX, Key, KeyRange, KeyRef, KeySchema, RANGE_BYTES_MAX, between,
 };
 use super::row::{OVERHEAD, Row};
-use crate::codec::{Reader, put_bytes};
+use crate::codec::{Reader, put_bytes, put_option, read_option};
 use crate::error::Error;
 use crate::value::Kind;
 use crate::value::item::Item;

@@ -3,9 +3,10 @@
 //! - `key`: keys as bytes that sort like values. `row`: items in memory. `definition`: properties of a table.
 //! - `table`: items and indexes of a table. `index`: sorted sets that refer to items. `state`: all tables.
 //! - `command`, `outcome`: commands in the log, and their results. `write`, `change`: changes of items and of tables.
-//! - `envelope`: the limits that the proposing member attaches to a command.
+//! - `envelope`: the limits that the proposing member attaches to a command. `settings`: settings without an effect.
 //! - `weight`, `stored_bytes`: estimates of how much work a command takes, and of how many bytes it stores.
 //! - `stream`, `table_streams`: streams of item changes. `recent`: recent requests, for detecting retries.
+//! - `level`: the commands that need feature level 3.
 //! - `model`: applies log entries. `load`, `records`: records in the storage.
 
 pub(crate) mod change;
@@ -14,12 +15,14 @@ pub(crate) mod definition;
 pub(crate) mod envelope;
 pub(crate) mod index;
 pub(crate) mod key;
+mod level;
 mod load;
 mod model;
 pub(crate) mod outcome;
 mod recent;
 pub(crate) mod records;
 pub(crate) mod row;
+pub(crate) mod settings;
 mod state;
 mod stored_bytes;
 pub(crate) mod stream;

@@ -1,10 +1,10 @@
 //! What commands return.
 
-use super::definition::{Definition, SecondaryIndex, put_option, read_option};
+use super::definition::{Definition, SecondaryIndex};
 use super::index::Index;
 use super::stream::StreamDefinition;
 use super::table::Table;
-use crate::codec::{Reader, put_bytes, put_list, put_number};
+use crate::codec::{Reader, put_bytes, put_list, put_number, put_option, read_option};
 
 /// What a command did.
 #[derive(Debug, Clone, PartialEq, Eq)]

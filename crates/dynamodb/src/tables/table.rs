@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use quorate_data_model::{Slot, Stored, Writer};
 
-use super::definition::{Definition, SecondaryIndex, put_warm, read_warm};
+use super::definition::{Definition, SecondaryIndex};
 use super::index::{Index, Rule};
 use super::key::{AsKeyRef, Key, KeyRange, KeyRef, between};
 use super::records;
 use super::row::{self, OVERHEAD, Row};
+use super::settings::Settings;
 use super::stream::Stream;
 use crate::codec::{Reader, put_list, put_number};
 use crate::value::item::Item;
@@ -60,12 +61,12 @@ impl Table {
         record.push(self.is_dropped.into());
         self.definition.put(&mut record);
         put_list(&mut record, &self.indexes, |out, index| index.put(out));
-        let warm = &self.definition.warm;
-        if !self.streams.is_empty() || !warm.is_empty() {
+        let has_settings = self.definition.settings != Settings::default();
+        if !self.streams.is_empty() || has_settings {
             put_list(&mut record, &self.streams, |out, stream| stream.put(out));
         }
-        if !warm.is_empty() {
-            put_warm(&mut record, warm);
+        if has_settings {
+            self.definition.settings.put(&mut record);
         }
         self.stored = writer.write((!is_new).then_some(self.stored), record);
     }
@@ -78,7 +79,7 @@ impl Table {
         let indexes = reader.list(|reader| Index::read(reader, &definition.keys))?;
         let streams = if reader.is_empty() { Vec::new() } else { reader.list(Stream::read)? };
         if !reader.is_empty() {
-            definition.warm = read_warm(reader)?;
+            definition.settings = Settings::read(reader)?;
         }
         Some(Table { is_dropped, streams, stored, ..Table::new(id, definition, indexes) })
     }

@@ -3,6 +3,7 @@
 //! - `traps`: details of DynamoDB's API that implementations often get wrong.
 //! - `tables`: changes of tables, background work, and stored records.
 //! - `model`: random requests, compared with a simple model. `streams`: changes of items.
+//! - `settings`: the settings of tables that are only stored and reported.
 //! - `size`: how much a request may read and return.
 //! - `limits`: the limits on memory and streams that the proposing member attaches to each command.
 //! - `reports`: what responses say besides items, such as consumed capacity.
@@ -11,6 +12,7 @@ mod limits;
 mod model;
 mod reports;
 mod search;
+mod settings;
 mod size;
 mod streams;
 mod tables;
@@ -120,6 +122,11 @@ impl Cluster {
         cluster
     }
 
+    /// Raises the feature level to 3, at which commands have an envelope.
+    pub(crate) fn upgrade(&mut self) {
+        self.envelope = Some(Envelope { unix_ms: 0, stream_bytes_max: u64::MAX, is_full: false });
+    }
+
     /// Puts commands into the log.
     pub(crate) fn log(&mut self, commands: &[Command]) -> Vec<Result<Outcome, Error>> {
         let envelope = self.envelope.map(|envelope| Envelope { unix_ms: self.now_ms, ..envelope });
@@ -159,6 +166,9 @@ impl Cluster {
             }
             Request::Write(write) => {
                 let (command, responder) = write.prepare(&self.leader.tables)?;
+                if self.envelope.is_none() {
+                    command.check_without_envelope()?;
+                }
                 let command = command.with_envelope(self.envelope);
                 let outcome = match self.leader.tables.preview(&command) {
                     Some(outcome) => {

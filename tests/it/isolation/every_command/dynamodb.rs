@@ -46,6 +46,7 @@ fn table_cases(names: &Names) -> Vec<(&'static str, Value)> {
     let tag_keys: Vec<String> = (0..50).map(|number| format!("{number:0>128}")).collect();
     let tags: Vec<Value> =
         tag_keys.iter().map(|key| json!({"Key": key, "Value": "x".repeat(256)})).collect();
+    let recovery = json!({"PointInTimeRecoveryEnabled": false});
     let ttl = json!({"Enabled": true, "AttributeName": "expires"});
     let iterator = json!({"StreamArn": names.stream_arn, "ShardId": names.shard, "ShardIteratorType": "TRIM_HORIZON"});
     vec![
@@ -59,6 +60,10 @@ fn table_cases(names: &Names) -> Vec<(&'static str, Value)> {
         ("DescribeTable", load.clone()),
         ("DescribeTimeToLive", load.clone()),
         ("DescribeContinuousBackups", load.clone()),
+        (
+            "UpdateContinuousBackups",
+            json!({"TableName": "load", "PointInTimeRecoverySpecification": recovery}),
+        ),
         ("DescribeLimits", json!({})),
         ("DescribeEndpoints", json!({})),
         ("ListStreams", json!({})),

@@ -1,0 +1,36 @@
+//! What a server has to know about a command before it proposes the command: whether the cluster's feature level
+//! allows it, and whether the operator should be warned.
+
+use super::command::{Body, Command};
+use crate::error::Error;
+
+impl Command {
+    /// Whether the command exists only from feature level 3 on.
+    pub fn needs_envelope(&self) -> bool {
+        matches!(self.body, Body::DropStreams { .. })
+    }
+
+    /// Checks the parameters of a command that is proposed without an envelope, that is, below feature level 3.
+    ///
+    /// # Errors
+    /// When the command uses a feature that release 0.3.0 refuses. Settings that this release ignores are accepted.
+    pub fn check_without_envelope(&self) -> Result<(), Error> {
+        let feature = match &self.body {
+            Body::UpdateTable { update, .. } if update.settings.recovery_days.is_some() => {
+                "UpdateContinuousBackups"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::validation(format!(
+            "{feature} needs feature level 3: all members of the cluster have to run Quorate 0.4 or later"
+        )))
+    }
+
+    /// The table for which the command enables encryption or point-in-time recovery. Neither setting has an effect.
+    pub fn table_with_nominal_protection(&self) -> Option<&str> {
+        let settings = self.body.settings()?;
+        let is_enabled =
+            settings.enabled_kms_key().is_some() || settings.enabled_recovery_days().is_some();
+        self.body.table().filter(|_| is_enabled)
+    }
+}
