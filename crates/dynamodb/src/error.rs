@@ -168,6 +168,15 @@ impl Error {
         Error::new(ErrorKind::TrimmedDataAccess, message)
     }
 
+    /// The operation does not exist, or Quorate does not implement it.
+    pub(crate) fn unknown_operation(operation: &str) -> Error {
+        let message = match operation {
+            "" => "The request does not name an operation of DynamoDB".to_owned(),
+            _ => format!("Quorate does not support the operation {operation:.100}"),
+        };
+        Error::new(ErrorKind::UnknownOperation, message)
+    }
+
     /// There is no such table.
     pub(crate) fn no_table() -> Error {
         Error::new(ErrorKind::ResourceNotFound, "Requested resource not found")

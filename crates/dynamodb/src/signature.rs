@@ -14,7 +14,7 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Error, ErrorKind};
-use crate::time::{parse_time, show_time};
+use crate::time::{basic_format, parse_time, show_time};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "dynamodb";
@@ -59,7 +59,7 @@ pub struct Signature<'a> {
     region: &'a str,
     signed_headers: &'a str,
     signature: &'a str,
-    /// `20260131T235959Z`.
+    /// The value of `X-Amz-Date` or `Date`; see [`basic_format`].
     date: &'a str,
 }
 
@@ -106,7 +106,7 @@ impl<'a> Signature<'a> {
         };
         let names = ["Credential", "Signature", "SignedHeaders"];
         let parts = names.map(|name| part(name).filter(|value| !value.is_empty()));
-        let date = request.header("x-amz-date");
+        let date = request.header("x-amz-date").or_else(|| request.header("date"));
         let ([Some(credential), Some(signature), Some(signed_headers)], Some(date)) = (parts, date)
         else {
             let mut missing = String::new();
@@ -132,10 +132,11 @@ impl<'a> Signature<'a> {
         if service != Some(SERVICE) || terminator != Some(TERMINATOR) {
             return Err(invalid("Credential should be scoped to correct service: 'dynamodb'. "));
         }
-        if !date.starts_with(day) || day.len() != 8 {
+        let basic = basic_format(date);
+        if !basic.starts_with(day) || day.len() != 8 {
             return Err(invalid(format!(
                 "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP: '{day}' != '{}', from '{date}'.",
-                date.get(..8).unwrap_or(date)
+                basic.get(..8).unwrap_or(date)
             )));
         }
         let scope = &credential[access_key.len() + 1..];
@@ -192,7 +193,7 @@ impl<'a> Signature<'a> {
             }
         }
         let canonical = canonical_request(request, self.signed_headers)?;
-        let mut signed = format!("{ALGORITHM}\n{}\n{}\n", self.date, self.scope);
+        let mut signed = format!("{ALGORITHM}\n{}\n{}\n", basic_format(self.date), self.scope);
         put_hex(&mut signed, &Sha256::digest(canonical));
         let signature = from_hex(self.signature).unwrap_or_default();
         // Compares in constant time.
@@ -206,7 +207,7 @@ impl<'a> Signature<'a> {
     /// # Errors
     /// When the time is malformed or too far off.
     pub fn check_time(&self, unix_seconds: u64) -> Result<(), Error> {
-        let date = self.date;
+        let date = &*basic_format(self.date);
         let now = i64::try_from(unix_seconds).unwrap_or(i64::MAX);
         let Some(time) = parse_time(date) else {
             return Err(incomplete(format!(

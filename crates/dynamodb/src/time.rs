@@ -1,5 +1,7 @@
 //! Times as text in ISO 8601.
 
+use std::borrow::Cow;
+
 use time::{Date, Month, OffsetDateTime};
 
 /// The calendar repeats every 400 years. Whole cycles are counted separately, because the `time` crate supports dates
@@ -52,6 +54,21 @@ pub(crate) fn show_time_ms(time_ms: u64) -> String {
     let date = [&date[..4], &date[4..6], &date[6..]].join("-");
     let time = [&time[..2], &time[2..4], &time[4..]].join(":");
     format!("{date}T{time}.{:03}", time_ms % 1000)
+}
+
+/// Converts an HTTP date such as `Sat, 31 Jan 2026 23:59:59 GMT` to the format that signatures cover,
+/// `20260131T235959Z`. Any other text is returned unchanged.
+pub(crate) fn basic_format(date: &str) -> Cow<'_, str> {
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    let convert = || {
+        let (_weekday, rest) = date.split_once(", ")?;
+        let parts: Vec<&str> = rest.splitn(5, ' ').collect();
+        let [day, month, year, time, "GMT" | "+0000" | "-0000"] = parts[..] else { return None };
+        let month = MONTHS.iter().position(|name| *name == month)? + 1;
+        Some(format!("{year}{month:02}{day:0>2}T{}Z", time.replace(':', "")))
+    };
+    convert().map_or(Cow::Borrowed(date), Cow::Owned)
 }
 
 #[cfg(test)]

@@ -45,6 +45,8 @@ use signing_keys::SigningKeys;
 
 const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+/// The response headers that a web page may read. An SDK uses `Date` to correct its clock.
+const EXPOSED_HEADERS: &str = "x-amzn-RequestId,x-amz-crc32,Date";
 /// The length of a request id, as at AWS.
 const REQUEST_ID_LEN: usize = 52;
 /// The prefixes of `X-Amz-Target`, one for the tables API and one for the streams API. No operation name occurs in both
@@ -115,6 +117,8 @@ impl DynamoDbApi {
         };
         if let Some(origin) = cors {
             response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            let exposed = HeaderValue::from_static(EXPOSED_HEADERS);
+            response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
         }
         memory.hold(0);
         response.map(|body| body.charged(memory))

@@ -329,7 +329,10 @@ impl Parser<'_, '_> {
         };
         match a {
             Operand::Path(path) => Some(Condition::Type(path, kind)),
-            _ => {
+            // The result for a constant is already known. An empty AND is always true, and an empty OR is always false.
+            Operand::Value(value) if value.view().kind == kind => Some(Condition::And(Vec::new())),
+            Operand::Value(_) => Some(Condition::Or(Vec::new())),
+            Operand::Size(_) => {
                 let message = "Operator or function requires a document path; operator or function: attribute_type";
                 self.note(TYPES, message.to_owned());
                 None

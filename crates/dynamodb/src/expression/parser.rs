@@ -8,7 +8,7 @@ use super::reserved::is_reserved;
 use super::tree::{Path, Step};
 use crate::error::Error;
 use crate::tape::Json;
-use crate::value::{Value, read};
+use crate::value::{DEPTH_MAX, Value, read};
 
 const EXPRESSION_BYTES_MAX: usize = 4096;
 const OPERATORS_MAX: usize = 300;
@@ -277,6 +277,9 @@ impl<'a, 'b> Parser<'a, 'b> {
                 self.expect("]")?;
                 steps.push(Step::Index(number));
             } else {
+                if steps.len() > DEPTH_MAX {
+                    self.note(self.grammar.undefined_name, too_many_levels(steps.len()));
+                }
                 return Ok(Path { steps });
             }
         }
@@ -311,6 +314,11 @@ impl<'a, 'b> Parser<'a, 'b> {
             _ => self.fail(),
         }
     }
+}
+
+/// The error message for a path with more steps than an item has levels.
+pub(crate) fn too_many_levels(levels: usize) -> String {
+    format!("The document path has too many nesting levels; nesting levels: {levels}")
 }
 
 fn index_of(token: Token<'_>) -> Option<u32> {

@@ -171,6 +171,10 @@ impl Parser<'_, '_> {
         if name == "list_append" {
             for operand in [&first, &second] {
                 self.check_kind(name, operand, Kind::L);
+                if matches!(operand, Term::ListAppend(..)) {
+                    let message = "The function is not allowed to be used this way in an expression; function: ";
+                    self.note(FUNCTION, message.to_owned() + name);
+                }
             }
             return Ok(Some(Term::ListAppend(Box::new(first), Box::new(second))));
         }

@@ -131,7 +131,8 @@ pub struct Write(Writing);
 enum Writing {
     /// A write to one item. The `Attempt` is present only if a retry could do harm.
     Item(ItemOperation, Option<Attempt>),
-    Batch(BatchWrite),
+    /// The `Attempt` is present only if the batch deletes items.
+    Batch(BatchWrite, Option<Attempt>),
     Transact(TransactWrite),
     Table(Body, Reply),
     TableUpdate {
@@ -172,7 +173,7 @@ impl Request {
             "PutItem" => write(item(call, fields, Verb::Put)?),
             "UpdateItem" => write(item(call, fields, Verb::Update)?),
             "DeleteItem" => write(item(call, fields, Verb::Delete)?),
-            "BatchWriteItem" => write(Writing::Batch(BatchWrite::parse(fields)?)),
+            "BatchWriteItem" => write(batch(call, fields)?),
             "TransactWriteItems" => {
                 write(Writing::Transact(TransactWrite::parse(fields, call.caller)?))
             }
@@ -233,6 +234,8 @@ impl Request {
                 | Reading::TransactGet(TransactGet { lookups, .. }) => {
                     all(lookups.iter().map(|lookup| &lookup.table).collect(), false)
                 }
+                // SDKs that discover endpoints send this request first, whichever tables their user may access.
+                Reading::Question(Question::DescribeEndpoints { .. }) => Vec::new(),
                 Reading::Question(question) => {
                     let table = question.table().map(str::to_owned);
                     vec![Access { table, is_write: false }]
@@ -247,7 +250,7 @@ impl Request {
             }
             Request::Write(Write(writing)) => match writing {
                 Writing::Item(operation, _) => all(vec![&operation.item.table], true),
-                Writing::Batch(BatchWrite { writes, .. })
+                Writing::Batch(BatchWrite { writes, .. }, _)
                 | Writing::Transact(TransactWrite { writes, .. }) => {
                     all(writes.iter().map(|write| &write.table).collect(), true)
                 }
@@ -278,7 +281,7 @@ fn about_stream(call: &Call<'_>, fields: Fields<'_>) -> Result<Request, Error> {
             return Ok(Request::Write(Write(Writing::Table(body, Reply::Empty))));
         }
         "GetRecords" => return ReadChanges::parse(fields, call.unix_ms).map(Request::Changes),
-        _ => return Err(Error::new(ErrorKind::UnknownOperation, "")),
+        other => return Err(Error::unknown_operation(other)),
     };
     let reading = Reading::Stream(question, call.region.to_owned());
     Ok(Request::Read(Read(Arc::new(reading))))
@@ -286,13 +289,24 @@ fn about_stream(call: &Call<'_>, fields: Fields<'_>) -> Result<Request, Error> {
 
 fn item(call: &Call<'_>, fields: Fields<'_>, verb: Verb) -> Result<Writing, Error> {
     let operation = ItemOperation::parse(fields, verb)?;
-    let number = call.attempt.and_then(attempt_number).filter(|_| operation.must_run_once());
-    let attempt = call.invocation.zip(number).map(|(invocation, number)| {
-        // Hash the body too, because some clients reuse one invocation id for several different calls.
-        let call = digest(&[call.caller.as_bytes(), invocation.as_bytes(), call.body]);
-        Attempt { call, number }
-    });
+    let attempt = if operation.must_run_once() { call.to_attempt() } else { None };
     Ok(Writing::Item(operation, attempt))
+}
+
+fn batch(call: &Call<'_>, fields: Fields<'_>) -> Result<Writing, Error> {
+    let batch = BatchWrite::parse(fields)?;
+    let deletes = batch.writes.iter().any(item::ItemRequest::is_delete);
+    Ok(Writing::Batch(batch, if deletes { call.to_attempt() } else { None }))
+}
+
+impl Call<'_> {
+    /// Identifies the call and this attempt; `None` if the client does not send the necessary headers.
+    fn to_attempt(self) -> Option<Attempt> {
+        let number = attempt_number(self.attempt?)?;
+        // Hash the body too, so that a different request with the same invocation id is not mistaken for a retry.
+        let call = digest(&[self.caller.as_bytes(), self.invocation?.as_bytes(), self.body]);
+        Some(Attempt { call, number })
+    }
 }
 
 /// Parses the attempt number from a header: 2 from `attempt=2; max=4`, or 1 from `1/100/500`.
@@ -407,9 +421,9 @@ impl Write {
                 let (write, reply) = operation.prepare(tables)?;
                 (Body::Write(write, *attempt), reply)
             }
-            Writing::Batch(batch) => {
+            Writing::Batch(batch, attempt) => {
                 let (writes, reply) = batch.prepare(tables)?;
-                (Body::Batch(writes), reply)
+                (Body::Batch(writes, *attempt), reply)
             }
             Writing::Transact(transaction) => {
                 let (writes, token, reply) = transaction.prepare(tables)?;
@@ -447,14 +461,14 @@ impl Write {
     /// Whether the request writes items. At the memory limit, [`Tables::apply`] refuses such writes only if they make
     /// items larger.
     pub fn writes_items(&self) -> bool {
-        matches!(self.0, Writing::Item(..) | Writing::Batch(_) | Writing::Transact(_))
+        matches!(self.0, Writing::Item(..) | Writing::Batch(..) | Writing::Transact(_))
     }
 
     /// Whether the request may add data.
     pub fn needs_memory(&self) -> bool {
         match &self.0 {
             Writing::Item(operation, _) => !operation.item.is_delete(),
-            Writing::Batch(BatchWrite { writes, .. })
+            Writing::Batch(BatchWrite { writes, .. }, _)
             | Writing::Transact(TransactWrite { writes, .. }) => {
                 !writes.iter().all(item::ItemRequest::is_delete)
             }

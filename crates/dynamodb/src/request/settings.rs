@@ -151,9 +151,12 @@ pub(crate) fn resource(fields: &mut Fields<'_>) -> Result<String, Error> {
 /// Reads `Tags`.
 pub(crate) fn tags(fields: &mut Fields<'_>) -> Result<Option<BTreeMap<String, String>>, Error> {
     let tags = fields.structures("Tags", |fields| {
+        fields.required("Key");
+        fields.required("Value");
         let text = |name| Ok::<_, Error>(fields.text(name)?.unwrap_or_default().to_owned());
         Ok((text("Key")?, text("Value")?))
     })?;
+    fields.check()?;
     let Some(tags) = tags else { return Ok(None) };
     let mut keys = BTreeSet::new();
     if let Some((key, _)) = tags.iter().find(|(key, _)| !keys.insert(key)) {

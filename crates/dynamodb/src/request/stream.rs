@@ -15,6 +15,8 @@ use crate::tables::Tables;
 use crate::tables::envelope::used_slots_end;
 use crate::tables::stream::{Stream, StreamDefinition};
 use crate::tables::table::Table;
+use crate::tape::Json;
+use crate::value::read::not_convertible;
 use crate::value::write::put_array;
 
 fn shard_id(table: &Table, stream: &StreamDefinition) -> String {
@@ -50,6 +52,8 @@ pub(crate) enum Start {
     Latest,
     At(String),
     After(String),
+    /// At the first change in or after this second of Unix time.
+    Since(u64),
 }
 
 fn stream_arn_field(fields: &mut Fields<'_>) -> Result<String, Error> {
@@ -60,7 +64,24 @@ fn stream_arn_field(fields: &mut Fields<'_>) -> Result<String, Error> {
         let constraint = format!("have length greater than or equal to {LEN_MIN}");
         fields.note("StreamArn", Some(arn), &constraint);
     }
+    let is_valid = table_of_arn(arn) != arn && arn.contains("/stream/");
+    if arn.len() >= LEN_MIN && !is_valid {
+        return Err(Error::validation("Invalid StreamArn"));
+    }
     Ok(arn.to_owned())
+}
+
+/// Reads `Timestamp`, and rounds it down to whole seconds, which is the precision of the times of changes.
+fn timestamp(fields: &Fields<'_>, unix_ms: u64) -> Result<u64, Error> {
+    let missing =
+        || Error::invalid("ShardIteratorType is AT_TIMESTAMP, but Timestamp is not specified");
+    let json = fields.get("Timestamp").ok_or_else(missing)?;
+    let seconds = if let Json::Number(text) = json { text.parse::<f64>().ok() } else { None };
+    let seconds = seconds.ok_or_else(|| not_convertible(json, "Timestamp"))? as u64;
+    if seconds > unix_ms / 1000 {
+        return Err(Error::invalid("Timestamp is in the future"));
+    }
+    Ok(seconds)
 }
 
 impl StreamQuestion {
@@ -69,7 +90,7 @@ impl StreamQuestion {
         let has_table = fields.get("TableName").is_some();
         let table = if has_table { Some(fields.table(3)?) } else { None };
         let after = fields.text("ExclusiveStartStreamArn")?.map(str::to_owned);
-        let limit = fields.number("Limit", 1)?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX);
+        let limit = fields.number_in("Limit", 1, LIMIT_MAX)?.unwrap_or(LIMIT_MAX);
         fields.check()?;
         Ok(StreamQuestion::List { table, after, limit: limit as usize })
     }
@@ -89,7 +110,8 @@ impl StreamQuestion {
         mut fields: Fields<'_>,
         unix_ms: u64,
     ) -> Result<StreamQuestion, Error> {
-        const TYPES: &str = "AFTER_SEQUENCE_NUMBER, LATEST, AT_SEQUENCE_NUMBER, TRIM_HORIZON";
+        const TYPES: &str =
+            "AFTER_SEQUENCE_NUMBER, LATEST, AT_SEQUENCE_NUMBER, TRIM_HORIZON, AT_TIMESTAMP";
         let arn = stream_arn_field(&mut fields)?;
         fields.required("ShardId");
         let shard = fields.text("ShardId")?.unwrap_or_default().to_owned();
@@ -104,7 +126,18 @@ impl StreamQuestion {
                 ))
             })
         };
+        for (name, is_used) in [
+            ("SequenceNumber", kind.ends_with("SEQUENCE_NUMBER")),
+            ("Timestamp", kind == "AT_TIMESTAMP"),
+        ] {
+            if !is_used && fields.get(name).is_some() {
+                return Err(Error::invalid(format_args!(
+                    "ShardIteratorType is {kind}, but {name} is specified"
+                )));
+            }
+        }
         let start = match kind {
+            "AT_TIMESTAMP" => Start::Since(timestamp(&fields, unix_ms)?),
             "AT_SEQUENCE_NUMBER" => Start::At(number()?),
             "AFTER_SEQUENCE_NUMBER" => Start::After(number()?),
             "LATEST" => Start::Latest,
@@ -144,7 +177,7 @@ impl StreamQuestion {
                     arn: arn.clone(),
                     table: table.id,
                     first: stream.definition.first,
-                    position: position(&stream.definition, start, tables.next_slot(), *unix_ms)?,
+                    position: position(stream, start, tables.next_slot(), *unix_ms)?,
                     unix_ms: *unix_ms,
                 };
                 body.text("ShardIterator", &iterator.to_string());
@@ -171,7 +204,7 @@ fn find<'a>(tables: &'a Tables, arn: &str) -> Result<(&'a Table, &'a Stream), Er
 
 /// The first slot that a client reads. 0 stands for the oldest change at the time of the read.
 fn position(
-    stream: &StreamDefinition,
+    Stream { definition: stream, changes, .. }: &Stream,
     start: &Start,
     next_slot: u64,
     unix_ms: u64,
@@ -179,6 +212,10 @@ fn position(
     let (number, skipped) = match start {
         Start::Oldest => return Ok(0),
         Start::Latest => return Ok(next_slot),
+        Start::Since(seconds) => {
+            let earlier = changes.partition_point(|change| u64::from(change.seconds) < *seconds);
+            return Ok(earlier.checked_sub(1).map_or(0, |last| changes[last].slot + 1));
+        }
         Start::At(number) => (number, 0),
         Start::After(number) => (number, 1),
     };

@@ -194,7 +194,15 @@ impl IndexFields {
         let projected = match (kind.as_str(), names) {
             ("ALL", None) => Projected::All,
             ("KEYS_ONLY", None) => Projected::KeysOnly,
-            ("INCLUDE", Some(names)) => Projected::Include(names),
+            ("INCLUDE", Some(names)) => {
+                let mut distinct = BTreeSet::new();
+                if let Some(name) = names.iter().find(|name| !distinct.insert(*name)) {
+                    return Err(Error::invalid(format_args!(
+                        "Duplicate element in NonKeyAttributes: {name}"
+                    )));
+                }
+                Projected::Include(names)
+            }
             ("INCLUDE", None) => {
                 return Err(Error::invalid(
                     "ProjectionType is INCLUDE, but NonKeyAttributes is not specified",
@@ -303,16 +311,7 @@ pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error
     check_distinct(&definitions)?;
     let keys = key_schema(&elements, &definitions)?;
     let indexes = indexes(locals, globals, &keys, &definitions, is_on_demand)?;
-    let schemas = indexes.iter().map(|index| &index.keys).chain([&keys]);
-    let mut used: Vec<&str> =
-        schemas.flat_map(KeySchema::attributes).map(|it| it.name.as_str()).collect();
-    used.sort_unstable();
-    used.dedup();
-    if used.len() != definitions.len() {
-        return Err(Error::invalid(
-            "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
-        ));
-    }
+    check_all_used(&definitions, &keys, &indexes)?;
     let definition = Definition {
         name,
         keys,
@@ -324,6 +323,30 @@ pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error
         settings,
     };
     Ok(Body::CreateTable { definition, indexes, stream })
+}
+
+/// Refuses definitions of attributes that are not part of any key.
+fn check_all_used(
+    definitions: &Definitions,
+    keys: &KeySchema,
+    indexes: &[SecondaryIndex],
+) -> Result<(), Error> {
+    let is_used = |name: &&str| keys.has(name) || indexes.iter().any(|index| index.keys.has(name));
+    let defined: Vec<&str> = definitions.iter().map(|(name, _)| name.as_str()).collect();
+    let used: Vec<&str> = defined.iter().copied().filter(is_used).collect();
+    if used.len() == defined.len() {
+        return Ok(());
+    }
+    if indexes.is_empty() {
+        return Err(Error::invalid(
+            "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
+        ));
+    }
+    Err(Error::invalid(format_args!(
+        "Some AttributeDefinitions are not used. AttributeDefinitions: [{}], keys used: [{}]",
+        defined.join(", "),
+        used.join(", ")
+    )))
 }
 
 fn indexes(

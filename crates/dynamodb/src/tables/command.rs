@@ -104,8 +104,9 @@ pub struct Command {
 pub(crate) enum Body {
     /// A write to one item. The `Attempt` is present if the write must not be executed twice.
     Write(ItemWrite, Option<Attempt>),
-    /// Unconditional writes to different items. If one of them is not valid for its table, all are refused.
-    Batch(Vec<ItemWrite>),
+    /// Unconditional writes to different items. If one of them is not valid for its table, all are refused. The
+    /// `Attempt` is encoded only if the command has an envelope.
+    Batch(Vec<ItemWrite>, Option<Attempt>),
     /// A transaction: all writes are executed, or none.
     Transact {
         writes: Vec<ItemWrite>,
@@ -159,8 +160,8 @@ pub(crate) enum Body {
 /// One attempt by a client to send a write.
 ///
 /// The attempts of a call may arrive in any order. So a write is skipped if any other attempt of the same call has been
-/// executed. However, a write with the same attempt number as the executed attempt is treated as a new call. This is
-/// because some clients use the same invocation id for all of their calls.
+/// executed. However, a write with the same attempt number as the executed attempt is treated as a new call, because
+/// SDKs never send an attempt twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) call: Digest,
@@ -168,6 +169,11 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend(self.call);
+        put_number(out, self.number);
+    }
+
     fn read(reader: &mut Reader<'_>) -> Option<Attempt> {
         Some(Attempt { call: hash(reader)?, number: reader.number()? })
     }
@@ -202,6 +208,7 @@ const REMOVE_ACCESS_KEY: u8 = 11;
 const BATCH: u8 = 12;
 // 13 is taken: it is the first byte of an envelope.
 const DROP_STREAMS: u8 = 14;
+const BATCH_WITH_ATTEMPT: u8 = 15;
 
 const PUT: u8 = 1;
 const UPDATE: u8 = 2;
@@ -283,6 +290,7 @@ pub(super) fn read_writes(encoded: &[u8]) -> Option<Vec<EncodedWrite>> {
             Some(vec![EncodedWrite { keeps_response, ..read(&mut reader)? }])
         }
         BATCH => reader.list(read),
+        BATCH_WITH_ATTEMPT => Attempt::read(&mut reader).and_then(|_| reader.list(read)),
         TRANSACT => {
             read_option(&mut reader, Token::read)?;
             reader.list(read)
@@ -434,7 +442,11 @@ impl Command {
             Body::SetAccessKey { id, .. } => begin(SET_ACCESS_KEY, id),
             Body::RemoveAccessKey { id } => begin(REMOVE_ACCESS_KEY, id),
             Body::Write(..) => out.push(WRITE),
-            Body::Batch(_) => out.push(BATCH),
+            Body::Batch(_, Some(attempt)) if self.envelope.is_some() => {
+                out.push(BATCH_WITH_ATTEMPT);
+                attempt.put(&mut out);
+            }
+            Body::Batch(..) => out.push(BATCH),
             Body::Transact { .. } => out.push(TRANSACT),
             Body::CreateTable { .. } => out.push(CREATE_TABLE),
             Body::Expire { .. } => out.push(EXPIRE),
@@ -484,13 +496,10 @@ impl Body {
     fn put_rest(&self, out: &mut Vec<u8>) {
         match self {
             Body::Write(write, attempt) => {
-                put_option(out, attempt.as_ref(), |out, attempt| {
-                    out.extend(attempt.call);
-                    put_number(out, attempt.number);
-                });
+                put_option(out, attempt.as_ref(), |out, attempt| attempt.put(out));
                 write.put(out);
             }
-            Body::Batch(writes) => put_list(out, writes, |out, write| write.put(out)),
+            Body::Batch(writes, _) => put_list(out, writes, |out, write| write.put(out)),
             Body::Transact { writes, token } => {
                 put_option(out, token.as_ref(), |out, token| {
                     out.extend([token.id, token.content].concat());
@@ -529,7 +538,11 @@ impl Body {
                 let attempt = read_option(reader, Attempt::read)?;
                 Body::Write(ItemWrite::read(reader)?, attempt)
             }
-            BATCH => Body::Batch(reader.list(ItemWrite::read)?),
+            BATCH => Body::Batch(reader.list(ItemWrite::read)?, None),
+            BATCH_WITH_ATTEMPT => {
+                let attempt = Attempt::read(reader)?;
+                Body::Batch(reader.list(ItemWrite::read)?, Some(attempt))
+            }
             TRANSACT => {
                 let token = read_option(reader, Token::read)?;
                 Body::Transact { writes: reader.list(ItemWrite::read)?, token }

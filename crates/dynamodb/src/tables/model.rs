@@ -36,7 +36,7 @@ impl Tables {
         let is_full = command.is_at_memory_limit();
         let done = match &command.body {
             Body::Write(write, attempt) => self.write(write, attempt.as_ref(), is_full),
-            Body::Batch(writes) => self.write_all(writes, is_full),
+            Body::Batch(writes, attempt) => self.write_all(writes, attempt.as_ref(), is_full),
             Body::Transact { writes, token } => self.transact(writes, token.as_ref(), is_full),
             Body::CreateTable { definition, indexes, stream } => {
                 self.create_table(definition, indexes, *stream)
@@ -87,7 +87,10 @@ impl Tables {
                     }
                 }
             }
-            Body::Batch(writes) if is_full => {
+            Body::Batch(_, Some(attempt)) if self.other_attempt(attempt).is_some() => {
+                Ok(Done::Repeated)
+            }
+            Body::Batch(writes, _) if is_full => {
                 let check = |plans: Vec<_>| self.check_growth(writes, &plans, is_full);
                 Err(self.plan_batch(writes).and_then(check).err()?)
             }
@@ -108,7 +111,7 @@ impl Tables {
         };
         match &command.body {
             Body::Write(write, _) => of(write).into_iter().collect(),
-            Body::Batch(writes) | Body::Transact { writes, .. } => {
+            Body::Batch(writes, _) | Body::Transact { writes, .. } => {
                 writes.iter().filter_map(of).collect()
             }
             body => vec![Access { table: body.table().map(str::to_owned), is_write: true }],

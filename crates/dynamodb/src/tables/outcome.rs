@@ -14,7 +14,7 @@ pub struct Outcome(pub(crate) Done);
 pub(crate) enum Done {
     /// One result for each write.
     Written(Vec<Written>),
-    /// The transaction had already been executed.
+    /// The transaction or batch had already been executed.
     Repeated,
     /// The table after the command. If the command deleted the table, its state at the time of deletion.
     Table(Box<Summary>),

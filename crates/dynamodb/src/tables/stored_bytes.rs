@@ -70,7 +70,7 @@ impl Tables {
             }
             // A write reaches this arm only if its encoding is damaged.
             Body::Write(..)
-            | Body::Batch(_)
+            | Body::Batch(..)
             | Body::Transact { .. }
             | Body::DeleteTable { .. }
             | Body::DropStreams { .. }

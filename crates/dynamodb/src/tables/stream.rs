@@ -104,7 +104,7 @@ pub(crate) struct StreamDefinition {
 pub(crate) struct Change {
     pub(crate) slot: u64,
     /// The Unix time of the change, the same as in its record.
-    seconds: u32,
+    pub(crate) seconds: u32,
     pub(crate) len: u32,
 }
 

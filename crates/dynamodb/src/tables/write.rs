@@ -67,19 +67,32 @@ impl Tables {
         let plan = self.plan(write)?;
         self.check_growth(slice::from_ref(write), slice::from_ref(&plan), is_full)?;
         let written = self.carry_out(write, plan);
-        if let Some(attempt) = attempt {
-            let mut content = Vec::new();
-            put_number(&mut content, attempt.number);
-            content.append(&mut written.encode());
-            self.updates.add(attempt.call, content, self.time_ms, &mut self.writer);
-        }
+        self.remember(attempt, &written);
         Ok(Done::Written(vec![written]))
     }
 
+    /// Stores the result of an attempt, so that the other attempts of the call are not executed.
+    fn remember(&mut self, attempt: Option<&Attempt>, written: &Written) {
+        let Some(attempt) = attempt else { return };
+        let mut content = Vec::new();
+        put_number(&mut content, attempt.number);
+        content.append(&mut written.encode());
+        self.updates.add(attempt.call, content, self.time_ms, &mut self.writer);
+    }
+
     /// Executes the writes of a batch atomically.
-    pub(super) fn write_all(&mut self, writes: &[ItemWrite], is_full: bool) -> Result<Done, Error> {
+    pub(super) fn write_all(
+        &mut self,
+        writes: &[ItemWrite],
+        attempt: Option<&Attempt>,
+        is_full: bool,
+    ) -> Result<Done, Error> {
+        if attempt.is_some_and(|attempt| self.other_attempt(attempt).is_some()) {
+            return Ok(Done::Repeated);
+        }
         let plans = self.plan_batch(writes)?;
         self.check_growth(writes, &plans, is_full)?;
+        self.remember(attempt, &Written::default());
         let pairs = writes.iter().zip(plans);
         Ok(Done::Written(pairs.map(|(write, plan)| self.carry_out(write, plan)).collect()))
     }

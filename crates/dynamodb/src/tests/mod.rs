@@ -4,10 +4,12 @@
 //! - `tables`: changes of tables, background work, and stored records.
 //! - `model`: random requests, compared with a simple model. `streams`: changes of items.
 //! - `settings`: the settings of tables that are only stored and reported.
+//! - `checks`: requests at the border between valid and invalid.
 //! - `size`: how much a request may read and return.
 //! - `limits`: the limits on memory and streams that the proposing member attaches to each command.
 //! - `reports`: what responses say besides items, such as consumed capacity.
 
+mod checks;
 mod limits;
 mod model;
 mod reports;

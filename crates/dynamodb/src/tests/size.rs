@@ -144,8 +144,8 @@ fn an_update_ends_once_its_result_is_too_large() {
     cluster.call("PutItem", json!({"TableName": "table", "Item": item})).unwrap();
     let copies: Vec<String> = (0..100).map(|at| format!("a{at} = filler")).collect();
     let copies = copies.join(", ");
-    let nested =
-        (0..100).fold("filler".to_owned(), |term, _| format!("list_append({term}, filler)"));
+    let nest = |term, _| format!("list_append(if_not_exists(c, {term}), filler)");
+    let nested = (0..50).fold("filler".to_owned(), nest);
     // The update fails before it evaluates `b = absent`.
     for expression in [format!("SET {copies}, b = absent"), format!("SET a = {nested}, b = absent")]
     {
