@@ -131,8 +131,9 @@ fn put_index(
 
 /// Appends `KeySchema`.
 pub(crate) fn put_keys(object: &mut Object<'_>, keys: &KeySchema) {
-    let types = ["HASH", "RANGE"];
-    put_array(object.member("KeySchema"), keys.attributes().zip(types), |out, (key, kind)| {
+    let hashes = keys.hashes().map(|key| (key, "HASH"));
+    let elements = hashes.chain(keys.ranges().map(|key| (key, "RANGE")));
+    put_array(object.member("KeySchema"), elements, |out, (key, kind)| {
         let mut object = Object::new(out);
         object.text("AttributeName", &key.name);
         object.text("KeyType", kind);

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::expression::tree::{Path, Update};
 use crate::tables::index::{Index, too_long};
-use crate::tables::key::{HASH_BYTES_MAX, Key, KeyAttribute, KeySchema, RANGE_BYTES_MAX};
+use crate::tables::key::{Key, KeyAttribute, KeySchema};
 use crate::tables::table::Table;
 use crate::value::{Kind, ValueRef, put_attribute};
 
@@ -58,7 +58,7 @@ pub(crate) fn of_key(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key, 
 /// When a key attribute is missing, or its value is not valid for a key.
 pub(crate) fn of_item(keys: &KeySchema, attributes: ValueRef<'_>) -> Result<Key, Error> {
     let mut payloads = Vec::new();
-    for (attribute, len_max) in keys.attributes().zip([HASH_BYTES_MAX, RANGE_BYTES_MAX]) {
+    for (attribute, len_max) in keys.with_limits() {
         let name = &attribute.name;
         let Some(value) = attributes.get(name) else {
             return Err(Error::invalid(format_args!("Missing the key {name} in the item")));

@@ -6,7 +6,8 @@
 //!   consume.
 //! - `copies`: copies of the items that are read. `page`: the items of a Query or Scan.
 //! - `table`, `settings`: operations on tables. `stream`, `changes`: operations on streams.
-//! - `nominal`: the settings of tables that have no effect.
+//! - `nominal`: the settings of tables that have no effect. `schema`: the keys of tables and indexes.
+//! - `partition`: the key conditions of a Query.
 
 mod batch;
 mod capacity;
@@ -19,7 +20,9 @@ mod key;
 mod lookup;
 mod nominal;
 mod page;
+mod partition;
 mod reply;
+mod schema;
 mod search;
 mod settings;
 mod stream;

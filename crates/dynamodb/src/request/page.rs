@@ -42,6 +42,8 @@ pub(crate) struct Page {
     keys: KeySchema,
     /// The part of the range that is still to be read.
     range: KeyRange,
+    /// The value of the partition key, unless the request is a Scan.
+    partition: Option<Vec<u8>>,
     scanned: usize,
     table_bytes: usize,
     /// The size of the items that a local index fetches from the table, each rounded up to whole read units.
@@ -65,13 +67,14 @@ impl Search {
     pub(crate) fn select(&self, tables: &Tables) -> Result<Page, Error> {
         let table = tables.table(self.table.name()).ok_or_else(Error::no_table)?;
         let source = self.source(table)?;
-        let range = self.range(&source)?;
+        let (range, partition) = self.range(&source)?;
         self.check_paths(&source)?;
         let mut page = Page {
             copies: Copies::new(table, source.visible),
             index: source.index.map(|(_, index)| (index.name.clone(), index.is_local)),
             keys: source.keys.clone(),
             range,
+            partition,
             scanned: 0,
             table_bytes: 0,
             fetched_bytes: 0,
@@ -99,7 +102,8 @@ impl Search {
 
     fn read(&self, source: &Source<'_>, page: &mut Page) {
         let range = page.range.clone();
-        let mut rows = source.rows(&range, self.partition(source), self.is_forward);
+        let partition = page.partition.clone();
+        let mut rows = source.rows(&range, partition.as_deref(), self.is_forward);
         let mut last = None;
         let mut bytes = 0;
         for _ in 0..ROWS_AT_ONCE {
@@ -123,7 +127,7 @@ impl Search {
         }
         // Assume that more items follow, unless this is a Query that uses no index. For such a Query, the end of the
         // range is known, so check whether any of the range is left.
-        let is_open = self.keys.is_none() || source.index.is_some();
+        let is_open = partition.is_none() || source.index.is_some();
         page.goes_on = is_open || !source.has_single_items() && page.range.bounds().is_some();
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::fields::{Fields, Report, TableName};
 use super::item::Selection;
 use super::key::{self, no_match};
+use super::partition::Partition;
 use crate::error::{Error, ErrorKind};
 use crate::expression::key_condition::{KeyConditions, KeyTest};
 use crate::expression::parser::Placeholders;
@@ -12,10 +13,8 @@ use crate::expression::tree::{Comparator, Condition, Path};
 use crate::expression::{condition, key_condition, legacy};
 use crate::tables::definition::SecondaryIndex;
 use crate::tables::index::Index;
-use crate::tables::index::too_long;
-use crate::tables::key::{
-    AsKeyRef, HASH_BYTES_MAX, Key, KeyAttribute, KeyRange, KeyRef, KeySchema, RANGE_BYTES_MAX,
-};
+
+use crate::tables::key::{AsKeyRef, Key, KeyRange, KeyRef, KeySchema};
 use crate::tables::row::Row;
 use crate::tables::table::Table;
 use crate::tape::Json;
@@ -199,7 +198,7 @@ impl<'a> Source<'a> {
     pub(super) fn rows(
         &self,
         range: &'a KeyRange,
-        hash: Option<&'a Value>,
+        hash: Option<&'a [u8]>,
         is_forward: bool,
     ) -> Box<dyn Iterator<Item = (KeyRef<'a>, &'a Row)> + 'a> {
         let table = self.table;
@@ -211,8 +210,7 @@ impl<'a> Source<'a> {
         let entries = index.scan(range);
         let is_inside = move |row: &&Row| {
             let item = row.item(&table.definition.keys);
-            let value = item.get(&definition.keys.hash.name);
-            hash.is_none_or(|hash| value == Some(hash.view()))
+            hash.is_none() || definition.keys.hash_value(|name| item.get(name)).as_deref() == hash
         };
         let row = move |entry: &'a Key| {
             let row = table.row(entry.item_of_entry(has_range)?).filter(is_inside)?;
@@ -232,13 +230,6 @@ impl<'a> Source<'a> {
 }
 
 impl Search {
-    /// The value of the partition key in a Query.
-    pub(super) fn partition(&self, source: &Source<'_>) -> Option<&Value> {
-        let mut tests = self.keys.iter().flatten();
-        let (_, test) = tests.find(|(name, _)| *name == source.keys.hash.name)?;
-        test.values().next()
-    }
-
     fn wants_all(&self) -> bool {
         self.select.as_deref() == Some("ALL_ATTRIBUTES")
     }
@@ -275,8 +266,8 @@ impl Search {
         Ok(Source { table, index: Some((index, definition)), keys: &definition.keys, visible })
     }
 
-    /// The range of keys that is searched.
-    pub(super) fn range(&self, source: &Source<'_>) -> Result<KeyRange, Error> {
+    /// The range of keys that is searched. For a Query, also returns the value of the partition key.
+    pub(super) fn range(&self, source: &Source<'_>) -> Result<(KeyRange, Option<Vec<u8>>), Error> {
         let Some(tests) = &self.keys else {
             let (segment, count) = self.segment;
             let mut range = KeyRange::segment(segment, count);
@@ -289,28 +280,28 @@ impl Search {
                 }
                 range.resume(start.key_ref(), self.is_forward);
             }
-            return Ok(range);
+            return Ok((range, None));
         };
-        let (hash, test) = partition(source.keys, tests)?;
-        let range = |hash| KeyRange::partition(hash, test, source.index.is_some());
-        let Some(start) = &self.start else { return Ok(range(hash)) };
+        let Partition { hash, test } = Partition::new(source.keys, tests)?;
+        let test = test.as_ref();
+        let range = |hash: &[u8]| KeyRange::partition(hash, test, source.index.is_some());
+        let Some(start) = &self.start else { return Ok((range(&hash), Some(hash))) };
         let key = start_key(source, start.view(), true)?;
-        let start = start.view().get(&source.keys.hash.name);
-        let start = start.map(|value| value.payload).unwrap_or_default();
-        let mut range = range(start);
+        let start = source.keys.hash_value(|name| start.view().get(name)).unwrap_or_default();
+        let mut range = range(&start);
         let is_inside = range.contains(&key);
         range.resume(key.key_ref(), self.is_forward);
         let fault = if source.has_single_items() {
             "The provided exclusive start key is invalid"
         } else {
             let position = StartPosition {
-                is_in_partition: start == hash,
+                is_in_partition: *start == *hash,
                 is_inside,
                 has_later_keys: range.bounds().is_some(),
             };
             match position.fault(test) {
                 Some(fault) => fault,
-                None => return Ok(range),
+                None => return Ok((range, Some(hash))),
             }
         };
         Err(Error::validation(fault))
@@ -387,59 +378,6 @@ fn hidden<'a>(
     heads.filter(|head| !visible.iter().any(|name| name == head))
 }
 
-/// The partition key of a Query, and its condition on the sort key.
-fn partition<'a>(
-    keys: &KeySchema,
-    tests: &'a KeyConditions,
-) -> Result<(&'a [u8], Option<&'a KeyTest>), Error> {
-    let unsupported = || Error::validation("Query key condition not supported");
-    let given = tests.len();
-    let count = keys.attributes().count();
-    if given > count {
-        return Err(Error::validation(format!(
-            "The number of query conditions ({given}) exceeds the number of key attributes defined in the schema ({count})"
-        )));
-    }
-    let find = |key: &KeyAttribute| {
-        let Some((_, test)) = tests.iter().find(|(name, _)| *name == key.name) else {
-            let name = &key.name;
-            return Err(Error::validation(format!(
-                "Query condition missed key schema element: {name}"
-            )));
-        };
-        if *test == KeyTest::Other {
-            return Err(Error::validation(
-                "Attempted conditional constraint is not an indexable operation",
-            ));
-        }
-        if test.values().any(|value| value.view().kind != key.kind) {
-            return Err(Error::invalid("Condition parameter type does not match schema type"));
-        }
-        Ok(test)
-    };
-    let KeyTest::Compare(Comparator::Equal, hash) = find(&keys.hash)? else {
-        return Err(unsupported());
-    };
-    let test = keys.range.as_ref().filter(|_| given > 1).map(find).transpose()?;
-    let empty = tests.iter().find(
-        |(_, test)| matches!(test, KeyTest::Compare(_, value) if value.view().payload.is_empty()),
-    );
-    if let Some((name, _)) = empty {
-        return Err(Error::validation(format!(
-            "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty string value. Key: {name}"
-        )));
-    }
-    let hash = hash.view().payload;
-    if hash.len() > HASH_BYTES_MAX {
-        return Err(too_long(HASH_BYTES_MAX));
-    }
-    let mut values = test.iter().flat_map(|test| test.values());
-    if values.any(|value| value.view().payload.len() > RANGE_BYTES_MAX) {
-        return Err(too_long(RANGE_BYTES_MAX));
-    }
-    Ok((hash, test))
-}
-
 /// The position of `ExclusiveStartKey` relative to the range of a Query.
 struct StartPosition {
     /// Whether the key is in the partition that is read.
@@ -496,8 +434,6 @@ fn start_key(source: &Source<'_>, start: ValueRef<'_>, is_query: bool) -> Result
         }
     })?;
     let Some((_, index)) = source.index else { return Ok(item) };
-    let payload = |key: &KeyAttribute| searched.get(&key.name).map(|value| value.payload);
-    let hash = payload(&index.keys.hash).unwrap_or_default();
-    let range = index.keys.range.as_ref().and_then(payload);
-    Ok(Key::entry(hash, range, &item.bytes))
+    let entry = index.keys.entry(&item.bytes, |name| searched.get(name));
+    entry.ok_or_else(|| Error::validation("The provided starting key is invalid"))
 }

@@ -4,123 +4,24 @@ use std::collections::BTreeSet;
 
 use super::fields::Fields;
 use super::nominal::{self, NominalUnits};
+use super::schema::{
+    Definitions, ELEMENTS_MAX, Elements, GLOBAL_ELEMENTS_MAX, check_distinct, definitions,
+    elements, key_of, key_schema,
+};
 use super::settings::tags;
 use crate::error::{Error, ErrorKind};
 use crate::tables::change::{GLOBAL_INDEXES_MAX, INCLUDED_ATTRIBUTES_MAX};
 use crate::tables::command::{Body, TableUpdate};
 use crate::tables::definition::{Billing, Definition, Projected, SecondaryIndex};
-use crate::tables::key::{KeyAttribute, KeySchema};
+use crate::tables::key::KeySchema;
 use crate::tables::settings::Throughput;
 use crate::tables::stream::View;
 use crate::tape::Json;
-use crate::value::Kind;
 
 const LOCAL_INDEXES_MAX: usize = 5;
 const UNITS_MAX: u64 = 1_000_000_000_000;
 /// Parameters of UpdateTable that are accepted but have no effect, on a table or on an index.
 const WITHOUT_EFFECT: [&str; 3] = ["SSESpecification", "OnDemandThroughput", "WarmThroughput"];
-
-/// Elements of `KeySchema`: the name, and whether it is the partition key.
-type Elements = Vec<(String, bool)>;
-
-/// The types of attributes, by name and in the order of the request.
-type Definitions = Vec<(String, Kind)>;
-
-/// Reads the name of a key attribute.
-fn attribute_name(fields: &mut Fields<'_>) -> String {
-    let name = fields.required("AttributeName").and_then(|name| name.as_str());
-    if let Some(name) = name {
-        fields.check_len("AttributeName", name, 1);
-    }
-    name.unwrap_or_default().to_owned()
-}
-
-fn definitions(fields: &mut Fields<'_>) -> Result<Definitions, Error> {
-    let definitions = fields.structures("AttributeDefinitions", |fields| {
-        let name = attribute_name(fields);
-        fields.required("AttributeType");
-        let kind = fields.choice("AttributeType", "B, N, S")?.and_then(Kind::from_name);
-        Ok((name, kind.unwrap_or(Kind::S)))
-    })?;
-    Ok(definitions.unwrap_or_default())
-}
-
-fn elements(fields: &mut Fields<'_>) -> Result<Elements, Error> {
-    fields.required("KeySchema");
-    let elements = fields.structures("KeySchema", |fields| {
-        let name = attribute_name(fields);
-        fields.required("KeyType");
-        let is_hash = fields.choice("KeyType", "HASH, RANGE")? == Some("HASH");
-        Ok((name, is_hash))
-    })?;
-    let elements = elements.unwrap_or_default();
-    if elements.is_empty() && fields.get("KeySchema").is_some() {
-        fields.note("KeySchema", Some("[]"), "have length greater than or equal to 1");
-    } else if elements.len() > 2 {
-        let shown = elements.iter().map(|(name, is_hash)| {
-            let kind = if *is_hash { "HASH" } else { "RANGE" };
-            format!("KeySchemaElement(attributeName={name}, keyType={kind})")
-        });
-        let shown = format!("[{}]", shown.collect::<Vec<_>>().join(", "));
-        fields.note("KeySchema", Some(&shown), "have length less than or equal to 2");
-    }
-    Ok(elements)
-}
-
-/// Refuses an attribute that is defined twice, perhaps with different types.
-fn check_distinct(definitions: &Definitions) -> Result<(), Error> {
-    let mut names = BTreeSet::new();
-    match definitions.iter().find(|(name, _)| !names.insert(name)) {
-        Some((name, _)) => Err(Error::validation(format!("Attribute Name is duplicated: {name}"))),
-        None => Ok(()),
-    }
-}
-
-/// The table key that `elements` describe.
-fn key_schema(elements: &Elements, definitions: &Definitions) -> Result<KeySchema, Error> {
-    if definitions.len() < elements.len() {
-        return Err(Error::validation(
-            "Invalid KeySchema: Some index key attribute have no definition",
-        ));
-    }
-    key_of(elements, definitions)
-}
-
-fn undefined(elements: &Elements, definitions: &Definitions) -> Error {
-    let keys: Vec<&str> = elements.iter().map(|(name, _)| name.as_str()).collect();
-    let defined: Vec<&str> = definitions.iter().map(|(name, _)| name.as_str()).collect();
-    Error::invalid(format_args!(
-        "Some index key attributes are not defined in AttributeDefinitions. Keys: [{}], AttributeDefinitions: [{}]",
-        keys.join(", "),
-        defined.join(", ")
-    ))
-}
-
-fn key_of(elements: &Elements, definitions: &Definitions) -> Result<KeySchema, Error> {
-    let is_defined = |name: &String| definitions.iter().any(|(other, _)| other == name);
-    if !elements.iter().all(|(name, _)| is_defined(name)) {
-        return Err(undefined(elements, definitions));
-    }
-    let attribute = |(name, _): &(String, bool)| {
-        let kind = definitions.iter().find(|(other, _)| other == name).map(|(_, kind)| *kind);
-        let kind = kind.ok_or_else(|| undefined(elements, definitions))?;
-        Ok::<_, Error>(KeyAttribute { name: name.clone(), kind })
-    };
-    let fault = match &elements[..] {
-        [(_, false), ..] | [] => {
-            "Invalid KeySchema: The first KeySchemaElement is not a HASH key type"
-        }
-        [(one, _), (two, _)] if one == two => {
-            "Both the Hash Key and the Range Key element in the KeySchema have the same name"
-        }
-        [_, (_, true)] => "Invalid KeySchema: The second KeySchemaElement is not a RANGE key type",
-        [hash, rest @ ..] => {
-            let range = rest.first().map(attribute).transpose()?;
-            return Ok(KeySchema { hash: attribute(hash)?, range });
-        }
-    };
-    Err(Error::validation(fault))
-}
 
 fn throughput(fields: &mut Fields<'_>) -> Result<Option<Throughput>, Error> {
     let Some(json) = fields.get("ProvisionedThroughput") else { return Ok(None) };
@@ -161,12 +62,20 @@ impl IndexFields {
         (&self.name, self.units)
     }
 
-    fn parse(fields: &mut Fields<'_>) -> Result<IndexFields, Error> {
+    fn local(fields: &mut Fields<'_>) -> Result<IndexFields, Error> {
+        IndexFields::parse(fields, ELEMENTS_MAX)
+    }
+
+    fn global(fields: &mut Fields<'_>) -> Result<IndexFields, Error> {
+        IndexFields::parse(fields, GLOBAL_ELEMENTS_MAX)
+    }
+
+    fn parse(fields: &mut Fields<'_>, elements_max: usize) -> Result<IndexFields, Error> {
         let name = fields.required("IndexName").and_then(|name| name.as_str()).map(str::to_owned);
         if let Some(name) = &name {
             fields.check_name("IndexName", name, 3);
         }
-        let elements = elements(fields)?;
+        let elements = elements(fields, elements_max)?;
         let mut projection = (None, None);
         if let Some(json) = fields.required("Projection") {
             let mut inner = fields.inner("Projection", json)?;
@@ -188,7 +97,7 @@ impl IndexFields {
     }
 
     fn finish(self, definitions: &Definitions, is_local: bool) -> Result<SecondaryIndex, Error> {
-        let keys = key_of(&self.elements, definitions)?;
+        let keys = key_of(&self.elements, definitions, !is_local)?;
         let (kind, names) = self.projection;
         let kind = kind.unwrap_or_else(|| "null".to_owned());
         let projected = match (kind.as_str(), names) {
@@ -285,9 +194,9 @@ pub(crate) fn create(mut fields: Fields<'_>, unix_ms: u64) -> Result<Body, Error
     fields.required("AttributeDefinitions");
     let definitions = definitions(&mut fields)?;
     let name = fields.table(3)?;
-    let elements = elements(&mut fields)?;
-    let locals = fields.structures("LocalSecondaryIndexes", IndexFields::parse)?;
-    let globals = fields.structures("GlobalSecondaryIndexes", IndexFields::parse)?;
+    let elements = elements(&mut fields, ELEMENTS_MAX)?;
+    let locals = fields.structures("LocalSecondaryIndexes", IndexFields::local)?;
+    let globals = fields.structures("GlobalSecondaryIndexes", IndexFields::global)?;
     let settings = nominal::parse(&mut fields, globals.iter().flatten().map(IndexFields::units))?;
     let class = fields.choice("TableClass", "STANDARD, STANDARD_INFREQUENT_ACCESS")?;
     let stream = stream(&mut fields)?;
@@ -489,7 +398,7 @@ struct IndexUpdate {
 
 impl IndexUpdate {
     fn parse(fields: &mut Fields<'_>) -> Result<IndexUpdate, Error> {
-        let create = fields.structure("Create", IndexFields::parse)?;
+        let create = fields.structure("Create", IndexFields::global)?;
         let delete = fields.structure("Delete", index_name)?;
         let mut updated_units = NominalUnits::default();
         let update = fields.structure("Update", |fields| {

@@ -116,13 +116,28 @@ fn read_attribute(reader: &mut Reader<'_>) -> Option<KeyAttribute> {
     kind.is_ordered().then_some(KeyAttribute { name, kind })
 }
 
+/// Marks the additional attributes of a key. In release 0.3.0, the byte at this position is always 0 or 1.
+const MULTI_ATTRIBUTE: u8 = 2;
+
 fn put_keys(out: &mut Vec<u8>, keys: &KeySchema) {
     put_attribute(out, &keys.hash);
+    if keys.is_multi_attribute() {
+        out.push(MULTI_ATTRIBUTE);
+        put_list(out, &keys.more_hashes, put_attribute);
+        put_list(out, &keys.more_ranges, put_attribute);
+    }
     put_option(out, keys.range.as_ref(), put_attribute);
 }
 
 fn read_keys(reader: &mut Reader<'_>) -> Option<KeySchema> {
-    Some(KeySchema { hash: read_attribute(reader)?, range: read_option(reader, read_attribute)? })
+    let mut keys = KeySchema::new(read_attribute(reader)?, None);
+    if reader.rest().first() == Some(&MULTI_ATTRIBUTE) {
+        reader.byte()?;
+        keys.more_hashes = reader.list(read_attribute)?;
+        keys.more_ranges = reader.list(read_attribute)?;
+    }
+    keys.range = read_option(reader, read_attribute)?;
+    Some(keys)
 }
 
 pub(crate) fn put_billing(out: &mut Vec<u8>, billing: Option<Billing>) {

@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::definition::SecondaryIndex;
-use super::key::{
-    AsKeyRef, HASH_BYTES_MAX, Key, KeyRange, KeyRef, KeySchema, RANGE_BYTES_MAX, between,
-};
+use super::key::{AsKeyRef, HASH_BYTES_MAX, Key, KeyRange, KeyRef, KeySchema, between};
 use super::row::{OVERHEAD, Row};
 use crate::codec::{Reader, put_bytes, put_option, read_option};
 use crate::error::Error;
@@ -71,20 +69,7 @@ impl Index {
                 // index.
                 Some(Key { hash: u32::try_from(seconds).ok()?, bytes: key.into() })
             }
-            Rule::Secondary(index) => {
-                let value = |name: &str, kind: Kind, len_max| {
-                    let value = item.get(name)?;
-                    let fits = value.kind == kind && (1..=len_max).contains(&value.payload.len());
-                    fits.then_some(value.payload)
-                };
-                let hash = &index.keys.hash;
-                let hash = value(&hash.name, hash.kind, HASH_BYTES_MAX)?;
-                let range = match &index.keys.range {
-                    Some(range) => Some(value(&range.name, range.kind, RANGE_BYTES_MAX)?),
-                    None => None,
-                };
-                Some(Key::entry(hash, range, key))
-            }
+            Rule::Secondary(index) => index.keys.entry(key, |name| item.get(name)),
         }
     }
 
@@ -102,7 +87,8 @@ impl Index {
     /// Refuses an item whose attributes are not valid as keys of this index. Absent attributes are allowed.
     pub(crate) fn check(&self, item: &Item<'_>, is_update: bool) -> Result<(), Error> {
         let Some(index) = self.secondary() else { return Ok(()) };
-        for (attribute, len_max) in index.keys.attributes().zip([HASH_BYTES_MAX, RANGE_BYTES_MAX]) {
+        let (mut hash_len, mut range_len) = (0, 0);
+        for (attribute, len_max) in index.keys.with_limits() {
             let Some(value) = item.get(&attribute.name) else { continue };
             if value.kind != attribute.kind {
                 return Err(if is_update {
@@ -130,7 +116,9 @@ impl Index {
                     )
                 }));
             }
-            if value.payload.len() > len_max {
+            let len = if len_max == HASH_BYTES_MAX { &mut hash_len } else { &mut range_len };
+            *len += value.payload.len();
+            if *len > len_max {
                 return Err(too_long(len_max));
             }
         }

@@ -10,14 +10,17 @@
 //!
 //! In an index entry, the item's key follows the sort key. The appended key must not affect the order of the sort keys.
 //! So the sort key is terminated by `00 00`, and a zero byte within the sort key is escaped as `00 FF`.
+//!
+//! The partition key and the sort key of a global index may each have several attributes. Their values are then joined
+//! into one value, each escaped and terminated in the same way, so that the joined values sort attribute by attribute.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
 use std::ops::Bound;
 
 use crate::expression::key_condition::KeyTest;
 use crate::expression::tree::Comparator;
-use crate::value::{Kind, ValueRef};
+use crate::value::{Kind, Value, ValueRef};
 
 /// The largest partition key, in bytes.
 pub(crate) const HASH_BYTES_MAX: usize = 2048;
@@ -42,15 +45,126 @@ pub(crate) struct KeySchema {
     pub(crate) hash: KeyAttribute,
     /// The sort key.
     pub(crate) range: Option<KeyAttribute>,
+    /// The attributes of the partition key after the first. Only a global index can have them.
+    pub(crate) more_hashes: Vec<KeyAttribute>,
+    /// The attributes of the sort key after the first. Only a global index can have them.
+    pub(crate) more_ranges: Vec<KeyAttribute>,
 }
 
 impl KeySchema {
+    /// A schema whose partition key and sort key have one attribute each.
+    pub(crate) fn new(hash: KeyAttribute, range: Option<KeyAttribute>) -> KeySchema {
+        KeySchema { hash, range, more_hashes: Vec::new(), more_ranges: Vec::new() }
+    }
+
+    /// Whether the partition key or the sort key has several attributes.
+    pub(crate) fn is_multi_attribute(&self) -> bool {
+        !self.more_hashes.is_empty() || !self.more_ranges.is_empty()
+    }
+
+    /// The attributes of the partition key.
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = &KeyAttribute> {
+        std::iter::once(&self.hash).chain(&self.more_hashes)
+    }
+
+    /// The attributes of the sort key.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = &KeyAttribute> {
+        self.range.iter().chain(&self.more_ranges)
+    }
+
     pub(crate) fn attributes(&self) -> impl Iterator<Item = &KeyAttribute> {
-        std::iter::once(&self.hash).chain(&self.range)
+        self.hashes().chain(self.ranges())
+    }
+
+    /// All attributes, each with the maximum size of the key that the attribute belongs to.
+    pub(crate) fn with_limits(&self) -> impl Iterator<Item = (&KeyAttribute, usize)> {
+        let hashes = self.hashes().map(|attribute| (attribute, HASH_BYTES_MAX));
+        hashes.chain(self.ranges().map(|attribute| (attribute, RANGE_BYTES_MAX)))
+    }
+
+    /// The value of the partition key, given the values of attributes by name; `None` if it is missing or invalid.
+    pub(crate) fn hash_value<'a>(
+        &self,
+        get: impl Fn(&str) -> Option<ValueRef<'a>>,
+    ) -> Option<Cow<'a, [u8]>> {
+        key_value(&self.hash, &self.more_hashes, HASH_BYTES_MAX, get)
+    }
+
+    /// The index entry of the item with the key `item`, given the values of attributes by name; `None` if a key
+    /// attribute is missing or invalid.
+    pub(crate) fn entry<'a>(
+        &self,
+        item: &[u8],
+        get: impl Fn(&str) -> Option<ValueRef<'a>>,
+    ) -> Option<Key> {
+        let hash = self.hash_value(&get)?;
+        let range = match &self.range {
+            Some(first) => Some(key_value(first, &self.more_ranges, RANGE_BYTES_MAX, get)?),
+            None => None,
+        };
+        Some(Key::entry(&hash, range.as_deref(), item))
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
         self.attributes().any(|attribute| attribute.name == name)
+    }
+}
+
+/// The value of a key that consists of the attribute `first` and the attributes `more`; `None` if an attribute is
+/// missing, empty or of another type, or if the attributes together are longer than `len_max`.
+fn key_value<'a>(
+    first: &KeyAttribute,
+    more: &[KeyAttribute],
+    mut len_max: usize,
+    get: impl Fn(&str) -> Option<ValueRef<'a>>,
+) -> Option<Cow<'a, [u8]>> {
+    let mut payload = |attribute: &KeyAttribute| {
+        let value = get(&attribute.name)?;
+        len_max = len_max.checked_sub(value.payload.len())?;
+        (value.kind == attribute.kind && !value.payload.is_empty()).then_some(value.payload)
+    };
+    if more.is_empty() {
+        return payload(first).map(Cow::Borrowed);
+    }
+    let mut joined = Vec::new();
+    for attribute in std::iter::once(first).chain(more) {
+        put_escaped(&mut joined, payload(attribute)?);
+        joined.extend(ESCAPED_END);
+    }
+    Some(Cow::Owned(joined))
+}
+
+/// Translates the conditions on a sort key with several attributes into one condition on the joined value. The first
+/// attributes must be `equal` to these values, and the attribute after them must pass `last`.
+pub(crate) fn joined_test(equal: &[&Value], last: &KeyTest) -> KeyTest {
+    let mut prefix = Vec::new();
+    for value in equal {
+        put_escaped(&mut prefix, value.view().payload);
+        prefix.extend(ESCAPED_END);
+    }
+    let bound = |value: &Value, suffix: &[u8]| {
+        let mut bound = prefix.clone();
+        put_escaped(&mut bound, value.view().payload);
+        bound.extend(suffix);
+        Value::new(Kind::B, bound)
+    };
+    // No joined value equals one of these bounds, so it does not matter whether a range includes its bounds.
+    let before = |value| bound(value, &[]);
+    let past = |value| bound(value, &ESCAPED_PAST);
+    let up_to = |high| KeyTest::Between(Value::new(Kind::B, prefix.clone()), high);
+    let from = |low| match prefix.strip_suffix(&ESCAPED_END) {
+        Some(head) => KeyTest::Between(low, Value::new(Kind::B, [head, &ESCAPED_PAST].concat())),
+        None => KeyTest::Compare(Comparator::Greater, low),
+    };
+    match last {
+        KeyTest::Compare(Comparator::Less, value) => up_to(before(value)),
+        KeyTest::Compare(Comparator::LessOrEqual, value) => up_to(past(value)),
+        KeyTest::Compare(Comparator::Greater, value) => from(past(value)),
+        KeyTest::Compare(Comparator::GreaterOrEqual, value) => from(before(value)),
+        KeyTest::Compare(_, value) => KeyTest::Between(before(value), past(value)),
+        KeyTest::Between(low, high) => KeyTest::Between(before(low), past(high)),
+        KeyTest::BeginsWith(part) => KeyTest::BeginsWith(before(part)),
+        KeyTest::Other => KeyTest::Other,
     }
 }
 

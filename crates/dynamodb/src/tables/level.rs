@@ -2,6 +2,7 @@
 //! allows it, and whether the operator should be warned.
 
 use super::command::{Body, Command};
+use super::definition::SecondaryIndex;
 use crate::error::Error;
 
 impl Command {
@@ -15,9 +16,15 @@ impl Command {
     /// # Errors
     /// When the command uses a feature that release 0.3.0 refuses. Settings that this release ignores are accepted.
     pub fn check_without_envelope(&self) -> Result<(), Error> {
+        const INDEX: &str = "An index with several partition or sort key attributes";
+        let is_multi_attribute = |index: &SecondaryIndex| index.keys.is_multi_attribute();
         let feature = match &self.body {
             Body::UpdateTable { update, .. } if update.settings.recovery_days.is_some() => {
                 "UpdateContinuousBackups"
+            }
+            Body::CreateTable { indexes, .. } if indexes.iter().any(is_multi_attribute) => INDEX,
+            Body::UpdateTable { update, .. } if update.added.iter().any(is_multi_attribute) => {
+                INDEX
             }
             _ => return Ok(()),
         };

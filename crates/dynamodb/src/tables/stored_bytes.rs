@@ -83,8 +83,9 @@ impl Tables {
 
 /// The size of an index entry for an item with a key and other attributes of these lengths.
 fn entry_bytes_max(key_len: usize, attributes_len: usize) -> usize {
-    // In the worst case, each byte of the index's sort key is escaped.
-    OVERHEAD + 8 + key_len + 2 * (key_len + attributes_len).min(RANGE_BYTES_MAX)
+    // In the worst case, each byte of the index's sort key is escaped twice: once when the values of up to four
+    // attributes are joined, and once in the entry.
+    OVERHEAD + 24 + key_len + 3 * (key_len + attributes_len).min(RANGE_BYTES_MAX)
 }
 
 fn stored_by_write(table: &Table, encoded: &EncodedWrite) -> usize {

@@ -5,6 +5,7 @@
 //! - `model`: random requests, compared with a simple model. `streams`: changes of items.
 //! - `settings`: the settings of tables that are only stored and reported.
 //! - `checks`: requests at the border between valid and invalid.
+//! - `multi_attribute`: global indexes whose keys have several attributes.
 //! - `size`: how much a request may read and return.
 //! - `limits`: the limits on memory and streams that the proposing member attaches to each command.
 //! - `reports`: what responses say besides items, such as consumed capacity.
@@ -12,6 +13,7 @@
 mod checks;
 mod limits;
 mod model;
+mod multi_attribute;
 mod reports;
 mod search;
 mod settings;
