@@ -76,8 +76,12 @@ fn timestamp(fields: &Fields<'_>, unix_ms: u64) -> Result<u64, Error> {
     let missing =
         || Error::invalid("ShardIteratorType is AT_TIMESTAMP, but Timestamp is not specified");
     let json = fields.get("Timestamp").ok_or_else(missing)?;
-    let seconds = if let Json::Number(text) = json { text.parse::<f64>().ok() } else { None };
-    let seconds = seconds.ok_or_else(|| not_convertible(json, "Timestamp"))? as u64;
+    let whole = match json {
+        Json::Number(text) if !text.contains('e') => text.split('.').next(),
+        _ => None,
+    };
+    let seconds = whole.and_then(|whole| whole.parse::<i64>().ok());
+    let seconds = seconds.ok_or_else(|| not_convertible(json, "Timestamp"))?.max(0).unsigned_abs();
     if seconds > unix_ms / 1000 {
         return Err(Error::invalid("Timestamp is in the future"));
     }
