@@ -18,6 +18,7 @@ pub enum ErrorKind {
     TableNotFound,
     ResourceInUse,
     ConditionalCheckFailed,
+    DuplicateItem,
     TransactionCanceled,
     IdempotentParameterMismatch,
     LimitExceeded,
@@ -44,6 +45,7 @@ impl ErrorKind {
             ErrorKind::TableNotFound => "TableNotFoundException",
             ErrorKind::ResourceInUse => "ResourceInUseException",
             ErrorKind::ConditionalCheckFailed => "ConditionalCheckFailedException",
+            ErrorKind::DuplicateItem => "DuplicateItemException",
             ErrorKind::TransactionCanceled => "TransactionCanceledException",
             ErrorKind::IdempotentParameterMismatch => "IdempotentParameterMismatchException",
             ErrorKind::LimitExceeded => "LimitExceededException",
@@ -94,7 +96,7 @@ impl ErrorKind {
 /// The cancellation reason of one action of a transaction. An action that did not fail has the code `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
-    /// `None`, `ConditionalCheckFailed` or `ValidationError`.
+    /// `None`, `ConditionalCheckFailed`, `DuplicateItem` or `ValidationError`.
     pub code: &'static str,
     /// What is wrong.
     pub message: Option<String>,

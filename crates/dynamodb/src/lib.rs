@@ -7,6 +7,7 @@
 //!         ─▶ Request::parse ─▶ Request::accesses (permissions)
 //!              ├─ Read ──▶ a barrier if is_consistent() ──▶ Read::select(&tables) ──▶ Read::body ──▶ response
 //!              ├─ Changes ─▶ ReadChanges::select(&tables) ─▶ records from the storage ─▶ ChangePage::body ─▶ response
+//!              ├─ Statements ─▶ each of StatementBatch::writes, as below ─▶ BatchResponder::body ─▶ response
 //!              └─ Write ─▶ Write::prepare(&tables) ─▶ command, responder
 //!                            Tables::preview ─▶ result known: a read barrier, preview again, no log entry
 //!                                            └▶ result unknown: Command::encode ─▶ log ─▶ Tables::apply
@@ -64,6 +65,8 @@
 //!         Request::Read(read) => read.answer(tables),
 //!         // Streams are read from stored records, which this server does not keep.
 //!         Request::Changes(_) => Err(Error::new(ErrorKind::UnknownOperation, "")),
+//!         // A batch of PartiQL writes is a series of writes, which this example leaves out.
+//!         Request::Statements(_) => Err(Error::new(ErrorKind::UnknownOperation, "")),
 //!         Request::Write(write) => {
 //!             let (command, responder) = write.prepare(tables)?;
 //!             if let Some(known) = tables.preview(&command) {
@@ -98,6 +101,7 @@
 //! - `request`: parameters, checks and responses of each operation. `tables`: items, indexes, commands and records.
 //! - `expression`: parsers, parsed trees, their evaluation. `value`: attribute values in one encoding. `number`:
 //!   decimals.
+//! - `partiql`: parses statements into the same trees.
 //! - [`signature`]: request signatures. `error`: AWS's errors. `time`: dates.
 //! - `tape`: the JSON of requests. `json`: the JSON of responses. `codec`: the encoding of commands and records.
 //!   `digest`: hashes.
@@ -111,6 +115,7 @@ mod error;
 mod expression;
 mod json;
 mod number;
+mod partiql;
 mod request;
 pub mod signature;
 mod tables;
@@ -122,7 +127,8 @@ mod value;
 
 pub use error::{Error, ErrorKind, Reason};
 pub use request::{
-    Access, Call, ChangePage, Read, ReadChanges, ReadPage, Request, Responder, Write,
+    Access, BatchResponder, Call, ChangePage, Read, ReadChanges, ReadPage, Request, Responder,
+    StatementBatch, Write, WrittenItem,
 };
 pub use tables::{AccessKey, Command, Envelope, Loader, Outcome, Tables, Totals};
 

@@ -2,12 +2,13 @@
 //!
 //! A record cannot be built from the log command. A command refers to tables by id and holds its keys in a private
 //! encoding, and a write whose condition fails usually produces no command at all. The record is therefore built before
-//! the request is executed, and is attached to the client as a [`Note`].
+//! the request is executed, and is attached to the client as a [`Note`]. The keys in a PartiQL statement come from the
+//! parsed request, because its JSON has them only as part of the statement's text.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_dynamodb::{Call, Request, Tables};
+use quorate_dynamodb::{Call, Request, Tables, Write, WrittenItem};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -95,15 +96,39 @@ impl Member {
         memory: &mut Charge,
     ) -> Result<Vec<u8>, DynamoDbError> {
         let noted = match (request, source) {
-            (Request::Write(_), Some((operation, json))) => {
-                let record = Box::pin(self.describe_dynamodb(request, operation, json)).await?;
+            (Request::Write(write), Some((operation, json))) => {
+                let record = Box::pin(self.describe_dynamodb(write, operation, json)).await?;
                 Some(client.with_note(Note::new(record)))
             }
             _ => None,
         };
         let client = noted.as_ref().unwrap_or(client);
         let result = self.dynamodb(client, request, memory).await;
-        if let Err(error) = &result
+        self.record_unproposed(client, result.as_ref().err());
+        result
+    }
+
+    /// Executes and records one write of a BatchExecuteStatement.
+    pub(in crate::member) async fn audited_statement(
+        &self,
+        client: &Client,
+        write: &Write,
+    ) -> Result<quorate_dynamodb::Outcome, DynamoDbError> {
+        let mut noted = None;
+        if self.has_audit_log() {
+            let operation = "BatchExecuteStatement".to_owned();
+            let record = self.describe_dynamodb(write, operation, Bytes::new()).await?;
+            noted = Some(client.with_note(Note::new(record)));
+        }
+        let client = noted.as_ref().unwrap_or(client);
+        let result = self.write_tables(client, write.accesses(), write).await;
+        self.record_unproposed(client, result.as_ref().err());
+        result.map(|(_, outcome)| outcome)
+    }
+
+    /// Records a write that failed before its command was proposed. Other writes are recorded with their command.
+    fn record_unproposed(&self, client: &Client, error: Option<&DynamoDbError>) {
+        if let Some(error) = error
             && let Some(mut record) = client.note().and_then(Note::unused)
         {
             record.outcome = Outcome::Failed(match error {
@@ -112,19 +137,23 @@ impl Member {
             });
             self.recorder(client).record(&record);
         }
-        result
     }
 
     async fn describe_dynamodb(
         &self,
-        request: &Request,
+        write: &Write,
         operation: String,
         json: Bytes,
     ) -> Result<Record, Error> {
-        let tables = request.accesses().into_iter().filter_map(|access| access.table);
+        let tables = write.accesses().into_iter().filter_map(|access| access.table);
         let mut names: KeyNames = tables.map(|table| (table, Vec::new())).collect();
         {
             let state = self.read_state().await;
+            if let Some(items) = write.written_items(state.dynamodb()) {
+                let mut record = Record::new(Api::DynamoDb, operation);
+                record.keys = statement_keys(&items);
+                return Ok(record);
+            }
             for (table, names) in &mut names {
                 *names = key_names(state.dynamodb(), table).unwrap_or_default();
             }
@@ -151,6 +180,21 @@ fn key_names(tables: &Tables, table: &str) -> Option<Vec<String>> {
     let description: Value = serde_json::from_slice(&read.answer(tables).ok()?).ok()?;
     let schema = description["Table"]["KeySchema"].as_array()?;
     schema.iter().map(|key| Some(key["AttributeName"].as_str()?.to_owned())).collect()
+}
+
+/// The items that PartiQL statements write.
+fn statement_keys(items: &[WrittenItem]) -> List {
+    let mut keys = List::default();
+    for item in items {
+        keys.object(|key| {
+            key.text("action", item.action).text("table", &item.table);
+            for (field, text) in ["key", "sort_key"].into_iter().zip(&item.key) {
+                key.text(field, text);
+            }
+            key
+        });
+    }
+    keys
 }
 
 /// The items that a request writes. `None` for operations on tables, and if the JSON has a parameter twice.

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use quorate_dynamodb::{
     Access, Command, Envelope, Error as Refusal, ErrorKind, Outcome, Read, ReadChanges, Request,
-    Responder, Totals, Write,
+    Responder, StatementBatch, Totals, Write,
 };
 
 use super::range::{run_blocking, run_blocking_with};
@@ -73,6 +73,7 @@ impl Member {
                 let (responder, outcome) = self.write_tables(client, accesses, write).await?;
                 Ok(responder.body(&outcome))
             }
+            Request::Statements(batch) => Box::pin(self.write_statements(client, batch)).await,
         }
     }
 
@@ -88,11 +89,39 @@ impl Member {
         let call = WriteCall { client, accesses, write, envelope };
         let (command, responder) = self.prepare(&call).await?;
         let unprotected = command.table_with_nominal_protection().map(str::to_owned);
-        let outcome = self.execute(&call, command).await?;
+        let outcome = match self.execute(&call, command).await {
+            Err(DynamoDbError::Refused(refusal)) => return Err(write.refusal(*refusal).into()),
+            result => result?,
+        };
         if let Some(table) = unprotected {
             tracing::warn!(%table, "a client enabled encryption or point-in-time recovery for a DynamoDB table, but these settings have no effect");
         }
         Ok((responder, outcome))
+    }
+
+    /// Executes the PartiQL writes of a batch one after the other. Each write has its own permission check, log entry
+    /// and audit record.
+    async fn write_statements(
+        &self,
+        client: &Client,
+        batch: &StatementBatch,
+    ) -> Result<Vec<u8>, DynamoDbError> {
+        let mut results: Vec<Result<Outcome, Refusal>> = Vec::new();
+        for write in &batch.writes {
+            match self.audited_statement(client, write).await {
+                Ok(outcome) => results.push(Ok(outcome)),
+                Err(DynamoDbError::Refused(refusal)) => results.push(Err(*refusal)),
+                // The original error could tell the client that nothing was executed, which is no longer true.
+                Err(DynamoDbError::Failed(error)) if results.iter().any(Result::is_ok) => {
+                    let message = format!("{error}; some statements of the batch were executed");
+                    return Err(Refusal::new(ErrorKind::InternalServer, message).into());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // Use a blocking thread: the response can contain 25 large items.
+        let responder = batch.responder.clone();
+        Ok(run_blocking(move || Ok::<_, Error>(responder.body(&results))).await?)
     }
 
     /// Statistics of the tables, updated several times per second.

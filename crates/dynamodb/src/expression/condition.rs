@@ -19,7 +19,7 @@ use crate::number::Number;
 use crate::value::{Kind, Value};
 
 /// The maximum number of operands in the parentheses of IN.
-const IN_OPERANDS_MAX: usize = 100;
+pub(crate) const IN_OPERANDS_MAX: usize = 100;
 
 const PARENTHESES: Rank = (0, 0);
 const FUNCTION: Rank = (1, 0);

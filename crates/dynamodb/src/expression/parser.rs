@@ -11,7 +11,8 @@ use crate::tape::Json;
 use crate::value::{DEPTH_MAX, Value, read};
 
 const EXPRESSION_BYTES_MAX: usize = 4096;
-const OPERATORS_MAX: usize = 300;
+/// The maximum number of operators and functions in an expression.
+pub(crate) const OPERATORS_MAX: usize = 300;
 /// The maximum number of placeholders that a request can use. A request has up to three expressions, and a placeholder
 /// takes at least two characters.
 const PLACEHOLDERS_MAX: usize = 3 * EXPRESSION_BYTES_MAX / 2;

@@ -118,6 +118,26 @@ impl<'a> Fields<'a> {
         self.get(name).map(read::list).transpose()
     }
 
+    /// A required list with 1 to `len_max` elements.
+    pub(crate) fn required_list(
+        &mut self,
+        name: &str,
+        len_max: usize,
+    ) -> Result<Elements<'a>, Error> {
+        let Some(json) = self.required(name) else { return Ok(Elements::default()) };
+        let list = read::list(json)?;
+        if list.is_empty() {
+            self.note(name, Some("[]"), "have length greater than or equal to 1");
+        } else if list.len() > len_max {
+            self.note(
+                name,
+                Some(&json.shown()),
+                &format!("have length less than or equal to {len_max}"),
+            );
+        }
+        Ok(list)
+    }
+
     pub(crate) fn texts(&self, name: &str) -> Result<Option<Vec<String>>, Error> {
         let Some(list) = self.list(name)? else { return Ok(None) };
         list.iter()

@@ -33,13 +33,13 @@ pub(crate) enum Verb {
 #[derive(Debug)]
 pub(crate) struct ItemRequest {
     pub(crate) table: TableName,
-    verb: Verb,
+    pub(super) verb: Verb,
     /// The item or its key, as a map.
     pub(crate) attributes: Value,
-    update: Update,
-    condition: Option<Condition>,
-    returns: Returns,
-    returns_on_failure: bool,
+    pub(super) update: Update,
+    pub(super) condition: Option<Condition>,
+    pub(super) returns: Returns,
+    pub(super) returns_on_failure: bool,
     /// The size of the names and values in the expressions, repetitions included.
     pub(crate) copied_bytes: usize,
 }
@@ -57,6 +57,14 @@ fn size(attributes: &Value) -> usize {
     attributes.view().entries().map(|(name, value)| name.len() + value.size()).sum()
 }
 
+/// Refuses a new item that is too large.
+pub(super) fn check_item_size(item: &Value) -> Result<(), Error> {
+    if size(item) > ITEM_BYTES_MAX {
+        return Err(Error::validation("Item size has exceeded the maximum allowed size"));
+    }
+    Ok(())
+}
+
 impl Verb {
     /// The parameter with the item or its key.
     fn parameter(self) -> &'static str {
@@ -67,8 +75,8 @@ impl Verb {
     fn read(self, attributes: Option<Json<'_>>) -> Result<Value, Error> {
         let attributes = attributes.map(read::read_attributes).transpose()?;
         let attributes = attributes.unwrap_or_else(|| Value::new(Kind::M, Vec::new()));
-        if self == Verb::Put && size(&attributes) > ITEM_BYTES_MAX {
-            return Err(Error::validation("Item size has exceeded the maximum allowed size"));
+        if self == Verb::Put {
+            check_item_size(&attributes)?;
         }
         Ok(attributes)
     }

@@ -7,9 +7,10 @@
 //! - `copies`: copies of the items that are read. `page`: the items of a Query or Scan.
 //! - `table`, `settings`: operations on tables. `stream`, `changes`: operations on streams.
 //! - `nominal`: the settings of tables that have no effect. `schema`: the keys of tables and indexes.
-//! - `partition`: the key conditions of a Query.
+//! - `partition`: the key conditions of a Query. `statement`: PartiQL. `call`: a request as it arrives.
 
 mod batch;
+mod call;
 mod capacity;
 mod changes;
 mod copies;
@@ -25,6 +26,7 @@ mod reply;
 mod schema;
 mod search;
 mod settings;
+mod statement;
 mod stream;
 mod table;
 mod transact;
@@ -32,6 +34,7 @@ mod transact;
 use std::sync::Arc;
 
 use batch::{BatchGet, BatchItems, BatchWrite};
+pub use call::Call;
 pub use changes::{ChangePage, ReadChanges};
 use fields::{Fields, TableName};
 use item::{ItemOperation, Verb};
@@ -40,38 +43,19 @@ use page::Page;
 use reply::Reply;
 use search::Search;
 use settings::Question;
+use statement::parameters::{self, Execution};
+use statement::points::{PointItem, PointReads};
+pub use statement::responses::BatchResponder;
+use statement::select::{Select, SelectPage};
+use statement::write::StatementWrite;
+pub use statement::write::WrittenItem;
 use stream::StreamQuestion;
 use transact::{TransactGet, TransactWrite};
 
-use crate::digest::digest;
 use crate::error::{Error, ErrorKind};
 use crate::tables::command::{Attempt, Body};
 use crate::tables::{Command, Outcome, Tables};
 use crate::tape::Tape;
-
-/// A request as it arrives.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Call<'a> {
-    /// The name after the dot in `X-Amz-Target`.
-    pub operation: &'a str,
-    /// The JSON.
-    pub body: &'a [u8],
-    /// The access key that signed the request, or an empty string. Transaction tokens and invocation ids are scoped to
-    /// the caller.
-    pub caller: &'a str,
-    /// The region in the signature, or `us-east-1` if there is no signature. ARNs in the response contain this region.
-    pub region: &'a str,
-    /// The `Host` header.
-    pub host: &'a str,
-    /// The `amz-sdk-invocation-id` header, which is the same for all attempts of a call. Some SDKs name it
-    /// `aws-sdk-invocation-id`.
-    pub invocation: Option<&'a str>,
-    /// The `amz-sdk-request` header, which contains the attempt number. Some SDKs name it `amz-sdk-retry` or
-    /// `aws-sdk-retry`.
-    pub attempt: Option<&'a str>,
-    /// The wall clock.
-    pub unix_ms: u64,
-}
 
 /// A table that a request uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +76,17 @@ pub enum Request {
     Changes(ReadChanges),
     /// The request becomes a command.
     Write(Write),
+    /// The request becomes several commands.
+    Statements(StatementBatch),
+}
+
+/// A BatchExecuteStatement that writes.
+#[derive(Debug)]
+pub struct StatementBatch {
+    /// The writes, which the server executes in this order. A write that is refused does not stop the others.
+    pub writes: Vec<Write>,
+    /// Turns the results of the writes into the response.
+    pub responder: BatchResponder,
 }
 
 /// A request that changes nothing.
@@ -108,9 +103,11 @@ pub struct ReadPage(Copied);
 #[derive(Debug)]
 enum Copied {
     Item(LookupItems),
-    Search(Page),
+    Search(Box<Page>),
     Batch(BatchItems),
     Transaction(Vec<LookupItems>),
+    Select(Box<SelectPage>),
+    Points(Vec<Result<PointItem, Error>>),
     /// The whole response.
     Body(Vec<u8>),
 }
@@ -121,6 +118,8 @@ enum Reading {
     Search(Search),
     BatchGet(BatchGet),
     TransactGet(TransactGet),
+    Select(Select),
+    Points(PointReads),
     Question(Question),
     /// A request for information about streams, and the region for the ARNs in the response.
     Stream(StreamQuestion, String),
@@ -137,6 +136,7 @@ enum Writing {
     /// The `Attempt` is present only if the batch deletes items.
     Batch(BatchWrite, Option<Attempt>),
     Transact(TransactWrite),
+    Statement(StatementWrite),
     Table(Body, Reply),
     TableUpdate {
         body: Body,
@@ -218,21 +218,20 @@ impl Request {
             "DescribeEndpoints" => {
                 question(Question::DescribeEndpoints { host: call.host.to_owned() })
             }
-            _ => about_stream(call, fields),
+            _ => statements(call, fields),
         }
     }
 
     /// The tables that the request uses.
     pub fn accesses(&self) -> Vec<Access> {
-        let all = |names: Vec<&TableName>, is_write| {
-            let access =
-                |table: &TableName| Access { table: Some(table.name().to_owned()), is_write };
-            names.into_iter().map(access).collect()
-        };
         match self {
             Request::Read(Read(reading)) => match &**reading {
                 Reading::Get(get) => all(vec![&get.lookup.table], false),
                 Reading::Search(search) => all(vec![&search.table], false),
+                Reading::Select(select) => {
+                    all(vec![&TableName::new(&select.statement.table)], false)
+                }
+                Reading::Points(reads) => all(reads.tables(), false),
                 Reading::BatchGet(BatchGet { lookups, .. })
                 | Reading::TransactGet(TransactGet { lookups, .. }) => {
                     all(lookups.iter().map(|lookup| &lookup.table).collect(), false)
@@ -251,18 +250,16 @@ impl Request {
             Request::Changes(changes) => {
                 vec![Access { table: Some(changes.table().to_owned()), is_write: false }]
             }
-            Request::Write(Write(writing)) => match writing {
-                Writing::Item(operation, _) => all(vec![&operation.item.table], true),
-                Writing::Batch(BatchWrite { writes, .. }, _)
-                | Writing::Transact(TransactWrite { writes, .. }) => {
-                    all(writes.iter().map(|write| &write.table).collect(), true)
-                }
-                Writing::Table(body, _) | Writing::TableUpdate { body, .. } => {
-                    vec![Access { table: body.table().map(str::to_owned), is_write: true }]
-                }
-            },
+            Request::Write(write) => write.accesses(),
+            Request::Statements(batch) => batch.writes.iter().flat_map(Write::accesses).collect(),
         }
     }
+}
+
+/// The same access to all of `tables`.
+fn all(tables: Vec<&TableName>, is_write: bool) -> Vec<Access> {
+    let access = |table: &TableName| Access { table: Some(table.name().to_owned()), is_write };
+    tables.into_iter().map(access).collect()
 }
 
 /// Reads the table name of an operation that has no other parameters.
@@ -270,6 +267,26 @@ fn only_table(mut fields: Fields<'_>) -> Result<String, Error> {
     let name = fields.table(1)?;
     fields.check()?;
     Ok(name)
+}
+
+/// Parses the PartiQL operations, and passes any other operation on to [`about_stream`].
+fn statements(call: &Call<'_>, fields: Fields<'_>) -> Result<Request, Error> {
+    let execution = match call.operation {
+        "ExecuteStatement" => parameters::single(fields, || call.to_attempt())?,
+        "BatchExecuteStatement" => parameters::batch(fields, || call.to_attempt())?,
+        "ExecuteTransaction" => parameters::transaction(fields, call.caller)?,
+        _ => return about_stream(call, fields),
+    };
+    let to_write = |write| Write(Writing::Statement(write));
+    Ok(match execution {
+        Execution::Select(select) => Request::Read(Read(Arc::new(Reading::Select(*select)))),
+        Execution::Points(reads) => Request::Read(Read(Arc::new(Reading::Points(reads)))),
+        Execution::Write(write) => Request::Write(to_write(write)),
+        Execution::Batch(writes, responder) => {
+            let writes = writes.into_iter().map(to_write).collect();
+            Request::Statements(StatementBatch { writes, responder })
+        }
+    })
 }
 
 /// Parses operations on streams, for which SDKs have a separate client.
@@ -302,31 +319,15 @@ fn batch(call: &Call<'_>, fields: Fields<'_>) -> Result<Writing, Error> {
     Ok(Writing::Batch(batch, if deletes { call.to_attempt() } else { None }))
 }
 
-impl Call<'_> {
-    /// Identifies the call and this attempt; `None` if the client does not send the necessary headers.
-    fn to_attempt(self) -> Option<Attempt> {
-        let number = attempt_number(self.attempt?)?;
-        // Hash the body too, so that a different request with the same invocation id is not mistaken for a retry.
-        let call = digest(&[self.caller.as_bytes(), self.invocation?.as_bytes(), self.body]);
-        Some(Attempt { call, number })
-    }
-}
-
-/// Parses the attempt number from a header: 2 from `attempt=2; max=4`, or 1 from `1/100/500`.
-fn attempt_number(header: &str) -> Option<u64> {
-    let number = match header.split_once("attempt=") {
-        Some((_, rest)) => rest.split(';').next()?,
-        None => header.split('/').next()?,
-    };
-    number.trim().parse().ok()
-}
-
 impl Read {
     /// Whether the read is linearizable. Other reads may be a few milliseconds stale.
     pub fn is_consistent(&self) -> bool {
         match &*self.0 {
             Reading::Get(get) => get.lookup.is_consistent,
             Reading::Search(search) => search.is_consistent,
+            Reading::Select(select) => select.is_consistent,
+            // A batch reports an unknown table in its response, so the server could not repeat a stale read.
+            Reading::Points(_) => true,
             Reading::BatchGet(batch) => batch.lookups.iter().any(|lookup| lookup.is_consistent),
             // Always linearizable: a client that has created a table expects to find it.
             Reading::TransactGet(_) | Reading::Question(_) | Reading::Stream(..) => true,
@@ -340,7 +341,9 @@ impl Read {
     pub fn select(&self, tables: &Tables) -> Result<ReadPage, Error> {
         Ok(ReadPage(match &*self.0 {
             Reading::Get(get) => Copied::Item(get.select(tables)?),
-            Reading::Search(search) => Copied::Search(search.select(tables)?),
+            Reading::Search(search) => Copied::Search(Box::new(search.select(tables)?)),
+            Reading::Select(select) => Copied::Select(Box::new(select.select(tables)?)),
+            Reading::Points(reads) => Copied::Points(reads.select(tables)?),
             Reading::BatchGet(batch) => Copied::Batch(batch.select(tables)?),
             Reading::TransactGet(get) => Copied::Transaction(get.select(tables)?),
             Reading::Question(question) => Copied::Body(question.answer(tables)?),
@@ -356,6 +359,7 @@ impl Read {
     pub fn select_more(&self, tables: &Tables, page: &mut ReadPage) -> Result<(), Error> {
         match (&*self.0, &mut page.0) {
             (Reading::Search(search), Copied::Search(page)) => search.select_more(tables, page),
+            (Reading::Select(select), Copied::Select(found)) => select.select_more(tables, found),
             (Reading::BatchGet(batch), Copied::Batch(found)) => batch.select_more(tables, found),
             _ => Ok(()),
         }
@@ -371,6 +375,8 @@ impl Read {
             (Reading::Search(search), Copied::Search(page)) => search.body(&page),
             (Reading::BatchGet(batch), Copied::Batch(found)) => batch.body(&found),
             (Reading::TransactGet(get), Copied::Transaction(found)) => get.body(&found)?,
+            (Reading::Select(select), Copied::Select(found)) => select.body(&found),
+            (Reading::Points(reads), Copied::Points(found)) => reads.body(&found)?,
             (_, Copied::Body(body)) => body,
             _ => unreachable!("the page belongs to another request"),
         })
@@ -396,6 +402,7 @@ impl ReadPage {
         match &self.0 {
             Copied::Search(page) => page.is_complete,
             Copied::Batch(found) => found.is_complete,
+            Copied::Select(found) => found.page.is_complete,
             _ => true,
         }
     }
@@ -408,12 +415,43 @@ impl ReadPage {
             Copied::Search(page) => page.work(),
             Copied::Batch(batch) => batch.found.iter().map(LookupItems::work).sum(),
             Copied::Transaction(found) => found.iter().map(LookupItems::work).sum(),
+            Copied::Select(found) => found.page.work(),
+            Copied::Points(found) => found.iter().flatten().map(|item| item.work).sum(),
             Copied::Body(_) => 0,
         }
     }
 }
 
 impl Write {
+    /// The tables that the request writes.
+    pub fn accesses(&self) -> Vec<Access> {
+        match &self.0 {
+            Writing::Item(operation, _) => all(vec![&operation.item.table], true),
+            Writing::Batch(BatchWrite { writes, .. }, _)
+            | Writing::Transact(TransactWrite { writes, .. }) => {
+                all(writes.iter().map(|write| &write.table).collect(), true)
+            }
+            Writing::Statement(write) => all(write.tables(), true),
+            Writing::Table(body, _) | Writing::TableUpdate { body, .. } => {
+                vec![Access { table: body.table().map(str::to_owned), is_write: true }]
+            }
+        }
+    }
+
+    /// The items that PartiQL statements write; `None` for other requests, whose JSON shows the keys.
+    pub fn written_items(&self, tables: &Tables) -> Option<Vec<WrittenItem>> {
+        if let Writing::Statement(write) = &self.0 {
+            Some(write.written_items(tables))
+        } else {
+            None
+        }
+    }
+
+    /// The error for the client if the command of the request was refused with `error`.
+    pub fn refusal(&self, error: Error) -> Error {
+        if let Writing::Statement(write) = &self.0 { write.refusal(error) } else { error }
+    }
+
     /// The command that executes the request, and the responder that turns its result into the response.
     ///
     /// # Errors
@@ -432,6 +470,7 @@ impl Write {
                 let (writes, token, reply) = transaction.prepare(tables)?;
                 (Body::Transact { writes, token }, reply)
             }
+            Writing::Statement(write) => write.prepare(tables)?,
             Writing::Table(body, reply) => {
                 if let (Reply::Backups, Some(name)) = (reply, body.table())
                     && tables.table(name).is_none()
@@ -464,13 +503,17 @@ impl Write {
     /// Whether the request writes items. At the memory limit, [`Tables::apply`] refuses such writes only if they make
     /// items larger.
     pub fn writes_items(&self) -> bool {
-        matches!(self.0, Writing::Item(..) | Writing::Batch(..) | Writing::Transact(_))
+        matches!(
+            self.0,
+            Writing::Item(..) | Writing::Batch(..) | Writing::Transact(_) | Writing::Statement(_)
+        )
     }
 
     /// Whether the request may add data.
     pub fn needs_memory(&self) -> bool {
         match &self.0 {
             Writing::Item(operation, _) => !operation.item.is_delete(),
+            Writing::Statement(write) => write.needs_memory(),
             Writing::Batch(BatchWrite { writes, .. }, _)
             | Writing::Transact(TransactWrite { writes, .. }) => {
                 !writes.iter().all(item::ItemRequest::is_delete)

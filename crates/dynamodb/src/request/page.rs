@@ -35,11 +35,11 @@ pub(super) const OPERAND_BYTES: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Page {
     /// Copies of the page's items. If the response needs only a count, only the last item is kept.
-    copies: Copies,
+    pub(super) copies: Copies,
     /// If the request reads an index: the name of the index, and whether it is local.
     index: Option<(String, bool)>,
     /// The key of the index, or of the table.
-    keys: KeySchema,
+    pub(super) keys: KeySchema,
     /// The part of the range that is still to be read.
     range: KeyRange,
     /// The value of the partition key, unless the request is a Scan.
@@ -53,13 +53,20 @@ pub(crate) struct Page {
     pub(crate) is_complete: bool,
     /// Whether the key range extends beyond the page, even if the rest of the range has no items. As in AWS, the
     /// response then has a `LastEvaluatedKey`.
-    goes_on: bool,
+    pub(super) goes_on: bool,
 }
 
 impl Page {
     /// The number of bytes that are processed to make the response.
     pub(crate) fn work(&self) -> usize {
         self.copies.len() + self.searched_bytes
+    }
+
+    /// Reopens a complete page, so that the items of another partition are added to it.
+    pub(super) fn continue_in(&mut self, range: KeyRange, partition: Vec<u8>) {
+        self.range = range;
+        self.partition = Some(partition);
+        self.is_complete = false;
     }
 }
 
@@ -69,8 +76,18 @@ impl Search {
         let source = self.source(table)?;
         let (range, partition) = self.range(&source)?;
         self.check_paths(&source)?;
+        Ok(self.begin(&source, range, partition))
+    }
+
+    /// Begins a page, and copies the first items of `range`.
+    pub(super) fn begin(
+        &self,
+        source: &Source<'_>,
+        range: KeyRange,
+        partition: Option<Vec<u8>>,
+    ) -> Page {
         let mut page = Page {
-            copies: Copies::new(table, source.visible),
+            copies: Copies::new(source.table, source.visible),
             index: source.index.map(|(_, index)| (index.name.clone(), index.is_local)),
             keys: source.keys.clone(),
             range,
@@ -83,8 +100,15 @@ impl Search {
             is_complete: false,
             goes_on: false,
         };
-        self.read(&source, &mut page);
-        Ok(page)
+        self.read(source, &mut page);
+        page
+    }
+
+    /// Whether the page has reached one of its limits.
+    pub(super) fn is_full(&self, page: &Page) -> bool {
+        page.table_bytes + page.index_bytes >= PAGE_BYTES_MAX
+            || page.searched_bytes >= SEARCHED_BYTES_MAX
+            || page.scanned >= self.limit
     }
 
     /// Copies the next items.
@@ -114,9 +138,7 @@ impl Search {
             };
             self.add(source, page, row);
             last = Some(key);
-            let is_full = page.table_bytes + page.index_bytes >= PAGE_BYTES_MAX
-                || page.searched_bytes >= SEARCHED_BYTES_MAX;
-            page.is_complete = is_full || page.scanned >= self.limit;
+            page.is_complete = self.is_full(page);
             bytes += row.attributes().len();
             if page.is_complete || bytes >= BYTES_AT_ONCE {
                 break;
@@ -209,7 +231,7 @@ impl Search {
         out
     }
 
-    fn consumed(&self, page: &Page) -> Consumed {
+    pub(super) fn consumed(&self, page: &Page) -> Consumed {
         let halves = |bytes: usize| read_halves(bytes, self.is_consistent);
         let mut consumed = Consumed::default();
         match &page.index {

@@ -22,6 +22,10 @@ pub(crate) enum Reply {
     },
     /// BatchWriteItem and TransactWriteItems.
     Many { writes: Vec<ManyWrite>, report: Report, is_transaction: bool },
+    /// ExecuteStatement.
+    Statement { table: TableName, report: Report },
+    /// ExecuteTransaction, with the reply to the equivalent TransactWriteItems.
+    Statements(Box<Reply>),
     /// `TableDescription`, with this status.
     Table { status: &'static str, region: String },
     /// UpdateTimeToLive.
@@ -51,12 +55,30 @@ impl Reply {
         if matches!(self, Reply::Nothing) {
             return out;
         }
-        let written = if let Done::Written(written) = done { &written[..] } else { &[] };
         let mut body = Object::new(&mut out);
+        self.put(&mut body, done);
+        body.end();
+        out
+    }
+
+    /// Appends the members of the response.
+    fn put(&self, body: &mut Object<'_>, done: &Done) {
+        let written = if let Done::Written(written) = done { &written[..] } else { &[] };
         match self {
+            Reply::Statement { table, report } => {
+                let items = written.iter().filter_map(|written| written.attributes.as_ref());
+                put_array(body.member("Items"), items, |out, item| {
+                    put_attributes(out, ValueRef::map(item).entries())
+                });
+                written.iter().for_each(|written| put_units(body, written, table, *report));
+            }
+            Reply::Statements(transaction) => {
+                body.member("Responses").extend_from_slice(b"[]");
+                transaction.put(body, done);
+            }
             Reply::Item { table, report, collection } => {
                 if let Some(written) = written.first() {
-                    put_item(&mut body, written, table, *report);
+                    put_item(body, written, table, *report);
                 }
                 if let Some((name, value)) = collection {
                     put_collection(body.member("ItemCollectionMetrics"), name, value);
@@ -66,7 +88,7 @@ impl Reply {
                 if !is_transaction {
                     body.object("UnprocessedItems").end();
                 }
-                put_collections(&mut body, writes);
+                put_collections(body, writes);
                 if *report != Report::Nothing {
                     let consumed = match done {
                         Done::Repeated => consumed_by_repetition(writes),
@@ -90,13 +112,11 @@ impl Reply {
             }
             Reply::Backups => {
                 if let Done::Table(table) = done {
-                    put_backups(&mut body, &table.definition.settings);
+                    put_backups(body, &table.definition.settings);
                 }
             }
             Reply::Empty | Reply::Nothing => {}
         }
-        body.end();
-        out
     }
 }
 
@@ -104,6 +124,10 @@ fn put_item(body: &mut Object<'_>, written: &Written, table: &TableName, report:
     if let Some(attributes) = &written.attributes {
         put_attributes(body.member("Attributes"), ValueRef::map(attributes).entries());
     }
+    put_units(body, written, table, report);
+}
+
+fn put_units(body: &mut Object<'_>, written: &Written, table: &TableName, report: Report) {
     if let Some(units) = &written.units {
         let mut consumed = Consumed::default();
         consumed.add_write(units);

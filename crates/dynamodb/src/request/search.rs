@@ -11,6 +11,7 @@ use crate::expression::key_condition::{KeyConditions, KeyTest};
 use crate::expression::parser::Placeholders;
 use crate::expression::tree::{Comparator, Condition, Path};
 use crate::expression::{condition, key_condition, legacy};
+use crate::partiql::statement::Statement;
 use crate::tables::definition::SecondaryIndex;
 use crate::tables::index::Index;
 
@@ -113,6 +114,35 @@ impl Search {
             segment,
             report,
         })
+    }
+}
+
+impl Search {
+    /// The search that copies the items for a SELECT. The caller chooses the ranges and applies the conditions.
+    pub(super) fn of_statement(
+        statement: &Statement,
+        limit: usize,
+        is_consistent: bool,
+        report: Report,
+    ) -> Search {
+        let paths: Vec<Path> = statement.columns.iter().map(|(_, path)| path.clone()).collect();
+        let operands: usize = statement.conditions.iter().map(Condition::operand_count).sum();
+        Search {
+            table: TableName::new(&statement.table),
+            index: statement.index.clone(),
+            keys: None,
+            filter: None,
+            filter_size: (statement.condition_paths().len(), operands + paths.len()),
+            has_old_filter: false,
+            selection: Selection { projection: None, paths },
+            select: None,
+            limit,
+            is_forward: true,
+            is_consistent,
+            start: None,
+            segment: (0, 1),
+            report,
+        }
     }
 }
 
@@ -317,7 +347,7 @@ impl Search {
     ) -> Result<(), Error> {
         let name = &index.name;
         let filtered: BTreeSet<&str> = hidden(filter.iter().copied(), visible).collect();
-        if self.keys.is_some() && !filtered.is_empty() {
+        if !filtered.is_empty() {
             let names = Vec::from_iter(filtered).join(", ");
             return Err(Error::invalid(format_args!(
                 "Secondary index {name} does not project one or more filter attributes: [{names}]"
@@ -359,10 +389,20 @@ impl Search {
                 path.head()
             )));
         }
+        self.check_read(source, paths, self.keys.is_some())
+    }
+
+    /// Checks the `paths` of a filter and the selected paths against the index and the keys.
+    pub(super) fn check_read<'a>(
+        &'a self,
+        source: &Source<'_>,
+        mut paths: Vec<&'a Path>,
+        is_query: bool,
+    ) -> Result<(), Error> {
         if let Some((index, definition)) = source.index
             && let Some(visible) = &index.visible
         {
-            self.check_projected(&paths, definition, visible)?;
+            self.check_projected(if is_query { &paths } else { &[] }, definition, visible)?;
         }
         paths.extend(&self.selection.paths);
         key::check_paths(source.table, &paths)
@@ -414,7 +454,11 @@ impl StartPosition {
 }
 
 /// The key in `ExclusiveStartKey`. An item with this key need not exist.
-fn start_key(source: &Source<'_>, start: ValueRef<'_>, is_query: bool) -> Result<Key, Error> {
+pub(super) fn start_key(
+    source: &Source<'_>,
+    start: ValueRef<'_>,
+    is_query: bool,
+) -> Result<Key, Error> {
     let keys = &source.table.definition.keys;
     let own = |schema: &KeySchema| key::select(start, |name| schema.has(name));
     let is_known = |name: &str| keys.has(name) || source.keys.has(name);

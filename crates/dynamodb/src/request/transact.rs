@@ -16,25 +16,32 @@ use crate::tables::Tables;
 use crate::tables::command::{ItemWrite, Token, check_distinct};
 use crate::tables::key::AsKeyRef;
 use crate::tables::write::TRANSACTION_BYTES_MAX;
-use crate::tape::{Elements, Json};
+use crate::tape::Json;
 use crate::value::read;
 use crate::value::write::put_array;
 
-const ACTIONS_MAX: usize = 100;
+/// The maximum number of actions in a transaction.
+pub(super) const ACTIONS_MAX: usize = 100;
 const TOKEN_LEN_MAX: usize = 36;
 
-/// Reads the actions of a transaction, and checks their number.
-fn actions<'a>(fields: &mut Fields<'a>) -> Result<Elements<'a>, Error> {
-    let actions = fields.required("TransactItems").map(read::list).transpose()?;
-    let actions = actions.unwrap_or_default();
-    if actions.is_empty() && fields.get("TransactItems").is_some() {
-        let constraint = "have length greater than or equal to 1";
-        fields.note("TransactItems", Some("[]"), constraint);
-    } else if actions.len() > ACTIONS_MAX {
-        let constraint = format!("have length less than or equal to {ACTIONS_MAX}");
-        fields.note("TransactItems", Some(&Json::Array(actions).shown()), &constraint);
+/// Reads `ClientRequestToken`.
+pub(super) fn client_token<'a>(fields: &mut Fields<'a>) -> Result<Option<&'a str>, Error> {
+    let token = fields.text("ClientRequestToken")?;
+    if token == Some("") {
+        fields.note("ClientRequestToken", token, "have length greater than or equal to 1");
+    } else if token.is_some_and(|token| token.len() > TOKEN_LEN_MAX) {
+        let constraint = format!("have length less than or equal to {TOKEN_LEN_MAX}");
+        fields.note("ClientRequestToken", token, &constraint);
     }
-    Ok(actions)
+    Ok(token)
+}
+
+/// Identifies the transaction with these `actions`. The tokens of different callers cannot collide.
+pub(super) fn token_of(caller: &str, token: &str, actions: Json<'_>) -> Token {
+    let mut content = Vec::new();
+    // Members of JSON objects are sorted, so the order in which they were sent does not matter.
+    actions.put(&mut content);
+    Token { id: digest(&[caller.as_bytes(), token.as_bytes()]), content: digest(&[&content]) }
 }
 
 /// TransactWriteItems.
@@ -47,19 +54,27 @@ pub(crate) struct TransactWrite {
 }
 
 impl TransactWrite {
-    /// Parses the request. `caller` is hashed into the token, so the tokens of different callers cannot collide.
-    pub(crate) fn parse(mut fields: Fields<'_>, caller: &str) -> Result<TransactWrite, Error> {
-        let token = fields.text("ClientRequestToken")?;
-        if token == Some("") {
-            let constraint = "have length greater than or equal to 1";
-            fields.note("ClientRequestToken", token, constraint);
-        } else if token.is_some_and(|token| token.len() > TOKEN_LEN_MAX) {
-            let constraint = format!("have length less than or equal to {TOKEN_LEN_MAX}");
-            fields.note("ClientRequestToken", token, &constraint);
+    /// A transaction that does not report item collections.
+    ///
+    /// # Errors
+    /// When the writes are too large.
+    pub(super) fn new(
+        writes: Vec<ItemRequest>,
+        token: Option<Token>,
+        report: Report,
+    ) -> Result<TransactWrite, Error> {
+        if writes.iter().map(ItemRequest::size).sum::<usize>() > TRANSACTION_BYTES_MAX {
+            return Err(Error::large_transaction());
         }
+        Ok(TransactWrite { writes, token, report, reports_collection: false })
+    }
+
+    /// Parses the request. `caller` is the scope of its `ClientRequestToken`.
+    pub(crate) fn parse(mut fields: Fields<'_>, caller: &str) -> Result<TransactWrite, Error> {
+        let token = client_token(&mut fields)?;
         let report = fields.report()?;
         let reports_collection = fields.reports_collection()?;
-        let actions = actions(&mut fields)?;
+        let actions = fields.required_list("TransactItems", ACTIONS_MAX)?;
         fields.check()?;
         let mut writes = Vec::new();
         let mut copied_bytes = 0;
@@ -69,17 +84,8 @@ impl TransactWrite {
             check_copied(copied_bytes).map_err(Error::validation)?;
             writes.push(write);
         }
-        if writes.iter().map(ItemRequest::size).sum::<usize>() > TRANSACTION_BYTES_MAX {
-            return Err(Error::large_transaction());
-        }
-        let token = token.map(|token| {
-            let mut content = Vec::new();
-            // Members of JSON objects are sorted, so the order in which they were sent does not matter.
-            Json::Array(actions).put(&mut content);
-            let id = digest(&[caller.as_bytes(), token.as_bytes()]);
-            Token { id, content: digest(&[&content]) }
-        });
-        Ok(TransactWrite { writes, token, report, reports_collection })
+        let token = token.map(|token| token_of(caller, token, Json::Array(actions)));
+        Ok(TransactWrite { reports_collection, ..TransactWrite::new(writes, token, report)? })
     }
 
     /// The writes, their token, and the reply that reports their results.
@@ -112,7 +118,7 @@ impl TransactWrite {
 }
 
 /// Returns all results if every action succeeded. Otherwise returns an error with a reason for each action.
-fn all_or_reasons<T>(results: Vec<Result<T, Error>>) -> Result<Vec<T>, Error> {
+pub(super) fn all_or_reasons<T>(results: Vec<Result<T, Error>>) -> Result<Vec<T>, Error> {
     if results.iter().all(Result::is_ok) {
         return results.into_iter().collect();
     }
@@ -152,7 +158,7 @@ pub(crate) struct TransactGet {
 impl TransactGet {
     pub(crate) fn parse(mut fields: Fields<'_>) -> Result<TransactGet, Error> {
         let report = fields.report()?;
-        let actions = actions(&mut fields)?;
+        let actions = fields.required_list("TransactItems", ACTIONS_MAX)?;
         fields.check()?;
         let mut lookups = Vec::new();
         for action in actions.iter() {

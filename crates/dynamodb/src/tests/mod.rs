@@ -6,6 +6,7 @@
 //! - `settings`: the settings of tables that are only stored and reported.
 //! - `checks`: requests at the border between valid and invalid.
 //! - `multi_attribute`: global indexes whose keys have several attributes.
+//! - `partiql`: statements, alone and in batches and transactions.
 //! - `size`: how much a request may read and return.
 //! - `limits`: the limits on memory and streams that the proposing member attaches to each command.
 //! - `reports`: what responses say besides items, such as consumed capacity.
@@ -14,6 +15,7 @@ mod checks;
 mod limits;
 mod model;
 mod multi_attribute;
+mod partiql;
 mod reports;
 mod search;
 mod settings;
@@ -27,7 +29,9 @@ use std::collections::BTreeMap;
 use quorate_data_model::{DataModel, Loader as _, Slot, Stored};
 use serde_json::{Value as Json, json};
 
-use crate::{Call, Command, Envelope, Error, ErrorKind, Loader, Outcome, Request, Tables};
+use crate::{
+    Call, Command, Envelope, Error, ErrorKind, Loader, Outcome, Request, Responder, Tables, Write,
+};
 
 /// The bytes that the storage adds to each record.
 const KEY_BYTES: usize = 20;
@@ -169,30 +173,39 @@ impl Cluster {
                 body
             }
             Request::Write(write) => {
-                let (command, responder) = write.prepare(&self.leader.tables)?;
-                if self.envelope.is_none() {
-                    command.check_without_envelope()?;
-                }
-                let command = command.with_envelope(self.envelope);
-                let outcome = match self.leader.tables.preview(&command) {
-                    Some(outcome) => {
-                        // Check the preview: applying the command as a log entry must give the same result and change
-                        // nothing.
-                        let before = self.follower.tables.encode_metadata();
-                        let logged = self.follower.apply(self.now_ms, &[command]).remove(0);
-                        assert_eq!(logged, outcome);
-                        assert_eq!(self.follower.tables.encode_metadata(), before);
-                        outcome
-                    }
-                    None => self.log(&[command]).remove(0),
-                };
-                responder.body(&outcome?)
+                let (responder, outcome) = self.write(&write)?;
+                responder.body(&outcome)
+            }
+            Request::Statements(batch) => {
+                let results: Vec<_> =
+                    batch.writes.iter().map(|write| Ok(self.write(write)?.1)).collect();
+                batch.responder.body(&results)
             }
         };
         if response.is_empty() {
             return Ok(Json::Null);
         }
         Ok(serde_json::from_slice(&response).expect("responses are JSON"))
+    }
+
+    fn write(&mut self, write: &Write) -> Result<(Responder, Outcome), Error> {
+        let (command, responder) = write.prepare(&self.leader.tables)?;
+        if self.envelope.is_none() {
+            command.check_without_envelope()?;
+        }
+        let command = command.with_envelope(self.envelope);
+        let outcome = match self.leader.tables.preview(&command) {
+            Some(outcome) => {
+                // Check the preview: applying the command as a log entry must give the same result and change nothing.
+                let before = self.follower.tables.encode_metadata();
+                let logged = self.follower.apply(self.now_ms, &[command]).remove(0);
+                assert_eq!(logged, outcome);
+                assert_eq!(self.follower.tables.encode_metadata(), before);
+                outcome
+            }
+            None => self.log(&[command]).remove(0),
+        };
+        Ok((responder, outcome.map_err(|error| write.refusal(error))?))
     }
 
     pub(crate) fn parse(

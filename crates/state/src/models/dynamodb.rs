@@ -167,7 +167,7 @@ mod tests {
                 let page = changes.select(state.dynamodb()).unwrap();
                 page.body(&read_changes(&**state.backend(), &page).unwrap())
             }
-            Request::Write(_) => panic!("{operation} reads"),
+            Request::Write(_) | Request::Statements(_) => panic!("{operation} reads"),
         };
         String::from_utf8(body.unwrap()).unwrap()
     }

@@ -75,6 +75,21 @@ fn table_cases(names: &Names) -> Vec<(&'static str, Value)> {
     ]
 }
 
+fn statement_cases() -> Vec<(&'static str, Value)> {
+    let filter = vec!["NOT contains(list, id)"; 99].join(" AND ");
+    let each = |count: usize, start: &str, end: &str| -> Vec<Value> {
+        let text = |number| format!("{start} WHERE id = '{number}' AND {filter}{end}");
+        (0..count).map(|number| json!({"Statement": text(number + 10)})).collect()
+    };
+    let updates = each(25, "UPDATE load SET list = list", " RETURNING ALL NEW *");
+    let checks = each(12, "EXISTS(SELECT * FROM load", ")");
+    vec![
+        ("ExecuteStatement", json!({"Statement": format!("SELECT * FROM load WHERE {filter}")})),
+        ("BatchExecuteStatement", json!({"Statements": updates})),
+        ("ExecuteTransaction", json!({"TransactStatements": checks})),
+    ]
+}
+
 fn cases(names: &Names) -> Vec<(&'static str, Value)> {
     let on_load = |fields: Value| {
         let mut all = Map::from_iter([("TableName".to_owned(), "load".into())]);
@@ -115,6 +130,7 @@ fn cases(names: &Names) -> Vec<(&'static str, Value)> {
             ),
         ),
     ];
+    cases.extend(statement_cases());
     cases.extend(table_cases(names));
     cases
 }
