@@ -199,10 +199,11 @@ fn checksum(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Opens a data file, and decompresses it if its name ends with `.gz`.
+/// Opens a data file, and decompresses it if it is compressed with gzip, whatever its name is.
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
-    let file = BufReader::new(File::open(path)?);
-    let is_compressed = path.extension().is_some_and(|extension| extension == "gz");
+    const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+    let mut file = BufReader::new(File::open(path)?);
+    let is_compressed = file.fill_buf()?.starts_with(&GZIP_MAGIC);
     Ok(if is_compressed {
         Box::new(BufReader::new(MultiGzDecoder::new(file)))
     } else {

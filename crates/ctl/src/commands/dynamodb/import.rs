@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use quorate_etcd_files::text::{self, Lines};
+use quorate_etcd_files::text;
 use serde_json::{Value, json};
 use tonic::Code;
 
 use super::api::call;
 use super::files::{data_files, failed, open};
+use super::items::ItemReader;
 use crate::client::Client;
 use crate::error::Error;
 use crate::local;
@@ -26,7 +27,7 @@ repeated.
 
 FILE is a directory with a DynamoDB export to S3 in the format DYNAMODB_JSON, or one of its files. If the directory \
 has a manifest, only the listed files are imported, and their checksums and item counts are verified first. \
-Each line is an item, as `dynamodb scan` prints it or as {\"Item\": …}.
+FILE can also hold the output of `aws dynamodb scan` or `quoratectl dynamodb scan`, and may be compressed with gzip.
 
   aws s3 cp --recursive s3://BUCKET/AWSDynamoDB/ID export
   aws dynamodb describe-table --table-name orders > orders.json
@@ -63,9 +64,7 @@ struct Sourced {
 /// A file that is being read.
 struct Current {
     path: Arc<Path>,
-    lines: Lines<Box<dyn BufRead>>,
-    /// The number of lines that were read.
-    number: usize,
+    items: ItemReader<Box<dyn BufRead>>,
 }
 
 /// Reads the items of files in batches.
@@ -75,29 +74,25 @@ struct Batches {
 }
 
 impl Batches {
-    /// The next item with the length of its line; `None` after the last one.
+    /// The next item with the length of its JSON; `None` after the last one.
     fn next_item(&mut self) -> Result<Option<(Sourced, usize)>, Error> {
         loop {
-            let Some(Current { path, lines, number }) = &mut self.current else {
+            let Some(Current { path, items }) = &mut self.current else {
                 let Some(path) = self.files.next() else { return Ok(None) };
-                let lines = open(&path).map_err(|error| failed(&path, None, error))?;
-                let lines = Lines::new(lines);
-                self.current = Some(Current { path: path.into(), lines, number: 0 });
+                let input = open(&path).map_err(|error| failed(&path, None, error))?;
+                self.current = Some(Current { path: path.into(), items: ItemReader::new(input) });
                 continue;
             };
-            *number += 1;
-            let line = lines.next_line().map_err(|error| failed(path, Some(*number), error))?;
-            let Some(text) = line else {
-                self.current = None;
-                continue;
-            };
-            if !text.trim().is_empty() {
-                let item = parse(&text).map_err(|reason| failed(path, Some(*number), reason))?;
-                return Ok(Some((
-                    Sourced { item, file: Arc::clone(path), line: *number },
-                    text.len(),
-                )));
+            let next = items.next_item();
+            if let Some(item) = next.map_err(|reason| failed(path, Some(items.line), reason))? {
+                let len = item.to_string().len();
+                return Ok(Some((Sourced { item, file: Arc::clone(path), line: items.line }, len)));
             }
+            if items.is_partial_scan {
+                let name = readable(path.as_os_str().as_encoded_bytes());
+                eprintln!("Warning: {name} ends before the last page of its scan");
+            }
+            self.current = None;
         }
     }
 
@@ -118,28 +113,6 @@ impl Iterator for Batches {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.next_batch().map(|batch| (!batch.is_empty()).then_some(batch)).transpose()
-    }
-}
-
-/// The item in a line, with or without `{"Item": …}` around it.
-fn parse(line: &str) -> Result<Value, String> {
-    let mut json: Value =
-        serde_json::from_str(line).map_err(|error| format!("this is not an item: {error}"))?;
-    let Some(object) = json.as_object_mut() else {
-        return Err("this is not an item".to_owned());
-    };
-    if object.contains_key("NewImage") && object.contains_key("Keys") {
-        return Err("incremental exports cannot be imported, only full ones".to_owned());
-    }
-    // Unwrap `{"Item": …}` only if the inner values are all objects. This check distinguishes the wrapper from a bare
-    // item whose only attribute is named `Item`. The only attribute of an item must be its primary key, so the
-    // attribute's value looks like `{"S": "a"}` and contains no objects.
-    let is_item =
-        |inner: &Value| inner.as_object().is_some_and(|inner| inner.values().all(Value::is_object));
-    let is_alone = object.len() == 1;
-    match object.get_mut("Item") {
-        Some(inner) if is_alone && is_item(inner) => Ok(inner.take()),
-        _ => Ok(json),
     }
 }
 
@@ -282,18 +255,6 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-
-    #[test]
-    fn items_are_read_from_exports_and_scans() {
-        let item = json!({"id": {"S": "a"}, "Item": {"M": {}}});
-        assert_eq!(parse(&json!({ "Item": item }).to_string()), Ok(item.clone()));
-        assert_eq!(parse(&item.to_string()), Ok(item));
-        let key_only = json!({"Item": {"S": "a"}});
-        assert_eq!(parse(&key_only.to_string()), Ok(key_only));
-        for bad in ["", "[]", "{", r#"{"Keys": {}, "NewImage": {}}"#] {
-            assert!(parse(bad).is_err(), "{bad}");
-        }
-    }
 
     /// Regression: batches were written concurrently, so an earlier item could overwrite a later item with the same
     /// key.

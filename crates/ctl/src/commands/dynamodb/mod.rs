@@ -3,10 +3,12 @@
 //! - [`api`]: sends DynamoDB requests
 //! - [`import`]: writes the items of an export to a table
 //! - [`files`]: finds and verifies the files of an export
+//! - [`items`]: reads the items in a file
 
 mod api;
 mod files;
 mod import;
+mod items;
 
 use std::io::Write;
 
