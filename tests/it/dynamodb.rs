@@ -540,6 +540,23 @@ async fn an_export_is_imported_into_a_new_table() {
     }
 }
 
+#[tokio::test]
+async fn statements_of_a_batch_have_their_own_results() {
+    let member = Server::start_alone_with(&program_under_test(), &[URL_FLAG]);
+    let mut client = DynamoDb::to(&member).await;
+    client.call("CreateTable", &table("items")).await.unwrap();
+    let insert = json!({"Statement": "INSERT INTO items VALUE {'id': 'a', 'n': 1}"});
+    let update = json!({"Statement": "UPDATE items SET n = n + 1 WHERE id = 'a'"});
+    let batch = json!({"Statements": [insert, insert, update]});
+    let response = client.call("BatchExecuteStatement", &batch).await.unwrap();
+    assert_eq!(response["Responses"][1]["Error"]["Code"], "DuplicateItem");
+    let duplicate = client.call("ExecuteStatement", &insert).await;
+    assert_eq!(duplicate, Err("DuplicateItemException".to_owned()));
+    let select = json!({"Statement": "SELECT n FROM items", "ConsistentRead": true});
+    let response = client.call("ExecuteStatement", &select).await.unwrap();
+    assert_eq!(response["Items"], json!([{"n": {"N": "2"}}]));
+}
+
 /// Regression: a projection with many paths into one list scanned that list from its beginning for each path. Writes
 /// were blocked meanwhile.
 #[tokio::test]
