@@ -1,12 +1,13 @@
 //! Parses whole statements.
 //!
 //! ```text
-//! SELECT ("*" | path {"," path}) FROM table ["." index] [WHERE cond] [ORDER BY path [ASC | DESC] {"," path [ASC | DESC]}]
+//! SELECT ("*" | path {"," path}) FROM table ["." index] [WHERE cond] [ORDER BY order {"," order}]
 //! INSERT INTO table VALUE value
 //! UPDATE table clause {clause} WHERE cond [returning]
 //! FROM table WHERE cond clause {clause} [returning]
 //! DELETE FROM table WHERE cond [returning]
 //! EXISTS "(" select ")"
+//! order     = path [ASC | DESC]
 //! returning = RETURNING (ALL | MODIFIED) (OLD | NEW) "*"
 //! ```
 

@@ -107,8 +107,8 @@ fn item(mut json: Value) -> Result<Value, String> {
     if json["NewImage"].is_object() && json["Keys"].is_object() {
         return Err("incremental exports cannot be imported, only full ones".to_owned());
     }
-    // A bare item whose only attribute is named `Item` looks like `{"Item": {"S": "a"}}`, because that attribute must be
-    // its key. Such an item is not unwrapped, since the inner object is not an item.
+    // A bare item whose only attribute is named `Item` looks like `{"Item": {"S": "a"}}`, because that attribute must
+    // be its key. Such an item is not unwrapped, since the inner object is not an item.
     if json.as_object().is_some_and(|object| object.len() == 1) && is_item(&json["Item"]) {
         return Ok(json["Item"].take());
     }
