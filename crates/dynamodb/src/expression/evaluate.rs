@@ -209,7 +209,9 @@ fn is_ascending(a: ValueRef<'_>, b: ValueRef<'_>) -> bool {
 fn contains(whole: ValueRef<'_>, part: ValueRef<'_>) -> bool {
     match whole.kind {
         Kind::S | Kind::B if whole.kind == part.kind => {
-            memmem::find(whole.payload, part.payload).is_some()
+            // Compare the lengths first: `find` reads all of `part`, however short `whole` is.
+            part.payload.len() <= whole.payload.len()
+                && memmem::find(whole.payload, part.payload).is_some()
         }
         Kind::L => whole.elements().any(|element| element == part),
         kind if kind.member() == Some(part.kind) => {

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 
 use crate::value::{Kind, Value};
 
+/// For each item, every operand of a filter counts as this many searched bytes. This charge bounds the work of a
+/// filter even if the items are small.
+pub(crate) const OPERAND_BYTES: usize = 16;
+
 /// A step of a path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
@@ -147,17 +151,24 @@ impl Condition {
 }
 
 impl Condition {
-    /// The number of paths and values in the condition.
-    pub(crate) fn operand_count(&self) -> usize {
+    /// The work for evaluating the condition on one item, apart from searching the item, as a number of searched bytes.
+    /// Each operand counts as [`OPERAND_BYTES`], and a value also with its length.
+    pub(crate) fn operand_bytes(&self) -> usize {
+        let of = |operand: &Operand| match operand {
+            Operand::Value(value) => OPERAND_BYTES + value.encoded_len(),
+            Operand::Path(_) | Operand::Size(_) => OPERAND_BYTES,
+        };
         match self {
             Condition::And(all) | Condition::Or(all) => {
-                all.iter().map(Condition::operand_count).sum()
+                all.iter().map(Condition::operand_bytes).sum()
             }
-            Condition::Not(condition) => condition.operand_count(),
-            Condition::Exists(_) | Condition::NotExists(_) | Condition::Type(..) => 1,
-            Condition::Compare(..) | Condition::BeginsWith(..) | Condition::Contains(..) => 2,
-            Condition::Between(..) => 3,
-            Condition::In(_, list) => 1 + list.len(),
+            Condition::Not(condition) => condition.operand_bytes(),
+            Condition::Exists(_) | Condition::NotExists(_) | Condition::Type(..) => OPERAND_BYTES,
+            Condition::Compare(_, a, b)
+            | Condition::BeginsWith(a, b)
+            | Condition::Contains(a, b) => of(a) + of(b),
+            Condition::Between(a, b, c) => of(a) + of(b) + of(c),
+            Condition::In(a, list) => of(a) + list.iter().map(of).sum::<usize>(),
         }
     }
 }

@@ -26,10 +26,7 @@ const ROWS_AT_ONCE: usize = 500;
 const BYTES_AT_ONCE: usize = 4 << 20;
 /// The maximum number of bytes that the filter searches for a page. Each path in the filter may search a large part of
 /// an item.
-const SEARCHED_BYTES_MAX: usize = 256 << 20;
-/// For each item, every operand of the filter counts as this many searched bytes. This charge bounds the work of a
-/// filter even if the items are small.
-pub(super) const OPERAND_BYTES: usize = 16;
+pub(super) const SEARCHED_BYTES_MAX: usize = 256 << 20;
 
 /// The items collected for a page so far, not yet filtered.
 #[derive(Debug)]
@@ -173,8 +170,8 @@ impl Search {
         let before = page.copies.len();
         page.copies.push(row);
         let copied = page.copies.len() - before;
-        let (paths, operands) = self.filter_size;
-        page.searched_bytes += paths * copied + operands * OPERAND_BYTES;
+        let (paths, operand_bytes) = self.filter_size;
+        page.searched_bytes += paths * copied + operand_bytes;
     }
 
     /// Whether the response needs only the number of items read.

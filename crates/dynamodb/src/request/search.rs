@@ -9,7 +9,7 @@ use super::partition::Partition;
 use crate::error::{Error, ErrorKind};
 use crate::expression::key_condition::{KeyConditions, KeyTest};
 use crate::expression::parser::Placeholders;
-use crate::expression::tree::{Comparator, Condition, Path};
+use crate::expression::tree::{Comparator, Condition, OPERAND_BYTES, Path};
 use crate::expression::{condition, key_condition, legacy};
 use crate::partiql::statement::Statement;
 use crate::tables::definition::SecondaryIndex;
@@ -31,7 +31,7 @@ pub(crate) struct Search {
     /// The conditions of a Query.
     pub(super) keys: Option<KeyConditions>,
     pub(super) filter: Option<Condition>,
-    /// The number of paths in the filter, and the number of its operands. The paths of the projection count as
+    /// The number of paths in the filter, and its [`Condition::operand_bytes`]. The paths of the projection count as
     /// operands.
     pub(super) filter_size: (usize, usize),
     has_old_filter: bool,
@@ -93,11 +93,11 @@ impl Search {
         let mut filter_size = filter.as_ref().map_or((0, 0), |filter| {
             let mut paths = 0;
             filter.visit_paths(&mut |_| paths += 1);
-            (paths, filter.operand_count())
+            (paths, filter.operand_bytes())
         });
         // Count the projected paths too: each path is looked up in each item, and `AttributesToGet` can list over
         // 100,000 paths.
-        filter_size.1 += selection.paths.len();
+        filter_size.1 += selection.paths.len() * OPERAND_BYTES;
         Ok(Search {
             table,
             index,
@@ -126,13 +126,16 @@ impl Search {
         report: Report,
     ) -> Search {
         let paths: Vec<Path> = statement.columns.iter().map(|(_, path)| path.clone()).collect();
-        let operands: usize = statement.conditions.iter().map(Condition::operand_count).sum();
+        let operands: usize = statement.conditions.iter().map(Condition::operand_bytes).sum();
         Search {
             table: TableName::new(&statement.table),
             index: statement.index.clone(),
             keys: None,
             filter: None,
-            filter_size: (statement.condition_paths().len(), operands + paths.len()),
+            filter_size: (
+                statement.condition_paths().len(),
+                operands + paths.len() * OPERAND_BYTES,
+            ),
             has_old_filter: false,
             selection: Selection { projection: None, paths },
             select: None,

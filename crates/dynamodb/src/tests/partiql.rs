@@ -351,3 +351,13 @@ fn statements_name_their_tables_and_items_for_permissions_and_audit() {
     ];
     assert_eq!(write.written_items(&cluster.leader.tables), Some(expected));
 }
+
+/// Regression: a large value in a condition was compared with every item of a page, and counted as a small operand.
+#[test]
+fn large_values_in_a_condition_shorten_the_page() {
+    let mut cluster = filled();
+    (5..100).for_each(|sk| put(&mut cluster, json!({"pk": "a", "sk": sk})));
+    let text = "SELECT * FROM table WHERE contains(?, pk)";
+    let request = json!({"Statement": text, "Parameters": [{"S": "x".repeat(3_500_000)}]});
+    assert!(cluster.call("ExecuteStatement", request).unwrap()["NextToken"].is_string());
+}

@@ -4,12 +4,14 @@ use super::plan::Point;
 use super::responses::{put_consumed, put_failure};
 use super::select::{is_selected, put_columns};
 use crate::error::Error;
+use crate::expression::tree::Condition;
 use crate::json::{JSON_BYTES_MAX, Object};
 use crate::partiql::statement::Statement;
 use crate::request::capacity::{Consumed, read_halves};
 use crate::request::copies::Copies;
 use crate::request::fields::{Report, TableName, entry_of};
 use crate::request::key;
+use crate::request::page::SEARCHED_BYTES_MAX;
 use crate::tables::Tables;
 use crate::tables::key::{AsKeyRef, Key};
 use crate::tables::write::TRANSACTION_BYTES_MAX;
@@ -45,7 +47,13 @@ pub(crate) struct PointItem {
 }
 
 impl PointRead {
-    fn select(&self, tables: &Tables, operation: &str) -> Result<PointItem, Error> {
+    /// Copies the item. `total_work` is the work of the request so far; the read is refused if that is too much.
+    fn select(
+        &self,
+        tables: &Tables,
+        operation: &str,
+        total_work: &mut usize,
+    ) -> Result<PointItem, Error> {
         let table = tables.table(self.table.name()).ok_or_else(Error::no_table)?;
         let keys = &table.definition.keys;
         let point = Point::new(&self.statement, keys)?.filter(|_| self.statement.index.is_none());
@@ -57,7 +65,14 @@ impl PointRead {
         let row = table.row(key.key_ref());
         row.into_iter().for_each(|row| copies.push(row));
         let size = row.map_or(0, |row| row.item(keys).size());
-        let work = copies.len() * self.statement.condition_paths().len();
+        let operands: usize = self.statement.conditions.iter().map(Condition::operand_bytes).sum();
+        let work = copies.len() * self.statement.condition_paths().len() + operands;
+        if *total_work > SEARCHED_BYTES_MAX {
+            return Err(Error::validation(
+                "The conditions of the statements search more than 256 MB of items",
+            ));
+        }
+        *total_work += work;
         Ok(PointItem { key, copies, size, work })
     }
 }
@@ -69,15 +84,18 @@ impl PointReads {
     }
 
     pub(crate) fn select(&self, tables: &Tables) -> Result<Vec<Result<PointItem, Error>>, Error> {
+        let mut work = 0;
         if !self.is_transaction {
             let reads = self.reads.iter().map(|read| read.as_ref().map_err(Error::clone));
-            return Ok(reads.map(|read| read?.select(tables, "BatchExecuteStatement")).collect());
+            return Ok(reads
+                .map(|read| read?.select(tables, "BatchExecuteStatement", &mut work))
+                .collect());
         }
         let mut found = Vec::new();
         let mut keys = Vec::new();
         let mut bytes = 0;
         for read in self.reads.iter().flatten() {
-            let item = read.select(tables, "ExecuteTransaction")?;
+            let item = read.select(tables, "ExecuteTransaction", &mut work)?;
             bytes += item.size;
             if bytes > TRANSACTION_BYTES_MAX {
                 return Err(Error::large_transaction());

@@ -77,9 +77,9 @@ pub(super) fn put_columns(out: &mut Vec<u8>, statement: &Statement, item: &Item<
 
 impl Select {
     pub(crate) fn select(&self, tables: &Tables) -> Result<SelectPage, Error> {
-        let table = tables.table(&self.statement.table).ok_or_else(Error::no_table)?;
         let mut search =
             Search::of_statement(&self.statement, self.limit, self.is_consistent, self.report);
+        let table = tables.table(search.table.name()).ok_or_else(Error::no_table)?;
         let source = search.source(table)?;
         if source.keys.is_multi_attribute() {
             return Err(Error::validation(
