@@ -320,6 +320,10 @@ impl Proposer {
             let node = Arc::clone(&node);
             tasks::spawn("proposal", async move {
                 let unsettled = proposer.write_attempt(&node, attempt).await;
+                let timeout = proposer.queue.lock().separate.follower_timeout();
+                if let Some(timeout) = timeout.filter(|_| node.is_leader() && !shares.is_empty()) {
+                    node.wait_followers_applied(timeout).await;
+                }
                 proposer.queue.lock().separate.finished(&shares, node.is_leader(), clock::now());
                 proposer.separate_queued.notify_one();
                 if let Some(unsettled) = unsettled {

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use openraft::async_runtime::watch::WatchReceiver;
 
+use futures_util::future::join_all;
+
 use super::node::{Health, Node};
 use crate::clock;
 
@@ -138,12 +140,26 @@ impl Node {
 
     /// Waits until this member has applied the entries that it knows to be committed now, or has stalled.
     pub async fn wait_backlog_applied(&self) {
-        let committed = self.committed_index();
+        self.wait_applied_or_stalled(self.committed_index()).await;
+    }
+
+    /// Waits until the other members have applied all entries that this member has applied, but at most for `timeout`.
+    /// It does not wait for members that are unreachable, have stalled, or run a release before 0.4.0.
+    pub async fn wait_followers_applied(&self, timeout: Duration) {
+        let (index, peers) = (self.applied_index(), self.peers());
+        let others = peers.responsive(self.members()).into_iter();
+        let all = join_all(others.map(|id| peers.await_applied(id, index, timeout)));
+        // After the timeout, the caller continues without the slow members.
+        drop(tokio::time::timeout(timeout, all).await);
+    }
+
+    /// Waits until this member has applied the entry at `index`, or has stalled.
+    pub(super) async fn wait_applied_or_stalled(&self, index: u64) {
         let (mut applied, mut health) = (self.replica.applied(), self.health.subscribe());
         // The senders live as long as `self`.
         tokio::select! {
             biased;
-            _ = applied.wait_for(|index| *index >= committed) => {}
+            _ = applied.wait_for(|applied| *applied >= index) => {}
             _ = health.wait_for(|health| health.is_stalled) => {}
         }
     }

@@ -29,15 +29,15 @@ use crate::limits;
 use crate::pb::quorate::command::Group;
 use crate::pb::quorate::peer::peer_server::Peer;
 use crate::pb::quorate::peer::{
-    AppendRequest, AppendResponse, ChangeRefusal, ChangeReply, ChangeRequest, ConfirmReply,
-    ConfirmRequest, EntryFateReply, EntryFateRequest, FetchSnapshotRequest, ForwardOutcome,
-    ForwardReply, ForwardRequest, HashReply, HashRequest, LeaseRenewReply, LeaseRenewRequest,
-    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply, MembersRequest, ProposeReply,
-    ProposeRequest, PublishReply, PublishRequest, ReadIndexReply, ReadIndexRequest,
-    RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest, RejoinReply,
-    RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply, StandingRequest,
-    Subscriptions, SubscriptionsRequest, TransferLeaderReply, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendRequest, AppendResponse, AwaitAppliedReply, AwaitAppliedRequest, ChangeRefusal,
+    ChangeReply, ChangeRequest, ConfirmReply, ConfirmRequest, EntryFateReply, EntryFateRequest,
+    FetchSnapshotRequest, ForwardOutcome, ForwardReply, ForwardRequest, HashReply, HashRequest,
+    LeaseRenewReply, LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest, MembersReply,
+    MembersRequest, ProposeReply, ProposeRequest, PublishReply, PublishRequest, ReadIndexReply,
+    ReadIndexRequest, RecordReadsReply, RecordReadsRequest, RedisStatusReply, RedisStatusRequest,
+    RejoinReply, RejoinRequest, SnapshotFrame, SnapshotReply, Standing, StandingReply,
+    StandingRequest, Subscriptions, SubscriptionsRequest, TransferLeaderReply,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 /// Handles the requests of other members that the raft layer cannot answer itself.
@@ -320,6 +320,15 @@ impl Peer for PeerService {
             running.handler.missed_messages();
         }
         Ok(Response::new(running.handler.redis_status()))
+    }
+
+    async fn await_applied(
+        &self,
+        request: Request<AwaitAppliedRequest>,
+    ) -> Result<Response<AwaitAppliedReply>, Status> {
+        let (_, running) = self.check(&request)?;
+        running.node.wait_applied_or_stalled(request.get_ref().index).await;
+        Ok(Response::new(AwaitAppliedReply {}))
     }
 
     async fn listened_to(

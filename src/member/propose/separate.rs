@@ -19,13 +19,17 @@ use super::turns::Turns;
 const SLOW: Duration = Duration::from_millis(10);
 
 /// If an entry takes at least `PAUSE_MAX` to apply, a pause precedes the next expensive entry. The pause lets requests
-/// that were waiting for the state reach the log. It lasts a quarter of the measured apply time, but normally at most
-/// `PAUSE_MAX`. If that quarter is longer, only the entry's own shares wait for all of it; see `Rest`.
+/// that were waiting for the state reach the log. It lasts a quarter of the measured apply time, but at most
+/// `PAUSE_MAX`.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The maximum duration of a [`Rest`]. It is below the request timeout, so that a rest period alone cannot make a
-/// command time out.
-const REST_MAX: Duration = Duration::from_secs(4);
+/// After an entry that took at least this long, the leader waits for its followers; see
+/// [`SeparateQueue::follower_timeout`].
+const LONG: Duration = Duration::from_millis(100);
+
+/// The maximum time for which the leader waits for followers. It is below the request timeout, so that this wait alone
+/// cannot make a command time out.
+const FOLLOWER_TIMEOUT_MAX: Duration = Duration::from_secs(6);
 
 /// The maximum number of groups of expensive commands that a follower has in flight.
 const FORWARDED_MAX: usize = 16;
@@ -34,17 +38,6 @@ const FORWARDED_MAX: usize = 16;
 pub(super) enum Waiting {
     Local(QueuedCommand),
     Forwarded(ForwardedGroup),
-}
-
-/// A rest period, which follows an entry that took more than four times `PAUSE_MAX` to apply. The shares that had
-/// commands in that entry get no turn during this period. It lasts a quarter of the entry's apply time.
-///
-/// A follower may still be applying the entry when the leader has finished. Until the follower is done, it cannot read
-/// the state, which it must do to propose its clients' writes. Without the rest period, the next such entry would get
-/// into the log before those writes.
-struct Rest {
-    shares: Vec<Share>,
-    until: Instant,
 }
 
 #[derive(Default)]
@@ -58,9 +51,6 @@ pub(super) struct SeparateQueue {
     /// The longest apply time of any entry since the last expensive entry was started.
     longest_apply: Duration,
     paused_until: Option<Instant>,
-    rest: Option<Rest>,
-    /// Whether the last expensive entry started while other shares were resting.
-    started_during_rest: bool,
 }
 
 impl SeparateQueue {
@@ -116,15 +106,18 @@ impl SeparateQueue {
         self.longest_apply = self.longest_apply.max(took);
     }
 
-    /// When the current pause or rest ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.
+    /// When the current pause ends. [`SeparateQueue::fill`] resets this to `None` once that time has passed.
     pub(super) fn paused_until(&self) -> Option<Instant> {
-        self.paused_until.or(self.rest.as_ref().map(|rest| rest.until))
+        self.paused_until
     }
 
-    /// The shares that have expensive commands and are not resting, in the order of their turns.
-    fn ready_shares(&self) -> impl Iterator<Item = Share> {
-        let resting = self.rest.as_ref().map_or(&[][..], |rest| &rest.shares);
-        self.expensive.shares().filter(|share| !resting.contains(share))
+    /// How long the leader may wait for its followers to apply the expensive entry that it has just applied. Returns
+    /// `None` if the entry was too short for the wait to matter.
+    ///
+    /// A member needs its state to propose its clients' writes. If the next expensive entry reached the log while a
+    /// slower follower was still busy, the writes through that follower would wait for both entries.
+    pub(super) fn follower_timeout(&self) -> Option<Duration> {
+        (self.longest_apply >= LONG).then(|| self.longest_apply.min(FOLLOWER_TIMEOUT_MAX))
     }
 
     /// Fills `entry` with the renewals or expensive commands that are due. Returns the shares of the expensive commands
@@ -137,7 +130,6 @@ impl SeparateQueue {
         now: Instant,
     ) -> Option<Vec<Share>> {
         self.paused_until.take_if(|until| *until <= now);
-        self.rest.take_if(|rest| rest.until <= now);
         if self.renewals.len() > 0 {
             while !entry.is_full()
                 && let Some(renewal) = self.renewals.pop()
@@ -150,8 +142,7 @@ impl SeparateQueue {
         if self.in_flight.len() >= in_flight_max || self.paused_until.is_some() {
             return None;
         }
-        let first = self.ready_shares().find(|share| !self.in_flight.contains(share))?;
-        self.started_during_rest = self.rest.is_some();
+        let first = self.expensive.shares().find(|share| !self.in_flight.contains(share))?;
         let was_slow = std::mem::take(&mut self.longest_apply) >= SLOW;
         let shares = if is_leader && !was_slow {
             self.fill_with_all(entry)
@@ -166,7 +157,7 @@ impl SeparateQueue {
     fn fill_with_all(&mut self, entry: &mut EntryBuilder) -> Vec<Share> {
         let mut shares = Vec::new();
         loop {
-            let Some(share) = self.ready_shares().next() else { return shares };
+            let Some(share) = self.expensive.shares().next() else { return shares };
             if !self.take(entry, share) {
                 return shares;
             }
@@ -220,16 +211,8 @@ impl SeparateQueue {
             // End this share's turn, so that shares that have arrived meanwhile go first.
             self.expensive.end_turn(*share);
         }
-        if !is_leader || shares.is_empty() || self.longest_apply < PAUSE_MAX {
-            return;
-        }
-        let quarter = (self.longest_apply / 4).min(REST_MAX);
-        if quarter <= PAUSE_MAX || self.started_during_rest {
-            // Pause all shares. Otherwise, two shares with very slow entries could alternate without a gap.
-            self.paused_until = Some(now + quarter);
-        } else {
-            self.paused_until = Some(now + PAUSE_MAX);
-            self.rest = Some(Rest { shares: shares.to_vec(), until: now + quarter });
+        if is_leader && !shares.is_empty() && self.longest_apply >= PAUSE_MAX {
+            self.paused_until = Some(now + (self.longest_apply / 4).min(PAUSE_MAX));
         }
     }
 }

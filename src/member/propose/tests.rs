@@ -273,50 +273,14 @@ fn scripts_share_entries_while_they_are_fast_and_take_turns_otherwise() {
     assert_eq!(apply_separate(&proposer, Duration::ZERO), vec![slow; 10]);
 }
 
-/// Applies the leader's next expensive entry, which starts at `start` and takes `took`. Returns its shares, or `None` if
-/// no entry is due.
-fn apply_expensive(proposer: &Proposer, start: Instant, took: Duration) -> Option<Vec<Share>> {
-    let queue = &mut proposer.queue.lock().separate;
-    let shares = queue.fill(&mut EntryBuilder::new(TERM), true, start)?;
-    queue.entry_took(took);
-    queue.finished(&shares, true, start + took);
-    Some(shares)
-}
-
-/// Regression: the next long script was in the log before a slower follower had finished the previous one, so writes
-/// through that follower waited for both.
 #[test]
-fn share_rests_after_a_long_entry_while_others_continue() {
-    let proposer = proposer();
-    let began = clock::now();
-    let at = |ms| began + Duration::from_millis(ms);
-    let share = |source| Some(vec![Share::of(&script(source), 0)]);
-    submit_all(&proposer, [script("long")]);
-    assert_eq!(apply_expensive(&proposer, at(0), Duration::from_secs(4)), share("long"));
-    submit_all(&proposer, [script("long")]);
-    for ms in [4100, 4200] {
-        submit_all(&proposer, [script("lock")]);
-        assert_eq!(apply_expensive(&proposer, at(ms), Duration::ZERO), share("lock"));
+fn wait_for_followers_follows_the_time_of_the_entry() {
+    for (took_ms, timeout_ms) in [(20, None), (900, Some(900)), (60_000, Some(6000))] {
+        let proposer = proposer();
+        proposer.entry_took(Duration::from_millis(took_ms));
+        let timeout = proposer.queue.lock().separate.follower_timeout();
+        assert_eq!(timeout, timeout_ms.map(Duration::from_millis));
     }
-    assert_eq!(apply_expensive(&proposer, at(4900), Duration::ZERO), None);
-    assert_eq!(proposer.queue.lock().separate.paused_until(), Some(at(5000)));
-    assert_eq!(apply_expensive(&proposer, at(5000), Duration::ZERO), share("long"));
-    assert_eq!(proposer.queue.lock().separate.paused_until(), None);
-}
-
-#[test]
-fn all_shares_pause_after_two_long_entries_in_a_row() {
-    const LONG: Duration = Duration::from_secs(4);
-    let proposer = proposer();
-    let began = clock::now();
-    let at = |ms| began + Duration::from_millis(ms);
-    for (source, ms) in [("first", 0), ("second", 4100)] {
-        submit_all(&proposer, [script(source)]);
-        assert!(apply_expensive(&proposer, at(ms), LONG).is_some());
-    }
-    submit_all(&proposer, [script("third")]);
-    assert_eq!(apply_expensive(&proposer, at(9000), LONG), None);
-    assert!(apply_expensive(&proposer, at(9100), LONG).is_some());
 }
 
 #[test]

@@ -15,11 +15,11 @@ use crate::limits;
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::peer_client::PeerClient;
 use crate::pb::quorate::peer::{
-    ChangeRefusal, ChangeReply, ChangeRequest, EntryFateReply, EntryFateRequest,
-    FetchSnapshotRequest, HashReply, HashRequest, LeaseRenewRequest, LeaseTimeToLiveReply,
-    LeaseTimeToLiveRequest, ProposeRequest, PublishRequest, ReadIndexRequest, RecordReadsRequest,
-    RedisStatusReply, RedisStatusRequest, RejoinReply, RejoinRequest, SnapshotFrame, Standing,
-    StandingRequest, Subscriptions, SubscriptionsRequest,
+    AwaitAppliedRequest, ChangeRefusal, ChangeReply, ChangeRequest, EntryFateReply,
+    EntryFateRequest, FetchSnapshotRequest, HashReply, HashRequest, LeaseRenewRequest,
+    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, ProposeRequest, PublishRequest, ReadIndexRequest,
+    RecordReadsRequest, RedisStatusReply, RedisStatusRequest, RejoinReply, RejoinRequest,
+    SnapshotFrame, Standing, StandingRequest, Subscriptions, SubscriptionsRequest,
 };
 
 impl Peers {
@@ -196,6 +196,14 @@ impl Peers {
         let reply = client.redis_status(request).await?;
         self.mark_reachable(target);
         Ok(reply.into_inner())
+    }
+
+    /// Waits until `target` has applied the entry at `index`, or until the call fails.
+    pub(crate) async fn await_applied(&self, target: u64, index: u64, timeout: Duration) {
+        let Ok(channel) = self.channel(target) else { return };
+        let request = self.request_within(timeout, target, AwaitAppliedRequest { index });
+        // A failure does not mark the member as unreachable: it may only be slow, or run an older release.
+        drop(PeerClient::new(channel).await_applied(request).await);
     }
 
     /// Requests the channels and patterns to which the Redis clients of `target` are subscribed.

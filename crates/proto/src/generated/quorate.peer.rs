@@ -537,6 +537,13 @@ pub struct RecordReadsRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordReadsReply {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitAppliedRequest {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitAppliedReply {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisStatusRequest {
     /// Whether the receiver may have missed messages of the sender. If so, it disconnects its subscribers.
     #[prost(bool, tag = "1")]
@@ -1340,6 +1347,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.Peer", "RedisStatus"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns once the receiver has applied an entry, or has stalled. Releases before 0.4.0 lack this call.
+        pub async fn await_applied(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AwaitAppliedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitAppliedReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.Peer/AwaitApplied",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.Peer", "AwaitApplied"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1501,6 +1533,14 @@ pub mod peer_server {
             request: tonic::Request<super::RedisStatusRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RedisStatusReply>,
+            tonic::Status,
+        >;
+        /// Returns once the receiver has applied an entry, or has stalled. Releases before 0.4.0 lack this call.
+        async fn await_applied(
+            &self,
+            request: tonic::Request<super::AwaitAppliedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitAppliedReply>,
             tonic::Status,
         >;
     }
@@ -2534,6 +2574,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RedisStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.Peer/AwaitApplied" => {
+                    #[allow(non_camel_case_types)]
+                    struct AwaitAppliedSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::AwaitAppliedRequest>
+                    for AwaitAppliedSvc<T> {
+                        type Response = super::AwaitAppliedReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AwaitAppliedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::await_applied(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AwaitAppliedSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
