@@ -1,5 +1,5 @@
-//! The properties of each API and data model that the member needs, apart from their commands. All matches are
-//! exhaustive, so that a new model does not compile until it is handled here.
+//! What the member needs to know about each API and data model, other than its commands. All matches are exhaustive, so
+//! that a new model does not compile until it is handled here.
 
 use crate::limits;
 use crate::pb::quorate::command::RedisCommands;
@@ -46,7 +46,7 @@ pub(super) fn no_op(kind: ModelKind) -> Body {
     }
 }
 
-/// The checksums of the data model in the reply of a member.
+/// The checksums that a member's `reply` contains for the data model `kind`.
 pub(super) fn sums_in(reply: &HashReply, kind: ModelKind) -> &[ModelSum] {
     match kind {
         ModelKind::DynamoDb => &reply.dynamodb,

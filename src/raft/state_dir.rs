@@ -81,7 +81,7 @@ pub struct SledStateDir {
 }
 
 impl SledStateDir {
-    /// For a member with the locked `data_dir`.
+    /// Creates the `StateDir` for `data_dir`, which this member has already locked.
     pub fn new(data_dir: DataDir, cache_bytes: usize, account: DiskAccount) -> SledStateDir {
         SledStateDir { data_dir: Arc::new(Mutex::new(data_dir)), cache_bytes, account }
     }

@@ -13,7 +13,7 @@ pub enum Delivery {
         revision: i64,
         /// The events.
         events: Events,
-        /// Events after this revision include the previous pair.
+        /// Events after this revision include the key's previous key-value pair (`prev_kv`).
         prev_after: i64,
         /// Whether the delivery may be split into several responses.
         fragment: bool,

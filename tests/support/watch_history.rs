@@ -1,9 +1,9 @@
 //! Records what watchers receive, and checks their guarantees. Events are ordered, unique, atomic and gapless. Watchers
 //! can be resumed. Progress notifications and previous key-value pairs (`prev_kv`) are correct.
 //!
-//! A [`Recorder`] checks the order of events while it records them. All recorders together yield the history of the
-//! store, because every revision changes a key. [`History::check`] replays this history, and compares each recorder's
-//! events with it.
+//! A [`Recorder`] checks the order of events while it records them. Every revision changes a key and so has an event.
+//! The recorders that watch all keys therefore yield the full history of the store. [`History::check`] replays this
+//! history, and compares each recorder's events with it.
 
 use std::collections::BTreeMap;
 

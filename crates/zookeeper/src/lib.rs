@@ -43,10 +43,10 @@
 //! | [`ExpireSession`](Command::ExpireSession) | by the leader for [`Tree::due_sessions`], every tick | `Done` |
 //! | [`DeleteIdle`](Command::DeleteIdle) | by the leader for [`Tree::due_nodes`], every minute | `Done` |
 //!
-//! Conditions are checked again when a command is applied, so a duplicate or late proposal is harmless. Commands are
-//! decoded from the log with [`Command::decode`]. The [`Caller`] of a connection must be created by the server and
-//! never taken from the client, because session 0 skips the session check, and the identity `super` skips the ACL
-//! check.
+//! When a command is applied, the tree checks that it is still valid, for example that a session is still due to
+//! expire. So a duplicate or late proposal is harmless. Commands are decoded from the log with [`Command::decode`]. The
+//! [`Caller`] of a connection must be created by the server and never taken from the client, because session 0 skips
+//! the session check, and the identity `super` skips the ACL check.
 //!
 //! # Sessions
 //!

@@ -242,7 +242,7 @@ pub(crate) fn encode<M: Message>(message: &M) -> Bytes {
     frame.finish()
 }
 
-/// Builds a message with its prefix in place.
+/// Builds a message and its prefix in one buffer, so that the message need not be copied.
 pub(crate) struct FrameBuilder {
     buffer: BytesMut,
 }

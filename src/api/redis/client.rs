@@ -115,7 +115,7 @@ fn ids(arguments: &[Bytes]) -> Result<(Vec<u64>, usize), Error> {
     Ok((ids, left))
 }
 
-/// Returns `rest`, which is a suffix of `all`, extended at the front by `more` further arguments from `all`.
+/// Returns the last `rest.len() + more` arguments of `all`. `rest` must be a suffix of `all`.
 fn tail(all: &[Bytes], rest: &[Bytes], more: usize) -> Vec<Bytes> {
     all[all.len() - rest.len() - more..].to_vec()
 }

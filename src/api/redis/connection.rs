@@ -152,8 +152,8 @@ impl Connection {
 
     /// Reads more input, while sending pending replies. Returns false at the end of the connection. Cancel-safe.
     ///
-    /// Also returns false on shutdown. It is safe to close the connection at this point, because the only command that
-    /// can be in progress is a blocked one.
+    /// Also returns false on shutdown. Closing the connection is then safe: the only command that can be in progress is
+    /// a blocking one, such as BLPOP, that is still waiting.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
         poll_fn(|context| {
             // Do not wait for the send: the socket wakes this task when it becomes writable, and sending continues.

@@ -50,8 +50,8 @@ pub(super) struct Share {
     api: Api,
     /// A hash of the user's name. A collision only makes two users share their turns.
     user: u32,
-    /// The kind of command: a hash of the script or of the expensive command's name, combined with whether the command
-    /// is large.
+    /// The kind of command. A script is identified by a hash of its text or SHA-1, and an expensive command by a hash
+    /// of its name. The lowest bit is flipped if the command is large.
     kind: u32,
 }
 

@@ -46,8 +46,8 @@ const REJOIN_RETRY: Duration = Duration::from_millis(20);
 /// two starts from the same copy of a disk hardly ever skip the same number of terms.
 const TERMS_SKIPPED_MAX: u64 = 1 << 16;
 
-/// Runs the rejoin check with the other members in `log` and `state`, for at most `timeout`, and saves the result in
-/// `log`.
+/// Runs the rejoin check with the other members that the newest membership in `log` or `state` lists. Waits at most
+/// `timeout`, and saves the result in `log`.
 ///
 /// # Errors
 /// If the disk is known to be stale, the log cannot be written, or the state's membership cannot be decoded.
@@ -194,8 +194,9 @@ impl Node {
         }
         let acknowledged = self.acknowledged_by(from);
         if acknowledged > last {
-            // `allow_shorter_log` lets openraft accept a shorter log only at the next conflict. That is enough. The
-            // restarting member accepts no appends yet, so the first conflict will be caused by its lost entries.
+            // `allow_shorter_log` applies only once: to the next conflict, that is, the next append that does not match
+            // the follower's log. That is enough. The restarting member accepts no appends yet, so the first conflict
+            // will be caused by its lost entries.
             self.allow_shorter_log(from).await;
         }
         let mut reply = rejoin_reply(log, self.member_id());

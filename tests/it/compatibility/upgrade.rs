@@ -2,8 +2,8 @@
 //!
 //! A fixture in `fixtures/format-N/` comes from a cluster whose members were killed. It consists of each member's
 //! packed data directory, and a text that describes the data at the time of the kill. A real cluster started on the
-//! unpacked directories must yield the same text. The files are also read without starting a member, which checks lease
-//! times to the millisecond.
+//! unpacked directories must yield the same text. The test also reads the files without starting a member, so that it
+//! can check lease times to the millisecond.
 //!
 //! A member's ID is derived from its peer URL, so a fixture must always use the same URLs. In the single-member
 //! fixture, the peer URL is never dialed. In the three-member fixture, the members dial each other, so their URLs use

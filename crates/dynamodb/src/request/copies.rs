@@ -37,8 +37,8 @@ impl Copies {
         table.ok_or_else(Error::no_table)
     }
 
-    /// Copies an item. Attributes that the index does not project are left out, because they do not count towards the
-    /// size limit of a page.
+    /// Copies an item. Attributes that the index does not project are left out. They do not count towards the size
+    /// limit of a page, so copying them could take far more memory than that limit.
     pub(crate) fn push(&mut self, row: &Row) {
         put_bytes(&mut self.bytes, row.key());
         match &self.visible {

@@ -14,7 +14,8 @@ use super::stream::Stream;
 use crate::codec::{Reader, put_list, put_number};
 use crate::value::item::Item;
 
-/// The number of items that one step adds to a new index or deletes. A step takes about a millisecond.
+/// The maximum number of items that one step of background work adds to a new index, or deletes from a dropped table. A
+/// step takes about a millisecond.
 pub(super) const STEP_ITEMS: usize = 1000;
 /// A step also ends once its items reach this total size, because larger items take longer to index or delete.
 pub(super) const STEP_BYTES: usize = 8 << 20;
@@ -71,7 +72,8 @@ impl Table {
         self.stored = writer.write((!is_new).then_some(self.stored), record);
     }
 
-    /// Reads the record after its kind. The items and changes are loaded later.
+    /// Reads a table's record. The caller has already read the first byte, which gives the record's kind. The items and
+    /// changes are loaded later.
     pub(crate) fn load(reader: &mut Reader<'_>, stored: Stored) -> Option<Table> {
         let id = reader.number()?;
         let is_dropped = reader.flag()?;

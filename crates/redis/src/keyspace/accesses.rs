@@ -77,8 +77,9 @@ impl Accesses {
         self.all.len()
     }
 
-    /// Marks the changes from position `first` on as undone. They are no longer attributed to their client, so that it is
-    /// notified even with NOLOOP. Otherwise its key would stop being tracked, while it still caches the old value.
+    /// Marks the changes from position `first` on as undone. They are no longer attributed to their client, so that it
+    /// is notified even with NOLOOP. Otherwise the member would stop tracking the key without telling the client, which
+    /// still caches the old value.
     pub(super) fn undo_from(&mut self, first: usize) {
         self.all.iter_mut().skip(first).filter(|it| it.is_change).for_each(|it| it.tracker = 0);
     }

@@ -1,5 +1,6 @@
-//! The functions that scripts call must be charged steps in proportion to the bytes and elements that they produce or
-//! visit. Otherwise, a script could block every member for minutes before it reaches its limit.
+//! A script has a budget of steps. Each function that it calls must use up steps in proportion to the bytes and
+//! elements that the function produces or visits. Otherwise, a script could block every member for minutes before it
+//! reaches its limit.
 
 use std::time::Instant;
 

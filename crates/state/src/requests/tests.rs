@@ -1,5 +1,5 @@
-//! Tests that a retried request gets the same response on every member, and tests the limits on the kept requests and
-//! responses.
+//! Tests of retried requests: every member gives the same response, and the number of kept requests and the size of
+//! their responses are limited.
 
 use bytes::Bytes;
 use quorate_proto::authpb::permission::Type;

@@ -182,7 +182,8 @@ async fn count_keys(client: &Client, directory: &[u8]) -> Result<i64, Error> {
     Ok(range(client, &request, false).await?.count)
 }
 
-/// Finds the directory at `path` and its entries. A key that is not a directory is listed as the only entry.
+/// Finds the directory at `path` and its entries. If no key lies below `path` but `path` is itself a key, returns its
+/// parent directory with that key as the only entry.
 async fn directory(
     client: &Client,
     path: Option<&OsString>,

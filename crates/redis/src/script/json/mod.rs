@@ -23,8 +23,8 @@ pub(super) use config::Config;
 /// memory limit cannot do that, because it does not cover the Rust closures of an instance.
 const LIBRARY_STEPS: u64 = 10_000;
 
-/// Creates the `cjson` table with the settings `config`. From level 2 on, the table has functions that release 0.2.0
-/// lacks.
+/// Creates the `cjson` table with the settings `config`. From feature level 2 on, the table also has `new` and the
+/// functions that change settings.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>, config: &Rc<Cell<Config>>) -> Result<Table> {
     let json = lua.create_table()?;
     let counted = Rc::clone(budget);

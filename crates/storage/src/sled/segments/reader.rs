@@ -32,7 +32,7 @@ impl Segments {
     ) -> io::Result<ControlFlow<()>> {
         let mut from = Id::floor(start);
         let mut buffer = Vec::new();
-        // The writer may merge segments between two blocks, so each block is looked up again.
+        // The writer may merge segments while the scan runs, so each block is looked up in the current list.
         while let Some((block, after)) = self.block_from(from) {
             let flow = block.visit(&mut buffer, &mut |id, value| {
                 let key = id.key();
