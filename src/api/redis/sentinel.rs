@@ -43,7 +43,7 @@ const SUBCOMMANDS: [(&str, i32); 9] = [
 /// own connection, because this port may be open to clients that cannot reach the keys.
 pub(super) fn serves(arguments: &[Bytes]) -> bool {
     const COMMANDS: &str = "auth command hello info ping psubscribe punsubscribe quit reset role subscribe unsubscribe";
-    const CLIENT: &str = "capa getname id info reply setinfo setname";
+    const CLIENT: &str = "capa getname id info no-evict no-touch reply setinfo setname tracking";
     let is_in = |names: &str, word: &Bytes| {
         names.split(' ').any(|name| name.as_bytes().eq_ignore_ascii_case(word))
     };

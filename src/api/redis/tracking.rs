@@ -15,7 +15,7 @@ use quorate_redis::resp::Version;
 
 use super::connection::Connection;
 use super::registry::{ClientEntry, INVALIDATE_CHANNEL, TrackingInfo};
-use super::session::{Call, Incoming, Session, Tracking, TrackingMode as Mode};
+use super::session::{Call, Incoming, ServerMode, Session, Tracking, TrackingMode as Mode};
 use crate::member::{Invalidation, KEYS_AT_ONCE, TrackingOptions};
 
 /// The maximum number of prefixes of a connection, and the maximum length of each.
@@ -112,6 +112,10 @@ fn check_prefixes(existing: &BTreeSet<Data>, added: &[Data]) -> Result<(), Error
 impl Session {
     /// CLIENT TRACKING.
     pub(super) fn set_tracking(&mut self, arguments: &[Bytes]) -> Answer {
+        // A sentinel has no keys to track, but rueidis enables tracking on all of its connections.
+        if self.mode == ServerMode::Sentinel {
+            return Ok(Reply::OK);
+        }
         let options = self.parse_tracking_options(&arguments[3..])?;
         match &arguments[2] {
             word if is(word, "on") => self.enable_tracking(options)?,

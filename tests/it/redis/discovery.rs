@@ -86,7 +86,7 @@ async fn sentinel_port_has_only_the_commands_and_events_of_a_sentinel() {
     let (master, own) = (address(&cluster.members[leader]).await, sentinel_address(follower).await);
     let mut client = Redis::at(&own).await.unwrap();
     assert_eq!(client.call("role").await, "sentinel mymaster");
-    for command in ["get k", "client tracking on bcast", "client pause 1"] {
+    for command in ["get k", "client pause 1"] {
         assert!(client.call(command).await.starts_with("-ERR unknown command"), "{command}");
     }
     let lines =
@@ -95,6 +95,8 @@ async fn sentinel_port_has_only_the_commands_and_events_of_a_sentinel() {
     let other = format!(" port {} ", port(&sentinel_address(&cluster.members[leader]).await));
     until_contains(&mut client, "sentinel sentinels mymaster", &[other]).await;
 
+    assert_eq!(client.call("client tracking on bcast").await, "+OK");
+    assert!(client.call("client info").await.contains(" redir=-1 "), "no keys are reported here");
     client.call("psubscribe *").await;
     assert_eq!(Redis::to(follower).await.call("publish news x").await, ":0");
     cluster.members[leader].kill().await;

@@ -59,7 +59,7 @@ async fn every_kind_of_change_invalidates_a_key_on_another_member() {
         ("del k; hset k a 1", "hset k a 2"),
         ("del k; rpush k a", "lpop k"),
         ("del k; xadd k * a 1", "xadd k * a 2"),
-        ("del k", "eval redis.call('sadd','k','a') 0"),
+        ("del k", "eval \"redis.call('sadd','k','a')\" 0"),
     ] {
         call_all(&mut writer, setup).await;
         assert_eq!(messages(&mut reader).await, NONE, "a key is reported once for each read");
@@ -105,7 +105,7 @@ async fn modes_select_the_reported_keys() {
     let mut writer = Redis::to(&member).await;
     for (options, pipeline, expected) in [
         ("", "get a; set x 1; get b", &["invalidate a", "invalidate b"][..]),
-        ("", "eval redis.call('get','b') 1 a", &["invalidate b"]),
+        ("", "eval \"redis.call('get','b')\" 1 a", &["invalidate b"]),
         ("", "get a; client tracking off", &[]),
         ("optin", "get a; client caching yes; get b; get c", &["invalidate b"]),
         (
