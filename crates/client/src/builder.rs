@@ -134,7 +134,7 @@ impl Builder {
         self
     }
 
-    /// Sets a callback that is told of the failures that the client handles by itself, so that they can be logged.
+    /// Sets a callback for logging the failures that the client recovers from, such as an attempt that is retried.
     /// `observer` must not block.
     pub fn observer(mut self, observer: impl Fn(&Notice<'_>) + Send + Sync + 'static) -> Self {
         self.settings.observer = Some(Arc::new(observer));

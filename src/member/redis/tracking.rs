@@ -154,7 +154,7 @@ impl TrackingTable {
     }
 
     /// Records that the client `id` has read `keys`. The caller must still hold the state's lock. The work is subtracted
-    /// from `steps_left`. When no steps are left, the client is told to empty its cache instead.
+    /// from `steps_left`. Once that reaches 0, the client's whole cache is invalidated instead.
     pub(super) fn register(&self, id: u64, keys: &[&Bytes], steps_left: &mut usize) {
         let mut inner = self.inner.lock();
         for (at, key) in keys.iter().enumerate() {

@@ -250,7 +250,7 @@ async fn rollback_of_10_000_keys_is_one_revision_unless_a_key_changes_meanwhile(
         "Applied 10001 changes as revision 105\nTo undo: quoratectl rollback /app/ --to=104\n";
     assert!(applied.stdout.ends_with(end.as_bytes()), "{}", applied.stderr.escape_ascii());
     assert_eq!(ctl(at, "export /app/"), good);
-    // The changes of these revisions are so many that `history` has to fetch them in many pages.
+    // These revisions have enough changes to make `history` fetch many pages.
     let listed = revisions(at, "/app/ --prefix --keys-only --limit=4");
     assert_eq!(column(&listed, "revision"), json!([105, 103, 102, 101]));
     let sizes = listed.iter().map(|revision| revision["differences"].as_array().unwrap().len());

@@ -57,7 +57,7 @@ fn visit_scans<'c>(txn: &'c TxnRequest, visit: &mut dyn FnMut(KeyRange<'c>)) {
     }
 }
 
-/// Whether `command` has so many scans that [`State::scans_too_often`] could return true.
+/// Whether `command` has enough range scans to need the check in [`State::scans_too_often`].
 pub fn has_many_scans(command: &Body) -> bool {
     let mut count = 0;
     if let Body::Txn(txn) = command {
