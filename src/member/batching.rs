@@ -3,22 +3,19 @@
 //! A log entry has a fixed cost of about fifty times the cost of a command, so commands are batched into shared
 //! entries:
 //!
-//! - If no entry is in flight and no other client was active recently, a command is proposed immediately.
+//! - If no entry is in flight and the previous entry had only one command, a command is proposed immediately.
 //! - While an entry is in flight, new commands wait until that entry completes, or until enough commands are queued to
 //!   justify another entry.
 //! - Clients that got their responses together usually send their next requests together. The next entry therefore
 //!   waits for these *returning* clients, until it has as many commands as the previous entry had. The maximum wait
 //!   depends on how long the previous entry took.
-//! - At moderate load, a cluster of several members keeps a minimum interval between entries instead; see [`spacing`].
+//! - Clients that send independently of their responses do not return, so waiting for them would only add latency.
+//!   After such a futile wait, the following entries do not wait.
 //! - A single-member cluster waits only if its disk is slow. The number of commands that it waits for then includes
 //!   both the returning clients and the commands that arrived during the previous entry. Otherwise the clients would
 //!   split into two groups that alternate, and every client would wait for two flushes.
 
-mod spacing;
-
 use std::time::{Duration, Instant};
-
-use spacing::Spacing;
 
 /// With this many queued commands, an entry is proposed even if other entries are in flight.
 const PROPOSAL_COMMANDS_ENOUGH: usize = 50;
@@ -44,7 +41,6 @@ pub(super) struct Batching {
     /// The number of commands in the last completed attempt, and the number still queued when that attempt ended.
     last_commands: usize,
     queued_before: usize,
-    spacing: Spacing,
     /// Number of commands to wait for.
     expected: usize,
     /// When to stop waiting for the expected commands.
@@ -88,9 +84,6 @@ pub(super) struct FinishedAttempt {
     pub(super) commands: usize,
     /// Number of commands that are queued when the attempt ends.
     pub(super) waiting: usize,
-    /// How many of the `waiting` commands were queued before the attempt's clients got their responses. These commands
-    /// can only have come from other clients, so no client is counted in both `commands` and `early`.
-    pub(super) early: usize,
     pub(super) took: Duration,
 }
 
@@ -111,19 +104,12 @@ impl Batching {
 
     /// When to check again whether commands are due; `None` if that depends on other events.
     pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
-        let until = self.spacing.hold_end(now).or(self.wait_until);
-        until.filter(|until| self.in_flight == 0 && now < *until)
-    }
-
-    /// Records that a command was queued.
-    pub(super) fn queued(&mut self, now: Instant) {
-        self.spacing.queued(now);
+        self.wait_until.filter(|until| self.in_flight == 0 && now < *until)
     }
 
     /// Records the start of an attempt. `commands` is the number of commands in its entry.
     pub(super) fn started(&mut self, commands: usize) {
         self.in_flight += commands;
-        self.spacing.started(commands);
         // A wait was futile if fewer than three quarters of the previous attempt's clients have sent another command.
         // Commands that were already queued when that attempt ended do not count.
         let returned = commands.saturating_sub(self.queued_before);
@@ -140,30 +126,17 @@ impl Batching {
 
     /// Records the end of an attempt, and decides how long to wait for the commands of the next entry.
     pub(super) fn finished(&mut self, attempt: FinishedAttempt, role: Role, now: Instant) {
-        let FinishedAttempt { commands, waiting, early, took } = attempt;
+        let FinishedAttempt { commands, waiting, took } = attempt;
         self.in_flight -= commands;
         self.last_commands = commands;
         self.queued_before = waiting;
-        self.spacing.record(commands + early);
-        let is_sole_member = role == Role::SoleMember;
-        let rest = spacing::INTERVAL.saturating_sub(took);
-        if !is_sole_member && self.spacing.clients() > 1 && rest >= PROPOSAL_WAIT_MIN {
-            self.expected = self.spacing.clients();
-            self.wait_until = None;
-            self.spacing.hold(now + rest);
-            if waiting > 0 {
-                self.spacing.queued(now);
-            }
-            return;
-        }
         let max_wait = role.max_wait(took);
         let all = commands + waiting;
         // A sole member adds the commands that are already queued to the expected number. Expecting only `commands`
         // would split the clients into two groups that alternate.
-        self.expected = if is_sole_member { all - all / 8 } else { commands };
+        self.expected = if role == Role::SoleMember { all - all / 8 } else { commands };
         let is_worth_waiting = commands > 1 && max_wait >= PROPOSAL_WAIT_MIN;
-        let skips_wait = is_sole_member && self.waits_to_skip > 0;
-        self.wait_until = (is_worth_waiting && !skips_wait).then(|| now + max_wait);
+        self.wait_until = (is_worth_waiting && self.waits_to_skip == 0).then(|| now + max_wait);
     }
 }
 
@@ -173,12 +146,11 @@ mod tests {
     use crate::clock;
 
     const TOOK: Duration = Duration::from_millis(2);
-    /// An attempt duration that is too long for spacing to apply.
-    const SLOW: Duration = spacing::INTERVAL;
+    /// An attempt duration after which the wait reaches its maximum.
+    const SLOW: Duration = PROPOSAL_WAIT_MAX;
 
-    /// An attempt whose clients got their responses when it ended.
     fn attempt(commands: usize, waiting: usize, took: Duration) -> FinishedAttempt {
-        FinishedAttempt { commands, waiting, early: waiting, took }
+        FinishedAttempt { commands, waiting, took }
     }
 
     /// The state after an attempt with `commands` by `role`, which took [`SLOW`] and ended at `now`.
@@ -249,6 +221,44 @@ mod tests {
             assert_eq!(next(12, 10, TOOK * 10), (false, true, true), "half of them did not return");
             (1..backoff).for_each(|_| assert!(!next(20, 2, TOOK * 10).0));
             assert!(next(20, 2, TOOK * 10).0);
+        }
+    }
+
+    /// Returns the share of the time in which a leader holds queued commands back, although no entry is in flight.
+    /// `arrives` tells whether a command arrives in a tick of 100 µs.
+    fn share_held(mut arrives: impl FnMut() -> bool) -> f64 {
+        const TICK: Duration = Duration::from_micros(100);
+        const ENTRY_TICKS: u32 = 13;
+        const RUN_TICKS: u32 = 100_000;
+        let start = clock::now();
+        let mut batching = Batching::default();
+        let (mut queued, mut held) = (0, 0);
+        let mut in_flight: Option<(u32, usize)> = None;
+        for tick in 0..RUN_TICKS {
+            let now = start + TICK * tick;
+            if let Some((_, commands)) = in_flight.take_if(|(end, _)| *end == tick) {
+                batching.finished(attempt(commands, queued, TICK * ENTRY_TICKS), Role::Leader, now);
+            }
+            queued += usize::from(arrives());
+            if queued == 0 || in_flight.is_some() {
+                continue;
+            }
+            if batching.is_due(queued, queued, now) {
+                batching.started(queued);
+                in_flight = Some((tick + ENTRY_TICKS, std::mem::take(&mut queued)));
+            } else {
+                held += 1;
+            }
+        }
+        f64::from(held) / f64::from(RUN_TICKS)
+    }
+
+    #[test]
+    fn independent_clients_hardly_ever_wait() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for per_second in [100, 500, 2_000, 4_000] {
+            let held = share_held(|| rng.u32(..10_000) < per_second);
+            assert!(held < 0.05, "{per_second} commands a second are held {held} of the time");
         }
     }
 

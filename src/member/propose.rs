@@ -193,7 +193,7 @@ impl Proposer {
                 self.separate_queued.notify_one();
                 return Ok(receiver);
             }
-            queue.note_arrival(clock::now())
+            queue.is_due(clock::now())
         };
         self.notify_if(is_due);
         Ok(receiver)
@@ -220,7 +220,7 @@ impl Proposer {
         let is_due = {
             let mut queue = self.queue.lock();
             queue.add_forwarded(forwarded);
-            queue.note_arrival(clock::now())
+            queue.is_due(clock::now())
         };
         self.notify_if(is_due);
         receiver
@@ -274,7 +274,6 @@ impl Proposer {
 
     async fn write_ordinary(&self, node: &Node, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let commands = attempt.commands();
-        let sequence = attempt.local_sequence;
         let is_small = attempt.bytes <= SMALL_ATTEMPT_BYTES;
         let started_at = clock::now();
         let mut written = pin!(self.write_attempt(node, attempt));
@@ -285,11 +284,7 @@ impl Proposer {
         };
         let role = role(node);
         let now = clock::now();
-        {
-            let mut queue = self.queue.lock();
-            let attempt = queue.finished_attempt(commands, sequence, now - started_at);
-            queue.batching.finished(attempt, role, now);
-        }
+        self.queue.lock().finished(commands, now - started_at, role, now);
         drop(permit);
         self.queued.notify_one();
         let unsettled = match finished {
@@ -429,7 +424,6 @@ impl Proposer {
         }
         let Some(pending) = self.pending.lock().remove(&group.sequence) else { return };
         assert_eq!(pending.slots.len(), applied.len(), "one outcome for each command");
-        self.queue.lock().answered(group.sequence);
         pending.applied.notify_one();
         let outcomes = applied.into_iter().map(Ok);
         self.deliver(pending.slots.into_iter().zip(outcomes));

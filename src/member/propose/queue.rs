@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::super::batching::{Batching, FinishedAttempt};
+use super::super::batching::{Batching, FinishedAttempt, Role};
 use super::entry::{EntryBuilder, ForwardedGroup, QueuedCommand};
 use super::separate::{SeparateQueue, Waiting};
 use super::share::{Lane, Share};
@@ -37,9 +37,6 @@ pub(super) struct Queue {
     pub(super) weight: usize,
     pub(super) batching: Batching,
     pub(super) separate: SeparateQueue,
-    /// The sequence number of the last group whose clients got their responses, and the number of commands that were
-    /// queued at that time.
-    answered: Option<(u64, usize)>,
     pub(super) last_sequence: u64,
     pub(super) closed: bool,
 }
@@ -62,37 +59,15 @@ impl Queue {
             || self.batching.is_due(self.waiting(), self.weight, now)
     }
 
-    /// Records that a command or a group has arrived. Returns [`Queue::is_due`].
-    pub(super) fn note_arrival(&mut self, now: Instant) -> bool {
-        self.batching.queued(now);
-        self.is_due(now)
-    }
-
     /// Number of queued commands.
     pub(super) fn waiting(&self) -> usize {
         self.local.len() + self.forwarded_commands
     }
 
-    /// Records that the clients of group `sequence` are getting their responses. Commands that arrive from now on may
-    /// be those clients' next requests.
-    pub(super) fn answered(&mut self, sequence: u64) {
-        self.answered = Some((sequence, self.waiting()));
-    }
-
-    /// Summarizes a completed write attempt. `commands` is the number of commands in it, and `local_sequence` is the
-    /// sequence number of this member's group.
-    pub(super) fn finished_attempt(
-        &self,
-        commands: usize,
-        local_sequence: Option<u64>,
-        took: Duration,
-    ) -> FinishedAttempt {
-        let waiting = self.waiting();
-        let early = match self.answered {
-            Some((sequence, queued)) if local_sequence == Some(sequence) => queued.min(waiting),
-            _ => waiting,
-        };
-        FinishedAttempt { commands, waiting, early, took }
+    /// Records the end of a write attempt with `commands` commands.
+    pub(super) fn finished(&mut self, commands: usize, took: Duration, role: Role, now: Instant) {
+        let attempt = FinishedAttempt { commands, waiting: self.waiting(), took };
+        self.batching.finished(attempt, role, now);
     }
 
     /// Whether there is room for a command of `share` whose size is `bytes`.

@@ -129,9 +129,7 @@ fn single_client_does_not_wait_for_others() {
         };
         proposer.complete(GroupId { origin, epoch, sequence }, vec![applied]);
         receiver = proposer.submit(0, put(1)).expect("the queue has space");
-        let mut queue = proposer.queue.lock();
-        let attempt = queue.finished_attempt(1, Some(sequence), TOOK);
-        queue.batching.finished(attempt, Role::Follower, clock::now());
+        proposer.queue.lock().finished(1, TOOK, Role::Follower, clock::now());
     }
     assert!(receiver.try_recv().is_err(), "the last command is queued");
 }
