@@ -7,7 +7,7 @@ use crate::limits;
 use crate::raft::Replica;
 use crate::state::{Event, History, HistoryLimits};
 use crate::storage::StorageError;
-use crate::watch::{HistoryRead, HistorySource};
+use crate::watch::{HistoryRead, HistorySource, KnownEvents};
 
 /// Reads past events from this member's state.
 pub(super) struct StateHistory {
@@ -20,9 +20,10 @@ impl HistorySource for StateHistory {
     fn read(
         &self,
         from: i64,
+        known: Option<KnownEvents>,
         needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
-        let read = self.read_pinned(from, needs_prev_kv);
+        let read = self.read_pinned(from, known, needs_prev_kv);
         // Wake the compactor, which this read may have delayed.
         self.compactor.wake();
         read.inspect_err(|error| (self.on_fatal)(&error.to_string()))
@@ -33,6 +34,7 @@ impl StateHistory {
     fn read_pinned(
         &self,
         from: i64,
+        known: Option<KnownEvents>,
         needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
         let (mut walk, backend, compact) = {
@@ -48,8 +50,16 @@ impl StateHistory {
             events_max: limits::WATCH_CHUNK_EVENTS_MAX,
             bytes_max: limits::WATCH_CHUNK_BYTES_MAX,
         };
-        let mut events = walk.next_events(&*backend, step)?.unwrap_or_default();
-        let is_wanted = |event: &&mut Event| !event.is_create() && needs_prev_kv(&event.key);
+        let mut events = match known {
+            Some(known) => {
+                walk.skip_to(known.next);
+                known.events
+            }
+            None => walk.next_events(&*backend, step)?.unwrap_or_default(),
+        };
+        let is_wanted = |event: &&mut Event| {
+            !event.is_create() && event.prev_kv.is_none() && needs_prev_kv(&event.key)
+        };
         walk.find_prev(&self.replica.state.read(), events.iter_mut().filter(is_wanted));
         walk.read_prev(&*backend, &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact })

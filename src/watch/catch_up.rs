@@ -1,5 +1,6 @@
 //! Lets unsynced watchers, which are behind the live events, catch up. Past events come from the window (the in-memory
-//! buffer of recent events), or are read from the storage on a blocking thread.
+//! buffer of recent events), or are read from the storage on a blocking thread. If the window has the events but lacks
+//! some of their previous pairs, only these pairs are read.
 //!
 //! Each hub (the watchers of one worker thread) has one loop that serves all its unsynced watchers. Each step handles a
 //! bounded group of watchers and a bounded chunk of events. A stream whose queue is full is skipped until its client
@@ -8,6 +9,7 @@
 use std::sync::Arc;
 
 use super::event::{Batch, SharedEvent};
+use super::feed::Recent;
 use super::group::{Keys, WatcherGroup};
 use super::hub::{Hub, Inner, WatcherRef};
 use crate::limits;
@@ -26,6 +28,8 @@ pub trait HistorySource: Send + Sync + 'static {
     /// Reads about [`limits::WATCH_CHUNK_EVENTS_MAX`] events from revision `from` on. If `needs_prev_kv` returns true
     /// for an event's key, the event includes the key's previous key-value pair.
     ///
+    /// If `known` is given, returns these events instead, and reads only their missing previous pairs.
+    ///
     /// Must be called where blocking is allowed.
     ///
     /// # Errors
@@ -33,8 +37,18 @@ pub trait HistorySource: Send + Sync + 'static {
     fn read(
         &self,
         from: i64,
+        known: Option<KnownEvents>,
         needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError>;
+}
+
+/// Events that a [`HistorySource`] does not have to read, because the window has them.
+#[derive(Debug)]
+pub struct KnownEvents {
+    /// All events from the requested revision on, in revision order. Missing previous pairs are not looked up yet.
+    pub events: Vec<Event>,
+    /// The first revision after the events.
+    pub next: i64,
 }
 
 /// The result of reading a [`HistorySource`].
@@ -67,15 +81,27 @@ pub(super) struct ReadPlan {
     watchers: Vec<WatcherRef>,
     /// The keys whose events need previous pairs.
     needs_prev_kv: Vec<Keys>,
+    /// The events from `from` on, if the window has them.
+    recent: Option<Recent>,
 }
 
 impl ReadPlan {
-    pub(super) fn from(&self) -> i64 {
-        self.from
+    /// Performs the read. May block.
+    pub(super) fn read(&self, source: &dyn HistorySource) -> Result<HistoryRead, StorageError> {
+        let wants_prev = |key: &[u8]| self.needs_prev_kv.iter().any(|keys| keys.contains(key));
+        source.read(self.from, self.known_events(), &wants_prev)
     }
 
-    pub(super) fn wants_prev(&self, key: &[u8]) -> bool {
-        self.needs_prev_kv.iter().any(|keys| keys.contains(key))
+    fn known_events(&self) -> Option<KnownEvents> {
+        let Recent { batches, next } = self.recent.as_ref()?;
+        let events = batches.iter().flat_map(|batch| batch.events()).map(SharedEvent::event);
+        let events = events.filter(|event| (self.from..*next).contains(&event.revision.main));
+        // Forget where missing pairs are stored, so that the source reads only those that a watcher wants.
+        let copy = |event: &Event| Event {
+            prev: event.prev.filter(|_| event.prev_kv.is_some()),
+            ..event.clone()
+        };
+        Some(KnownEvents { events: events.map(copy).collect(), next: *next })
     }
 }
 
@@ -97,7 +123,7 @@ impl Hub {
                 let results = results.clone();
                 tasks::spawn("watch-read", async move {
                     let done = tasks::spawn_blocking(move || {
-                        let read = source.read(plan.from(), &|key| plan.wants_prev(key));
+                        let read = plan.read(&*source);
                         (plan, read)
                     });
                     if let Ok(done) = done.await {
@@ -169,7 +195,9 @@ impl Inner {
         let slots = || registry.unsynced.iter().filter(needs);
         let nexts = slots().map(|slot| registry.watcher(*slot).next);
         let from = if highest_first { nexts.max() } else { nexts.min() }?;
-        let mut plan = ReadPlan { from, watchers: Vec::new(), needs_prev_kv: Vec::new() };
+        let recent = self.feed.recent(from, registry.next, limits::WATCH_CHUNK_BYTES_MAX);
+        let recent = recent.filter(|recent| recent.next > from);
+        let mut plan = ReadPlan { from, watchers: Vec::new(), needs_prev_kv: Vec::new(), recent };
         let reach = from.saturating_add(limits::WATCH_CHUNK_EVENTS_MAX as i64);
         let slots = slots().filter(|slot| (from..reach).contains(&registry.watcher(**slot).next));
         for &slot in slots.take(WATCH_CHUNK_WATCHERS_MAX) {

@@ -54,7 +54,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use catch_up::{HistoryRead, HistorySource};
+pub use catch_up::{HistoryRead, HistorySource, KnownEvents};
 pub use delivery::Delivery;
 pub use event::{Batch, Events, Frame, SharedEvent};
 pub use feed::{Counters, Feed, FeedUpdate, Totals};

@@ -5,7 +5,7 @@ mod random;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -27,12 +27,15 @@ struct Member {
     inbox: Mutex<VecDeque<FeedUpdate>>,
     /// The worker thread is busy: updates stay in the inbox.
     is_busy: AtomicBool,
+    /// The number of reads that took events from the storage.
+    scans: AtomicUsize,
 }
 
 impl HistorySource for Member {
     fn read(
         &self,
         from: i64,
+        known: Option<KnownEvents>,
         needs_prev_kv: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HistoryRead, StorageError> {
         let state = self.state.lock();
@@ -42,8 +45,16 @@ impl HistorySource for Member {
             return Ok(HistoryRead::Compacted { revision, oldest });
         };
         let step = HistoryLimits { events_max: 3, bytes_max: 1000 };
-        let mut events = walk.next_events(&**state.backend(), step)?.unwrap_or_default();
-        walk.find_prev(&state, events.iter_mut().filter(|event| needs_prev_kv(&event.key)));
+        self.scans.fetch_add(usize::from(known.is_none()), Relaxed);
+        let mut events = match known {
+            Some(known) => {
+                walk.skip_to(known.next);
+                known.events
+            }
+            None => walk.next_events(&**state.backend(), step)?.unwrap_or_default(),
+        };
+        let is_wanted = |event: &&mut Event| event.prev_kv.is_none() && needs_prev_kv(&event.key);
+        walk.find_prev(&state, events.iter_mut().filter(is_wanted));
         walk.read_prev(&**state.backend(), &mut events, step.bytes_max)?;
         Ok(HistoryRead::Chunk { events, next: walk.next(), compact: state.compact_revision() })
     }
@@ -55,8 +66,8 @@ impl Member {
         let state = State::open(Arc::new(Memory::default()), options).unwrap();
         let feed = Feed::new(1, state.revision(), window_bytes);
         let hub = Hub::new(&feed, 0);
-        let (inbox, is_busy) = Default::default();
-        Arc::new(Member { state: Mutex::new(state), feed, hub, inbox, is_busy })
+        let (inbox, is_busy, scans) = Default::default();
+        Arc::new(Member { state: Mutex::new(state), feed, hub, inbox, is_busy, scans })
     }
 
     /// Passes an update to the hub, now or when the worker thread is free again.
@@ -131,7 +142,7 @@ impl Member {
             while self.hub.with(hub::Inner::catch_up_recent) {}
             let Some(plan) = self.hub.with(|inner| inner.plan_read(highest_first)) else { return };
             highest_first = !highest_first;
-            let read = self.read(plan.from(), &|key| plan.wants_prev(key)).unwrap();
+            let read = plan.read(self).unwrap();
             self.hub.with(|inner| inner.take_read(&plan, read));
         }
     }
@@ -196,6 +207,27 @@ fn synced_watchers_receive_events_immediately() {
     assert_eq!(member.feed.totals().events, 8);
     drop(stream);
     assert_eq!(member.feed.totals(), Totals { events: 8, ..Totals::default() });
+}
+
+/// Regression: after one previous pair that was not cached, a watcher read all following events from the storage.
+#[test]
+fn only_missing_previous_pairs_are_read() {
+    let member = Member::new(1 << 20, 0);
+    let stream = WatchStream::open(&member.hub, 1 << 20);
+    member.watch(&stream, "a", "", 0);
+    // More than one read can return, because of the limit on bytes.
+    let value = |number: usize| format!("{number:0300}");
+    (0..20).for_each(|number| _ = member.put("a", &value(number)));
+    assert_eq!(member.feed.totals().slow_watchers, 1);
+    member.catch_up();
+    let mut events = Vec::new();
+    while let Some(Delivery::Events { events: more, .. }) = stream.try_next() {
+        events.extend(more.as_slice().iter().map(|event| event.event().clone()));
+    }
+    assert_eq!(events.len(), 20);
+    assert!(events.windows(2).all(|pair| pair[1].prev_kv.as_ref() == Some(&pair[0].kv)));
+    assert_eq!(member.scans.load(Relaxed), 0);
+    assert_eq!(member.feed.totals().slow_watchers, 0);
 }
 
 /// Regression: all matches between watchers and the events of one revision were collected at once, which could take
@@ -346,7 +378,7 @@ fn chunks_are_limited_by_the_size_of_previous_pairs() {
     }
     member.apply(vec![delete("a", ""), delete("b", "e"), delete("e", "")]);
     for (from, expected) in [(7, vec![7]), (8, vec![8, 8, 8]), (9, vec![9])] {
-        let HistoryRead::Chunk { events, next, .. } = member.read(from, &|_| true).unwrap() else {
+        let HistoryRead::Chunk { events, next, .. } = member.read(from, None, &|_| true).unwrap() else {
             panic!()
         };
         let mains: Vec<i64> = events.iter().map(|event| event.revision.main).collect();

@@ -69,6 +69,11 @@ impl History {
         self.next
     }
 
+    /// Replaces [`History::next_events`] for a caller that has the events below revision `next` in memory.
+    pub fn skip_to(&mut self, next: i64) {
+        self.next = next;
+    }
+
     /// Returns the next events, or `None` at the end. The list may be empty where history was compacted. The previous
     /// pairs of the events are not filled in; see [`History::find_prev`].
     ///
@@ -111,7 +116,7 @@ impl History {
         Ok(Some(events))
     }
 
-    /// Reads the previous pairs of `events`, after [`History::find_prev`] has looked up their revisions.
+    /// Reads the missing previous pairs of `events`, after [`History::find_prev`] has looked up their revisions.
     ///
     /// A previous pair can be much larger than the new pair. So once the events exceed `bytes_max`, the remaining
     /// events are removed from `events`, and the next step returns them again.
@@ -134,7 +139,7 @@ impl History {
                 return Ok(());
             }
             last = Some(main);
-            if let Some(prev) = event.prev {
+            if let (Some(prev), None) = (event.prev, &event.prev_kv) {
                 // As in etcd, a pair that has been compacted in the meantime is omitted.
                 event.prev_kv = pair_at(backend, prev)?;
                 event.prev = event.prev.filter(|_| event.prev_kv.is_some());
