@@ -22,7 +22,7 @@ use crate::raft::{BaseSnapshot, SledStateDir, Store};
 use crate::state::{Options, Position, State};
 use crate::storage::sled::{SledBackend, SledOptions};
 use crate::storage::{Backend, StorageError};
-use crate::{tasks, wal};
+use crate::{memory, tasks, wal};
 
 /// A member's files in its data directory.
 pub(crate) struct DiskFiles<'c> {
@@ -122,7 +122,17 @@ impl OpenError {
 }
 
 pub(crate) fn state_options(config: &Config) -> Options {
-    Options { value_cache_bytes: config.value_cache_bytes }
+    Options { value_cache_bytes: value_cache_bytes(config, memory::memory_bytes()) }
+}
+
+/// The size of the value cache of a member that may use `memory_bytes`. The default share is small, because clients may
+/// take a third of the memory, and a member that installs a snapshot has two states.
+fn value_cache_bytes(config: &Config, memory_bytes: usize) -> usize {
+    const DEFAULT_BYTES_MAX: usize = 8 << 30;
+    if !config.value_cache_follows_memory {
+        return config.value_cache_bytes;
+    }
+    (memory_bytes / 16).min(DEFAULT_BYTES_MAX).max(config.value_cache_bytes)
 }
 
 impl bootstrap::MemberFiles for DiskFiles<'_> {
@@ -298,6 +308,20 @@ impl wal::WalObserver for LogObserver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn value_cache_follows_memory_unless_its_size_is_given() {
+        let mebibytes = |flags: &[&str], memory_bytes| {
+            let no_file = |_: &Path| Err(io::ErrorKind::NotFound.into());
+            let parsed = Config::from_env(flags.iter().copied(), [("", ""); 0], no_file).unwrap();
+            value_cache_bytes(&parsed.config, memory_bytes) >> 20
+        };
+        assert_eq!(mebibytes(&[], 512 << 20), 64);
+        assert_eq!(mebibytes(&[], 16 << 30), 1024);
+        assert_eq!(mebibytes(&[], usize::MAX), 8192);
+        assert_eq!(mebibytes(&["--quorate-value-cache-bytes=67108864"], 16 << 30), 64);
+        assert_eq!(mebibytes(&["--quorate-value-cache-bytes=0"], 16 << 30), 0);
+    }
 
     /// Regression: on a full disk, the error advised emptying the data directory.
     #[test]

@@ -187,6 +187,8 @@ pub struct Config {
     pub log: LogSettings,
     /// `--quorate-value-cache-bytes`: the size of the cache for recent values.
     pub value_cache_bytes: usize,
+    /// Whether that flag was not given, so that the cache is larger if the member has enough memory.
+    pub value_cache_follows_memory: bool,
     /// `--quorate-wal-segment-bytes`: the size of a log segment.
     pub wal_segment_bytes: u64,
     /// `--quorate-client-memory-bytes`. If 0, the limit is derived from the memory available to the process.
@@ -362,6 +364,7 @@ impl Config {
             reuse_port: values.bool("socket-reuse-port"),
             log: log_settings(values)?,
             value_cache_bytes: size(values.uint("quorate-value-cache-bytes")),
+            value_cache_follows_memory: !values.is_given("quorate-value-cache-bytes"),
             wal_segment_bytes: values.uint("quorate-wal-segment-bytes"),
             client_memory_bytes: values.uint("quorate-client-memory-bytes"),
             worker_threads: Some(size(values.uint("quorate-serving-threads"))).filter(|n| *n > 0),

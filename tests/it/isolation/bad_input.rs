@@ -186,7 +186,8 @@ async fn idle_connections_use_little_memory() {
 #[ignore = "slow: .ci/run runs it"]
 async fn memory_for_large_writes_is_bounded() {
     const WRITERS: usize = 150;
-    let server = Server::start_alone(&program_under_test());
+    let flags = ["--quorate-value-cache-bytes=67108864"];
+    let server = Server::start_alone_with(&program_under_test(), &flags);
     let before = memory(&server);
     let flood = join_all((0..WRITERS).map(|writer| {
         let mut kv = kv(channel(server.endpoint(), Duration::from_secs(60)));
