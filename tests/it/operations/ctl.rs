@@ -324,6 +324,12 @@ fn benches_lose_nothing() {
     assert_eq!(lease["revokes"]["requests"], 20);
     let range = bench("range --prefill --key-space-size 50 --range-keys 20 --limit 5 --total 10");
     assert_eq!(range["keys_read"], 50);
+    let load = "--pods 50 --nodes 5 --page-size 20 --pod-rate 100 --lease-rate 50 --duration 1s";
+    let kubernetes = bench(&format!("kubernetes {load} --watchers 2"));
+    let updates = kubernetes["updates"].as_u64().unwrap();
+    assert!(updates > 0 && !kubernetes["lists"].is_null(), "{kubernetes}");
+    assert_eq!(kubernetes["events_received"], 2 * updates);
+    assert_eq!(kubernetes["events_without_previous"], 0);
 }
 
 /// A snapshot must be private, because it contains all values and password hashes.

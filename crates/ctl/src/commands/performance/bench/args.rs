@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::keys::KeyArgs;
-use super::{lease, watch};
+use super::{kubernetes, lease, watch};
 use crate::flags::{parse_int, parse_positive};
 use crate::go;
 
@@ -26,6 +26,8 @@ pub(super) enum Workload {
     Watch(watch::WatchLoadArgs),
     /// Grant, renew and revoke leases
     Lease(lease::LeaseLoadArgs),
+    /// Update, watch and list pods and node leases, as Kubernetes does
+    Kubernetes(kubernetes::KubernetesArgs),
 }
 
 /// Flags of `bench range`.

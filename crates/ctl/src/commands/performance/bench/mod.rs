@@ -14,10 +14,12 @@
 //! - [`report`]: latencies, throughput and errors
 //! - [`watch`]: `bench watch`
 //! - [`lease`]: `bench lease`
+//! - [`kubernetes`]: `bench kubernetes`
 
 mod args;
 mod connect;
 mod keys;
+mod kubernetes;
 mod lease;
 mod report;
 mod watch;
@@ -70,6 +72,9 @@ pub(crate) async fn run(
         Workload::Range(args) => ("range", &args.load),
         Workload::Watch(args) => return watch::run(args, &client, flags, format, out).await,
         Workload::Lease(args) => return lease::run(args, &client, flags, format, out).await,
+        Workload::Kubernetes(args) => {
+            return kubernetes::run(args, &client, flags, format, out).await;
+        }
     };
     let script = Script::new(&args.workload, load)?;
     let sessions = connect(&client, load.conns, flags.command_timeout).await?;

@@ -89,6 +89,11 @@ impl Errors {
         *self.0.entry(text).or_default() += 1;
     }
 
+    /// The number of errors.
+    pub(super) fn total(&self) -> u64 {
+        self.0.values().sum()
+    }
+
     /// A JSON object from texts to counts.
     pub(super) fn to_json(&self) -> Value {
         json!(self.0)

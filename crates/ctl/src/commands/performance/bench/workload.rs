@@ -98,8 +98,8 @@ impl Script {
                     keys_only: args.keys_only,
                     count_only: args.count_only,
                 },
-                Workload::Watch(_) | Workload::Lease(_) => {
-                    return bad("watch and lease have no script".to_owned());
+                Workload::Watch(_) | Workload::Lease(_) | Workload::Kubernetes(_) => {
+                    return bad("this workload has no script".to_owned());
                 }
             },
             keys: load.keys.clone(),
