@@ -4,6 +4,8 @@
     benches/compare.py run --etcd PATH                  workloads x clients, one member
     benches/compare.py run --members 3 --etcd PATH      the same on three members
     benches/compare.py offered --etcd PATH              latency at a rate that both can sustain
+    benches/compare.py rates --etcd PATH                puts on three members at fixed rates
+    benches/compare.py kubernetes --etcd PATH           pods, node leases, watches and lists
     benches/compare.py restart --etcd PATH              a million keys: memory, restart time
     benches/compare.py plateau --minutes 10 --etcd PATH memory and disk under overwrites
     benches/compare.py history --etcd PATH              put latency with history, and during compaction
@@ -18,9 +20,11 @@ and are stopped at the end, also on Ctrl-C. Needs only Python's standard library
 
 import argparse
 import contextlib
+import json
 import os
 import signal
 import statistics
+import subprocess
 import sys
 import threading
 import time
@@ -114,6 +118,20 @@ def offered(bench):
     table.publish(name, caption, table.markdown(columns, rows), {"cells": cells}, options)
 
 
+def rates(bench: Bench) -> None:
+    """Measures puts at fixed rates. The rate 0 is a closed loop."""
+    options = bench.options
+    cells = [run_cell(bench, "put", options.clients, 0.0, rate) for rate in options.rates]
+    figures = {"per_second": "op/s", "cpu_us": "CPU µs/op", "p50": "p50 ms", "p99": "p99 ms"}
+    columns = ["offered op/s"] + [f"{side} {title}" for title in figures.values() for side in "AB"]
+    rows = [[cell["rate"] or "closed loop"] + [median(cell, side, name) for name in figures for side in "AB"]
+            for cell in cells]
+    caption = bench.caption(
+        f"A is Quorate, B is etcd; {options.members} member(s), puts by {options.clients} clients, medians of "
+        f"{options.pairs} pairs of {options.seconds:g} s, {options.keys} keys, values of {options.value_bytes} bytes")
+    table.publish("rates", caption, table.markdown(columns, rows), {"cells": cells}, options)
+
+
 def run_cells(bench, share=0.0):
     """All cells that the load generator supports."""
     options, cells = bench.options, []
@@ -127,12 +145,12 @@ def run_cells(bench, share=0.0):
     return cells
 
 
-def run_cell(bench, workload, clients, share):
-    """Runs N pairs, in a closed loop or at a fraction of B's maximum rate. A and B alternate in going first."""
+def run_cell(bench, workload, clients, share, rate=0):
+    """Runs N pairs: in a closed loop, at a share of B's maximum rate, or at `rate`. A and B alternate in going first."""
     options = bench.options
     conns = options.conns or min(clients, 16 if options.members == 1 else 15)
     load = Load(workload, clients, conns, options.seconds, keys=options.keys,
-                value_bytes=options.value_bytes)
+                value_bytes=options.value_bytes, rate=rate)
     bench.generator.command(["127.0.0.1:1"], load)  # Fails early if the load is unsupported.
     runs = {"A": [], "B": []}
     with contextlib.ExitStack() as stack:
@@ -408,6 +426,50 @@ def coordination(bench):
     contests.publish(bench, results)
 
 
+# --- kubernetes ----------------------------------------------------------------------------------
+
+def kubernetes(bench: Bench) -> None:
+    """Measures the load of Kubernetes' API servers."""
+    options = bench.options
+    runs: dict[str, list[dict[str, float]]] = {"A": [], "B": []}
+    for pair in range(options.pairs):
+        for side in bench.sides() if pair % 2 == 0 else reversed(bench.sides()):
+            bench.check_time()
+            with bench.cluster(side, options.members, QUOTA + options.flag) as cluster:
+                runs[side].append(kubernetes_once(bench, cluster, pair + 1))
+    names = (runs["A"] or runs["B"])[0]
+    rows = [[name, *(median(runs, side, name) for side in "AB")] for name in names]
+    caption = (
+        f"{options.members} member(s), {options.pods} pods ({options.values}), {options.pod_rate} updates of pods "
+        f"and {options.lease_rate} of node leases a second for {options.seconds} s, three watchers, a list every "
+        f"10 s, a compaction every {options.compact_every} s; medians of {options.pairs} pairs; {table.machine()}.")
+    table.publish("kubernetes", caption, table.markdown(["", "Quorate", "etcd"], rows), runs, options)
+
+
+def kubernetes_once(bench: Bench, cluster: Cluster, seed: int) -> dict[str, float]:
+    """Creates the objects in an empty cluster, runs the load, and returns the figures by name."""
+    options = bench.options
+    flags = {"pods": options.pods, "values": options.values, "pod-rate": options.pod_rate,
+             "lease-rate": options.lease_rate, "duration": f"{options.seconds}s",
+             "compact-interval": f"{options.compact_every}s", "seed": seed, "command-timeout": "60s"}
+    command = [options.ctl, "--endpoints", ",".join(cluster.endpoints), "-w", "json", "bench", "kubernetes",
+               "--keep", *(f"--{name}={value}" for name, value in flags.items())]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=options.time_limit, check=False)
+    if done.returncode != 0:
+        raise RuntimeError(f"{cluster.name} failed: {done.stderr.strip()}\n{done.stdout}")
+    report = json.loads(done.stdout)
+    return {
+        "creating the objects, s": report["creation_seconds"],
+        "updates a second": report["updates_per_second"],
+        "update of a pod, p50 ms": report["pod_updates"]["p50_us"] / 1e3,
+        "update of a pod, p99 ms": report["pod_updates"]["p99_us"] / 1e3,
+        "delay of events, p99 ms": report["events"]["p99_us"] / 1e3,
+        "list of all pods, p50 s": report["lists"]["p50_us"] / 1e6,
+        "CPU of the whole run, s": cluster.cpu_seconds(),
+        "RSS at the end, MiB": cluster.rss_mib(),
+    }
+
+
 # --- operate -------------------------------------------------------------------------------------
 
 def operate(bench):
@@ -456,6 +518,10 @@ def parse():
          keys=10_000, value_bytes=256, warmup=1.0, settle=1.5)
     mode(offered, members=1, pairs=5, seconds=3.0, workloads=WORKLOADS, clients=CLIENTS, conns=0,
          keys=10_000, value_bytes=256, warmup=1.0, settle=1.5, share=0.7)
+    mode(rates, members=3, pairs=3, seconds=3.0, rates=[100, 500, 2000, 4000, 0], clients=64, conns=12,
+         keys=10_000, value_bytes=256, warmup=1.0, settle=1.0)
+    mode(kubernetes, members=1, pairs=3, seconds=30, pods=175_000, values="text", pod_rate=1000,
+         lease_rate=500, compact_every=10)
     mode(restart, keys=1_000_000, value_bytes=100, rounds=3, rest=5.0)
     mode(plateau, minutes=10.0, clients=64, keys=200_000, value_bytes=256, compact_every=10.0,
          sample_seconds=60.0)
