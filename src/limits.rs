@@ -68,6 +68,9 @@ pub const PEER_MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// The interval at which the leader checks membership changes in progress.
 pub const MEMBERS_POLL: Duration = Duration::from_millis(50);
 
+/// The maximum number of read replicas. The leader sends every entry to each of them.
+pub const REPLICAS_MAX: usize = 16;
+
 /// The timeout for the requests that a joining member sends to its peers, for example to ask whether it has run before.
 pub const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

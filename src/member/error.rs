@@ -110,6 +110,8 @@ fn refusal_text(refusal: ChangeRefusal) -> &'static str {
         ChangeRefusal::LearnerNotReady => {
             "can only promote a learner member which is in sync with leader"
         }
+        ChangeRefusal::IsReplica => "a read replica never votes: remove it, and add a new member",
+        ChangeRefusal::TooManyReplicas => "too many read replicas in cluster",
         ChangeRefusal::BeingReplaced => {
             "another new member replaces this one already: remove that one first, or replace it"
         }

@@ -138,7 +138,7 @@ fn change_origin(
     before: &[u64],
     members: &[etcdserverpb::Member],
 ) -> ChangeOrigin {
-    let Change::Add(AddMember { peer_urls, is_learner, replaces }) = change else {
+    let Change::Add(AddMember { peer_urls, is_learner, replaces, .. }) = change else {
         return ChangeOrigin::ThisRequest { added: 0 };
     };
     let has_url =
@@ -175,7 +175,7 @@ mod tests {
         let peer_ur_ls = vec!["http://10.0.0.1:2380".to_owned()];
         let add = |is_learner| {
             let peer_urls = peer_ur_ls.clone();
-            Change::Add(AddMember { peer_urls, is_learner, replaces: 0 })
+            Change::Add(AddMember { peer_urls, is_learner, replaces: 0, is_replica: false })
         };
         let learner = etcdserverpb::Member {
             id: 7,

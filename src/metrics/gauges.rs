@@ -45,6 +45,8 @@ pub struct Gauges {
     pub is_leader: bool,
     /// Whether this member is a learner.
     pub is_learner: bool,
+    /// Whether this member is a read replica.
+    pub is_replica: bool,
     /// The committed index.
     pub committed: u64,
     /// Applied index.
@@ -141,6 +143,8 @@ fn render_raft(gauges: &Gauges, text: &mut String) {
         .single(text, u64::from(gauges.is_leader));
     Family::gauge("etcd_server_is_learner", "Whether this member is a learner: 1 or 0.")
         .single(text, u64::from(gauges.is_learner));
+    Family::gauge("quorate_is_replica", "Whether this member is a read replica: 1 or 0.")
+        .single(text, u64::from(gauges.is_replica));
     Family::gauge(
         "etcd_server_proposals_committed_total",
         "Index of the last committed log entry.",

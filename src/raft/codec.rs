@@ -93,6 +93,7 @@ pub fn membership_to_pb(membership: &Membership) -> pb::Membership {
         peer_urls: node.peer_urls.clone(),
         votes_when_ready: node.votes_when_ready,
         replaces: node.replaces,
+        is_replica: node.is_replica,
     };
     pb::Membership {
         voter_sets: membership.get_joint_config().iter().map(voter_set).collect(),
@@ -105,8 +106,8 @@ pub fn membership_from_pb(message: pb::Membership) -> Result<Membership, CodecEr
     let nodes: BTreeMap<u64, MemberNode> = message
         .nodes
         .into_iter()
-        .map(|pb::Node { id, name, peer_urls, votes_when_ready, replaces }| {
-            (id, MemberNode { name, peer_urls, votes_when_ready, replaces })
+        .map(|pb::Node { id, name, peer_urls, votes_when_ready, replaces, is_replica }| {
+            (id, MemberNode { name, peer_urls, votes_when_ready, replaces, is_replica })
         })
         .collect();
     let voter_sets: Vec<BTreeSet<u64>> =
@@ -217,6 +218,7 @@ mod tests {
             name: name.to_owned(),
             peer_urls: vec![format!("http://{name}:2380"), "http://[::1]:1".to_owned()],
             votes_when_ready: true,
+            is_replica: true,
             replaces: 3,
         };
         let nodes: BTreeMap<u64, MemberNode> =

@@ -18,6 +18,11 @@ use super::types::{StoredMembership, TypeConfig};
 use crate::tasks::watch;
 
 impl Leadership {
+    /// Whether this member refuses most of etcd's requests, as etcd's learners do.
+    pub fn is_restricted_learner(&self) -> bool {
+        self.is_learner && !self.is_replica
+    }
+
     /// The leadership according to openraft, for the member `me`.
     fn of(me: u64, metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
         let membership = &metrics.membership_config;
@@ -28,6 +33,7 @@ impl Leadership {
             leader: metrics.current_leader,
             is_leader: metrics.state == ServerState::Leader,
             is_learner: !is_voter && votes_when_ready == Some(false),
+            is_replica: membership.get_node(&me).is_some_and(|node| node.is_replica),
             is_joining: !is_voter && votes_when_ready == Some(true),
         }
     }

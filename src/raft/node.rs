@@ -65,6 +65,8 @@ pub struct Leadership {
     pub is_leader: bool,
     /// Whether this member is a learner. False if it was added as a voter and is only waiting for its promotion.
     pub is_learner: bool,
+    /// Whether this member is a read replica, which is also a learner.
+    pub is_replica: bool,
     /// Whether this member was added as a voter but is not promoted yet.
     pub is_joining: bool,
 }

@@ -100,6 +100,10 @@ impl Node {
         }
         let leader = leadership.leader?;
         let requested = async { self.peers().read_index(leader, timeout).await.ok() };
+        if leadership.is_learner {
+            // A learner's confirmation does not count, so offering it would only add a round trip.
+            return requested.await;
+        }
         first_index(self.read_index_from(leader), hedge_delay, requested).await
     }
 

@@ -15,6 +15,8 @@ pub struct MemberNode {
     pub votes_when_ready: bool,
     /// The id of the member that is removed when this member becomes a voter; 0 if this member replaces no other.
     pub replaces: u64,
+    /// The member is a read replica: a learner that serves all requests, and is never promoted.
+    pub is_replica: bool,
 }
 
 impl fmt::Display for MemberNode {

@@ -378,7 +378,8 @@ fn chunks_are_limited_by_the_size_of_previous_pairs() {
     }
     member.apply(vec![delete("a", ""), delete("b", "e"), delete("e", "")]);
     for (from, expected) in [(7, vec![7]), (8, vec![8, 8, 8]), (9, vec![9])] {
-        let HistoryRead::Chunk { events, next, .. } = member.read(from, None, &|_| true).unwrap() else {
+        let HistoryRead::Chunk { events, next, .. } = member.read(from, None, &|_| true).unwrap()
+        else {
             panic!()
         };
         let mains: Vec<i64> = events.iter().map(|event| event.revision.main).collect();

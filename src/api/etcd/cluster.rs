@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::grpc::{Code, Status};
 use super::{Api, grpc};
 use crate::config::Url;
+use crate::level::V0_4;
 use crate::member::Error;
 use crate::pb::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -12,7 +13,8 @@ use crate::pb::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 use crate::pb::quorate::operate::{
-    FlagsRequest, FlagsResponse, MemberOutlook, OutlookRequest, OutlookResponse, ReplaceRequest,
+    AddReplicaRequest, FlagsRequest, FlagsResponse, MemberOutlook, OutlookRequest, OutlookResponse,
+    ReplaceRequest,
 };
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::{AddMember, ChangeRefusal, MoveMember};
@@ -41,14 +43,27 @@ impl Api {
         let mut peer_urls = peer_urls(&peer_ur_ls)?;
         // As in etcd: MemberAdd sorts the URLs, MemberUpdate keeps their order.
         peer_urls.sort_unstable();
-        self.add(AddMember { peer_urls, is_learner, replaces: 0 }).await
+        self.add(AddMember { peer_urls, is_learner, replaces: 0, is_replica: false }).await
     }
 
     /// Adds a member that replaces another one.
     pub(super) async fn member_replace(&self, message: Bytes) -> Result<Bytes, Status> {
         let ReplaceRequest { id, peer_urls: urls } = grpc::decode(message)?;
         let peer_urls = peer_urls(&urls)?;
-        self.add(AddMember { peer_urls, is_learner: false, replaces: id }).await
+        self.add(AddMember { peer_urls, is_learner: false, replaces: id, is_replica: false }).await
+    }
+
+    /// Adds a read replica, which has to be started afterwards.
+    pub(super) async fn add_replica(&self, message: Bytes) -> Result<Bytes, Status> {
+        let AddReplicaRequest { peer_urls: urls } = grpc::decode(message)?;
+        let peer_urls = peer_urls(&urls)?;
+        // Check the level here, too, because a leader of an earlier release would add an ordinary learner.
+        self.member.read_barrier(self.client.worker()).await?;
+        if self.member.node().peers().version().cluster_version().level < V0_4 {
+            let text = "read replicas require release 0.4.0 on all members";
+            return Err(Status::new(Code::FailedPrecondition, text));
+        }
+        self.add(AddMember { peer_urls, is_learner: true, replaces: 0, is_replica: true }).await
     }
 
     /// How many failures the cluster tolerates, and the progress of each member. Fails on any member but the leader.

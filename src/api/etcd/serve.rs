@@ -142,7 +142,7 @@ impl Api {
 
     /// As in etcd, a learner serves only a few methods, because its state can be far behind.
     fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
-        if !self.member.node().leadership().is_learner {
+        if !self.member.node().leadership().is_restricted_learner() {
             return Ok(());
         }
         let is_served = match method {

@@ -38,6 +38,7 @@ pub(super) fn read(member: &Member, metrics: &Metrics) -> Gauges {
         is_storage_damaged: node.replica().is_damaged(),
         is_leader: leadership.is_leader && node.has_leader(),
         is_learner: leadership.is_learner,
+        is_replica: leadership.is_replica,
         committed: node.committed_index(),
         applied: node.applied_index(),
         pending: member.pending_proposals(),

@@ -62,7 +62,7 @@ impl Check {
             Check::LinearizableRead => {
                 member.read_barrier(worker).await.map_err(|error| error.to_string())
             }
-            Check::NonLearner if member.node().leadership().is_learner => {
+            Check::NonLearner if member.node().leadership().is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
             }
             Check::NonLearner => Ok(()),

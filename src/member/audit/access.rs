@@ -190,7 +190,12 @@ impl Member {
                 if add.replaces != 0 {
                     fields.id("replaced-member-id", add.replaces);
                 }
-                (if add.replaces == 0 { "MemberAdd" } else { "Replace" }, "added member")
+                let operation = match add {
+                    _ if add.is_replica => "AddReplica",
+                    _ if add.replaces != 0 => "Replace",
+                    _ => "MemberAdd",
+                };
+                (operation, "added member")
             }
             MemberChange::Remove(id) => {
                 let removed = known(*id);

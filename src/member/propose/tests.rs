@@ -187,6 +187,7 @@ const LEADER: Leadership = Leadership {
     leader: Some(1),
     is_leader: true,
     is_learner: false,
+    is_replica: false,
     is_joining: false,
 };
 

@@ -3,7 +3,7 @@
 //! The leader makes one change at a time, based on the current membership. Every new member joins as a learner. If it
 //! was added as a voter, it is a *pending voter*, and is promoted once it has caught up and responds. So growing from
 //! one voter to two does not block writes, whereas etcd accepts no writes until the second member runs. If a leader
-//! does not complete a change, the next leader completes it.
+//! does not complete a change, the next leader completes it. A *read replica* stays a learner.
 //!
 //! **Invariants:**
 //! - A member becomes a voter only if it has caught up and has responded recently. A majority of the resulting voters
@@ -22,7 +22,7 @@ use openraft::{ChangeMembers, ServerState};
 
 use crate::clock;
 use crate::identity::MemberId;
-use crate::level::{V0_2, V0_3};
+use crate::level::{V0_2, V0_3, V0_4};
 use crate::limits;
 use crate::pb::quorate::peer::change_request::Change;
 use crate::pb::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, MoveMember};
@@ -74,6 +74,10 @@ impl MembershipView {
         self.voters.contains(&id) || self.nodes.get(&id).is_some_and(|node| node.votes_when_ready)
     }
 
+    fn is_replica(&self, id: u64) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.is_replica)
+    }
+
     fn voters_and_pending(&self) -> BTreeSet<u64> {
         self.nodes.keys().copied().filter(|id| self.is_voter(*id)).collect()
     }
@@ -85,9 +89,14 @@ impl MembershipView {
         started > (voters.len() + others) / 2
     }
 
-    /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, only the promotion of learners is
-    /// checked.
+    /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, it only checks whether a learner may be
+    /// promoted or replaced.
     fn check(&self, change: &Change, me: u64, is_strict: bool) -> Result<(), ChangeRefusal> {
+        if let Change::Promote(id) | Change::Add(AddMember { replaces: id, .. }) = change
+            && self.is_replica(*id)
+        {
+            return Err(ChangeRefusal::IsReplica);
+        }
         if let Change::Promote(id) = change
             && self.nodes.contains_key(id)
             && !self.is_voter(*id)
@@ -187,7 +196,7 @@ impl MembershipView {
         learners_max: usize,
         new_id: impl FnOnce(&[String]) -> u64,
     ) -> Result<Plan, ChangeRefusal> {
-        let AddMember { peer_urls, is_learner, replaces } = add;
+        let AddMember { peer_urls, is_learner, replaces, is_replica } = add;
         if *replaces != 0 && !self.nodes.contains_key(replaces) {
             return Err(ChangeRefusal::NotFound);
         }
@@ -199,8 +208,12 @@ impl MembershipView {
         if self.is_being_replaced(*replaces) {
             return Err(ChangeRefusal::BeingReplaced);
         }
-        let learners = self.nodes.len() - self.voters_and_pending().len();
-        if *is_learner && learners >= learners_max {
+        let replicas = self.nodes.values().filter(|node| node.is_replica).count();
+        if *is_replica && replicas >= limits::REPLICAS_MAX {
+            return Err(ChangeRefusal::TooManyReplicas);
+        }
+        let learners = self.nodes.len() - self.voters_and_pending().len() - replicas;
+        if *is_learner && !is_replica && learners >= learners_max {
             return Err(ChangeRefusal::TooManyLearners);
         }
         let added = new_id(peer_urls);
@@ -213,6 +226,7 @@ impl MembershipView {
             peer_urls,
             votes_when_ready: !is_learner,
             replaces: pending.map_or(*replaces, |pending| pending.replaces),
+            is_replica: *is_learner && *is_replica,
         };
         let add = ChangeMembers::AddNodes(BTreeMap::from([(added, node)]));
         let step = match pending {
@@ -384,7 +398,8 @@ impl Node {
             return Err(ChangeRefusal::NotLeader);
         }
         let level = self.peers().version().cluster_version().level;
-        if level < V0_2 {
+        let adds_replica = matches!(change, Change::Add(AddMember { is_replica: true, .. }));
+        if level < if adds_replica { V0_4 } else { V0_2 } {
             return if is_early { Ok(None) } else { Err(ChangeRefusal::NotCapable) };
         }
         let seen = self.membership();
@@ -531,7 +546,7 @@ mod tests {
     }
 
     fn add(id: u64, is_learner: bool) -> Change {
-        Change::Add(AddMember { peer_urls: url(id), is_learner, replaces: 0 })
+        Change::Add(AddMember { peer_urls: url(id), is_learner, replaces: 0, is_replica: false })
     }
 
     #[test]
@@ -551,6 +566,31 @@ mod tests {
         assert_eq!(outcome(&one, &Change::Remove(1)), Err(ChangeRefusal::NotEnoughStarted));
         assert!(outcome(&one, &add(3, false)).is_ok());
         assert!(outcome(&one, &Change::Remove(2)).is_ok());
+    }
+
+    #[test]
+    fn replica_never_votes_and_has_a_limit_of_its_own() {
+        let replica = |id| {
+            let peer_urls = url(id);
+            Change::Add(AddMember { peer_urls, is_learner: true, replaces: 0, is_replica: true })
+        };
+        let with_replicas = |count: usize| {
+            let replicas: Vec<u64> = (4..).take(count).collect();
+            let mut all = view(&[1, 2, 3], &replicas);
+            replicas.iter().for_each(|id| all.nodes.get_mut(id).unwrap().is_replica = true);
+            all
+        };
+        assert!(outcome(&view(&[1, 2, 3], &[4]), &replica(5)).is_ok(), "beside a learner");
+        let all = with_replicas(1);
+        assert!(all.next_voter().is_none());
+        assert!(outcome(&all, &add(5, true)).is_ok());
+        assert!(outcome(&all, &Change::Remove(4)).is_ok());
+        let replace = AddMember { peer_urls: url(5), replaces: 4, ..AddMember::default() };
+        for change in [Change::Promote(4), Change::Add(replace)] {
+            assert_eq!(all.check(&change, 1, false), Err(ChangeRefusal::IsReplica));
+        }
+        let full = with_replicas(limits::REPLICAS_MAX);
+        assert_eq!(outcome(&full, &replica(99)).err(), Some(ChangeRefusal::TooManyReplicas));
     }
 
     /// Regression: two pending voters that never ran could not be removed, and no learner could be promoted.
@@ -657,8 +697,14 @@ mod tests {
         let node = all.nodes.get_mut(&4).unwrap();
         node.votes_when_ready = true;
         node.replaces = 3;
-        let replace =
-            |replaces| Change::Add(AddMember { peer_urls: url(5), is_learner: false, replaces });
+        let replace = |replaces| {
+            Change::Add(AddMember {
+                peer_urls: url(5),
+                is_learner: false,
+                replaces,
+                is_replica: false,
+            })
+        };
         assert_eq!(outcome(&all, &replace(3)), Err(ChangeRefusal::BeingReplaced));
         assert!(outcome(&all, &replace(2)).is_ok());
         assert!(outcome(&all, &replace(4)).is_ok(), "it replaces the pending member");

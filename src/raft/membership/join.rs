@@ -258,7 +258,16 @@ mod tests {
         let node = |(id, url, replaces): &(u64, &str, u64)| {
             let name = format!("m{id}");
             let peer_urls = vec![(*url).to_owned()];
-            (*id, MemberNode { name, peer_urls, votes_when_ready: true, replaces: *replaces })
+            (
+                *id,
+                MemberNode {
+                    name,
+                    peer_urls,
+                    votes_when_ready: true,
+                    replaces: *replaces,
+                    is_replica: false,
+                },
+            )
         };
         let all: BTreeMap<u64, MemberNode> = nodes.iter().map(node).collect();
         let membership = codec::Membership::new(vec![[1].into()], all).expect("it is valid");

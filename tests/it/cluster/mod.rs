@@ -4,6 +4,7 @@ mod discovery;
 mod faults;
 pub(crate) mod members;
 mod replacement;
+mod replicas;
 mod snapshot;
 mod starting;
 mod tls;

@@ -408,7 +408,12 @@ impl<'w> Nemesis<'w> {
         // Allow this error before requesting the change. If the old member has joined but is not a voter yet, the
         // change removes it immediately.
         self.hosts[victim].allow_error(&[REMOVED]);
-        let add = AddMember { peer_urls: peer_urls(victim), is_learner: false, replaces: old };
+        let add = AddMember {
+            peer_urls: peer_urls(victim),
+            is_learner: false,
+            replaces: old,
+            is_replica: false,
+        };
         if self.change(victim, &Change::Add(add)).await {
             self.hosts[victim].crash(Crash::Kill).await;
             self.install_new_machine(victim).await;
@@ -424,7 +429,12 @@ impl<'w> Nemesis<'w> {
         if !self.change(victim, &Change::Remove(old)).await {
             return;
         }
-        let add = AddMember { peer_urls: peer_urls(victim), is_learner: false, replaces: 0 };
+        let add = AddMember {
+            peer_urls: peer_urls(victim),
+            is_learner: false,
+            replaces: 0,
+            is_replica: false,
+        };
         if self.change(victim, &Change::Add(add)).await {
             self.hosts[victim].crash(Crash::Kill).await;
             self.install_new_machine(victim).await;

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use quorate::member::Error;
 use quorate::pb::etcdserverpb::Member;
 use quorate::pb::quorate::peer::change_request::Change;
-use quorate::pb::quorate::peer::{AddMember, MoveMember};
+use quorate::pb::quorate::peer::{AddMember, ChangeRefusal, MoveMember};
 use quorate::raft::codec::decode_stored_membership;
 use quorate::raft::log::LogStore;
 use quorate::tasks;
@@ -108,17 +108,23 @@ impl<'w> Operators<'w> {
         let free: Vec<usize> =
             self.hosts.iter().filter(|host| host.is_lost()).map(|host| host.number).collect();
         let free = rng.choice(&free).copied();
-        let add = |is_learner, replaces| {
+        let add = |is_learner, is_replica, replaces| {
             free.map(|free| {
-                Change::Add(AddMember { peer_urls: peer_urls(free), is_learner, replaces })
+                Change::Add(AddMember {
+                    peer_urls: peer_urls(free),
+                    is_learner,
+                    replaces,
+                    is_replica,
+                })
             })
         };
         Some(match rng.u8(..12) {
-            0..3 => ("operator: add", add(false, 0)?),
-            3..5 => ("operator: add a learner", add(true, 0)?),
+            0..3 => ("operator: add", add(false, false, 0)?),
+            3 => ("operator: add a learner", add(true, false, 0)?),
+            4 => ("operator: add a replica", add(true, true, 0)?),
             5..7 => ("operator: promote", Change::Promote(learner)),
             7..9 => ("operator: remove", Change::Remove(member.id)),
-            9..11 => ("operator: replace", add(false, member.id)?),
+            9..11 => ("operator: replace", add(false, false, member.id)?),
             // Do not move a member that has not started yet. It is identified by the URLs with which it was added, so
             // they must not change.
             _ if member.name.is_empty() => return None,
@@ -214,7 +220,8 @@ impl<'w> Operators<'w> {
         }
     }
 
-    /// After all faults have ended: starts the members that were added but never ran, and promotes all learners.
+    /// After all faults have ended: starts the members that were added but never ran, promotes all learners, and removes
+    /// all replicas.
     pub(crate) async fn settle(&self) {
         if !self.world.plan.faults.operators {
             return;
@@ -277,7 +284,10 @@ impl<'w> Operators<'w> {
                 }
             }
             if member.is_learner {
-                self.change(leader, &Change::Promote(member.id)).await;
+                let outcome = self.change(leader, &Change::Promote(member.id)).await;
+                if matches!(outcome, Some(Err(Error::Members(ChangeRefusal::IsReplica)))) {
+                    self.change(leader, &Change::Remove(member.id)).await;
+                }
                 return Some(format!("{:x} is a learner", member.id));
             }
         }

@@ -101,7 +101,8 @@ impl<'w> Restoration<'w> {
     /// Adds a member on the machine `at`, and waits until it is a voter. If `replaces` is not 0, the new member
     /// replaces the member with that id.
     async fn add_member(&self, at: usize, replaces: u64) {
-        let add = AddMember { peer_urls: peer_urls(at), is_learner: false, replaces };
+        let add =
+            AddMember { peer_urls: peer_urls(at), is_learner: false, replaces, is_replica: false };
         while self.hosts[at].is_lost() {
             let contact = self.hosts.iter().find(|host| host.leads());
             // Check the member list, because an earlier attempt with an unknown outcome may have succeeded.

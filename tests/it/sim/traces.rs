@@ -384,7 +384,12 @@ async fn trace_of_a_replacement(cluster: &SimCluster) -> String {
         note(*lost, "loses its disk");
         machine.crash(Crash::Kill).await;
         note(*leader, "is asked to replace follower B");
-        let add = AddMember { peer_urls: peer_urls(*lost), is_learner: false, replaces };
+        let add = AddMember {
+            peer_urls: peer_urls(*lost),
+            is_learner: false,
+            replaces,
+            is_replica: false,
+        };
         cluster.hosts[*leader].change_members(Change::Add(add)).await.unwrap().unwrap();
         write(|trace| _ = trace.names.insert(*lost, "new member"));
         note(*lost, "starts");

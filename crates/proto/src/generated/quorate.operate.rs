@@ -238,6 +238,12 @@ pub struct MemberOutlook {
     pub entries_behind: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddReplicaRequest {
+    /// The peer URLs of the new member.
+    #[prost(string, repeated, tag = "1")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplaceRequest {
     /// The member to replace.
     #[prost(uint64, tag = "1")]
@@ -377,6 +383,31 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Replace"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds a read replica: a member that serves all requests, but never votes or leads. etcd's API lists it as a learner.
+        pub async fn add_replica(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddReplicaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::etcdserverpb::MemberAddResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/AddReplica",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "AddReplica"));
             self.inner.unary(req, path, codec).await
         }
         /// How many more members may fail, and which ones are behind. Only the leader knows both.
@@ -608,6 +639,14 @@ pub mod operate_server {
             tonic::Response<super::super::super::etcdserverpb::MemberAddResponse>,
             tonic::Status,
         >;
+        /// Adds a read replica: a member that serves all requests, but never votes or leads. etcd's API lists it as a learner.
+        async fn add_replica(
+            &self,
+            request: tonic::Request<super::AddReplicaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::etcdserverpb::MemberAddResponse>,
+            tonic::Status,
+        >;
         /// How many more members may fail, and which ones are behind. Only the leader knows both.
         async fn outlook(
             &self,
@@ -816,6 +855,51 @@ pub mod operate_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReplaceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/AddReplica" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddReplicaSvc<T: Operate>(pub Arc<T>);
+                    impl<
+                        T: Operate,
+                    > tonic::server::UnaryService<super::AddReplicaRequest>
+                    for AddReplicaSvc<T> {
+                        type Response = super::super::super::etcdserverpb::MemberAddResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddReplicaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::add_replica(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddReplicaSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -108,6 +108,9 @@ pub struct Node {
     /// The member that is removed when this one becomes a voter.
     #[prost(fixed64, tag = "5")]
     pub replaces: u64,
+    /// Whether the member is a read replica: a learner that serves all requests and is never promoted. From level 3 on.
+    #[prost(bool, tag = "6")]
+    pub is_replica: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredMembership {
@@ -394,6 +397,9 @@ pub struct AddMember {
     /// As in Node.
     #[prost(fixed64, tag = "3")]
     pub replaces: u64,
+    /// As in Node. Requires is_learner.
+    #[prost(bool, tag = "4")]
+    pub is_replica: bool,
 }
 /// Changes the peer URLs of a member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -711,6 +717,10 @@ pub enum ChangeRefusal {
     LearnerNotReady = 10,
     /// Another new member is already replacing the member. From level 2 on.
     BeingReplaced = 11,
+    /// A read replica cannot be promoted or replaced. From level 3 on.
+    IsReplica = 12,
+    /// From level 3 on.
+    TooManyReplicas = 13,
 }
 impl ChangeRefusal {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -731,6 +741,8 @@ impl ChangeRefusal {
             Self::NotLearner => "CHANGE_REFUSAL_NOT_LEARNER",
             Self::LearnerNotReady => "CHANGE_REFUSAL_LEARNER_NOT_READY",
             Self::BeingReplaced => "CHANGE_REFUSAL_BEING_REPLACED",
+            Self::IsReplica => "CHANGE_REFUSAL_IS_REPLICA",
+            Self::TooManyReplicas => "CHANGE_REFUSAL_TOO_MANY_REPLICAS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -748,6 +760,8 @@ impl ChangeRefusal {
             "CHANGE_REFUSAL_NOT_LEARNER" => Some(Self::NotLearner),
             "CHANGE_REFUSAL_LEARNER_NOT_READY" => Some(Self::LearnerNotReady),
             "CHANGE_REFUSAL_BEING_REPLACED" => Some(Self::BeingReplaced),
+            "CHANGE_REFUSAL_IS_REPLICA" => Some(Self::IsReplica),
+            "CHANGE_REFUSAL_TOO_MANY_REPLICAS" => Some(Self::TooManyReplicas),
             _ => None,
         }
     }

@@ -610,6 +610,9 @@ static QUORATE_OPERATE_MEMBEROUTLOOK: Message = Message { name: "quorate.operate
     Field { number: 3, name: "is_present", json_name: "isPresent", kind: Kind::Bool, is_repeated: false, oneof: "" },
     Field { number: 4, name: "entries_behind", json_name: "entriesBehind", kind: Kind::Uint64, is_repeated: false, oneof: "" },
 ] };
+static QUORATE_OPERATE_ADDREPLICAREQUEST: Message = Message { name: "quorate.operate.AddReplicaRequest", fields: &[
+    Field { number: 1, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
 static QUORATE_OPERATE_REPLACEREQUEST: Message = Message { name: "quorate.operate.ReplaceRequest", fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
@@ -710,6 +713,7 @@ impl Described for crate::etcdserverpb::SnapshotRequest { const TABLE: Option<&'
 impl Described for crate::etcdserverpb::StatusRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_STATUSREQUEST); }
 impl Described for crate::etcdserverpb::TxnRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_TXNREQUEST); }
 impl Described for crate::etcdserverpb::WatchRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_WATCHREQUEST); }
+impl Described for crate::quorate::operate::AddReplicaRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ADDREPLICAREQUEST); }
 impl Described for crate::quorate::operate::CallTablesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CALLTABLESREQUEST); }
 impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }
 impl Described for crate::quorate::operate::DeleteAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_DELETEACCESSKEYREQUEST); }

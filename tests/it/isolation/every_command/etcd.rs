@@ -23,8 +23,7 @@ use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers};
 use crate::support::client::{channel, get, kv, put, revision};
 
 /// RPCs that are exempt from this test. They affect other clients by design, and therefore need the role `root`.
-const EXEMPT: &str =
-    "MemberAdd MemberRemove MemberUpdate MemberPromote Replace MoveLeader Downgrade AuthEnable";
+const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace AddReplica MoveLeader Downgrade AuthEnable";
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \

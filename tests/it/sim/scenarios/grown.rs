@@ -22,7 +22,7 @@ impl SimCluster {
     /// Asks the member `contact` to add the machine `at`. If `replaces` is not 0, the new member replaces the member
     /// with that id.
     async fn add_member(&self, contact: usize, at: usize, (is_learner, replaces): (bool, u64)) {
-        let add = AddMember { peer_urls: peer_urls(at), is_learner, replaces };
+        let add = AddMember { peer_urls: peer_urls(at), is_learner, replaces, is_replica: false };
         let added = self.hosts[contact].change_members(Change::Add(add)).await;
         added.expect("it is up").expect("all members are there");
         self.hosts[at].replace_machine();

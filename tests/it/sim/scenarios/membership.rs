@@ -30,7 +30,12 @@ pub(crate) fn a_member_that_never_starts_gets_no_vote(seed: u64) -> Vec<String> 
         let leader = cluster.leader(0..3).await;
         cluster.put(leader, 1, 10).await;
         cluster.settle().await;
-        let add = AddMember { peer_urls: peer_urls(3), is_learner: false, replaces: 0 };
+        let add = AddMember {
+            peer_urls: peer_urls(3),
+            is_learner: false,
+            replaces: 0,
+            is_replica: false,
+        };
         let added = cluster.hosts[leader].change_members(Change::Add(add)).await;
         added.expect("it is up").expect("all members are there");
         sleep(Duration::from_secs(10)).await;
@@ -81,7 +86,8 @@ pub(crate) fn a_removed_learner_is_notified(seed: u64) -> Vec<String> {
     run_scenario_in(Plan { spares: 1, ..Plan::without_faults(seed) }, async |cluster| {
         let leader = cluster.leader(0..3).await;
         cluster.put(leader, 1, 10).await;
-        let add = AddMember { peer_urls: peer_urls(3), is_learner: true, replaces: 0 };
+        let add =
+            AddMember { peer_urls: peer_urls(3), is_learner: true, replaces: 0, is_replica: false };
         let added = cluster.hosts[leader].change_members(Change::Add(add)).await;
         let added = added.expect("it is up").expect("a learner may always come");
         let learner = &cluster.hosts[3];
@@ -109,7 +115,8 @@ pub(crate) fn the_only_member_is_replaced(seed: u64) -> Vec<String> {
         let old = cluster.leader(0..1).await;
         cluster.put(old, 10, 10).await;
         let replaces = member_id(old);
-        let add = AddMember { peer_urls: peer_urls(1), is_learner: false, replaces };
+        let add =
+            AddMember { peer_urls: peer_urls(1), is_learner: false, replaces, is_replica: false };
         let added = cluster.hosts[old].change_members(Change::Add(add)).await;
         added.expect("it is up").expect("a single member may always be replaced");
         cluster.hosts[old].allow_error(&[REMOVED]);

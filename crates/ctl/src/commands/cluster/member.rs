@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
 };
-use quorate_proto::quorate::operate::ReplaceRequest;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
 use crate::client::{Client, Repeat};
 use crate::commands::keys::kv::is_serializable;
@@ -56,6 +56,9 @@ enum MemberVerb {
         /// Add it as a learner, which does not vote until it is promoted
         #[arg(long)]
         learner: bool,
+        /// Add it as a read replica, which serves all requests but never votes
+        #[arg(long, conflicts_with = "learner")]
+        replica: bool,
         /// Name of the member
         #[arg(value_name = "NAME")]
         arguments: Vec<String>,
@@ -117,7 +120,7 @@ pub(crate) async fn run(
             let new = NewMember { peer_urls, name: name.clone() };
             return replace(id, new, !no_wait, flags, out).await;
         }
-        MemberVerb::Add { peer_urls, learner, arguments } => {
+        MemberVerb::Add { peer_urls, learner, replica, arguments } => {
             let [name] = &arguments[..] else {
                 let text = if arguments.is_empty() {
                     "member name not provided"
@@ -126,7 +129,12 @@ pub(crate) async fn run(
                 };
                 return Err(Error::BadArgs(text.to_owned()));
             };
-            add(name, urls(peer_urls)?, *learner, flags).await?
+            let role = match (learner, replica) {
+                (_, true) => Role::Replica,
+                (true, _) => Role::Learner,
+                _ => Role::Voter,
+            };
+            add(name, urls(peer_urls)?, role, flags).await?
         }
         MemberVerb::Remove { arguments } => {
             let request = MemberRemoveRequest { id: id(arguments)? };
@@ -184,21 +192,41 @@ fn urls(list: &str) -> Result<Vec<String>, Error> {
     Ok(list.split(',').map(str::to_owned).collect())
 }
 
+/// The role in which a member is added.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Voter,
+    Learner,
+    Replica,
+}
+
 async fn add(
     name: &str,
     peer_ur_ls: Vec<String>,
-    is_learner: bool,
+    role: Role,
     flags: &GlobalFlags,
 ) -> Result<(Format, MemberChange), Error> {
-    let request = MemberAddRequest { peer_ur_ls, is_learner };
     let (client, format) = client_and_format(flags)?;
-    let call = client.call(Repeat::Never, &request, |session, request| async move {
-        ClusterClient::new(session.channel).member_add(request).await
-    });
-    let response = call.await?;
+    let response = if role == Role::Replica {
+        let request = AddReplicaRequest { peer_urls: peer_ur_ls };
+        let call = client.call(Repeat::Never, &request, |session, request| async move {
+            OperateClient::new(session.channel).add_replica(request).await
+        });
+        call.await?
+    } else {
+        let request = MemberAddRequest { peer_ur_ls, is_learner: role == Role::Learner };
+        let call = client.call(Repeat::Never, &request, |session, request| async move {
+            ClusterClient::new(session.channel).member_add(request).await
+        });
+        call.await?
+    };
     let member = response.member.unwrap_or_default();
     warn_of_local_urls(&response.members, &member);
-    let what = if is_learner { "added as learner to" } else { "added to" };
+    let what = match role {
+        Role::Voter => "added to",
+        Role::Learner => "added as learner to",
+        Role::Replica => "added as read replica to",
+    };
     let id = member.id;
     let header = response.header;
     let members = response.members;
