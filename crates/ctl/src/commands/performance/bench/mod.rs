@@ -121,10 +121,7 @@ pub(crate) async fn run(
     }
     // The results are printed even if keys could not be deleted.
     deleted?;
-    match report.has_answers() {
-        true => Ok(()),
-        false => Err(Error::General("no request succeeded".to_owned())),
-    }
+    report.check()
 }
 
 /// Deletes the keys that a run has written, unless `--keep` is given.

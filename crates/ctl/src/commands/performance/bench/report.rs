@@ -7,6 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
+use crate::error::Error;
 use crate::terminal::paint::counted;
 
 /// Maximum recorded latency in microseconds; higher ones are recorded as this value.
@@ -125,6 +126,14 @@ impl Report {
             misses: 0,
             keys: 0,
             errors: Errors::default(),
+        }
+    }
+
+    /// Fails if no request succeeded.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        match self.has_answers() {
+            true => Ok(()),
+            false => Err(Error::General("no request succeeded".to_owned())),
         }
     }
 

@@ -3,11 +3,13 @@
 //! After all pods and node leases are created, writers update random ones at fixed rates. Meanwhile each API server
 //! watches both resources, one of them lists all pods, and old history is compacted if requested.
 //!
+//! - [`args`]: the flags of the subcommand
 //! - [`objects`]: keys and values
 //! - [`writes`]: creation, updates and compaction
 //! - [`reads`]: watches and lists
 //! - [`results`]: the report
 
+mod args;
 mod objects;
 mod reads;
 mod results;
@@ -17,75 +19,24 @@ use std::cell::{Cell, RefCell};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use futures_util::future::{join_all, try_join_all};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout};
 use tonic::transport::Channel;
 
-use self::objects::{KEY_DIGITS, Objects, Resource, Values};
+pub(super) use self::args::KubernetesArgs;
+use self::objects::{KEY_DIGITS, Objects, Resource};
 use self::results::Results;
 use super::connect::connect;
-use super::keys::KeyArgs;
 use crate::client::{Client, Session, now};
 use crate::error::Error;
-use crate::flags::{GlobalFlags, parse_positive, parse_uint};
-use crate::go;
+use crate::flags::GlobalFlags;
 use crate::print::Format;
 use crate::terminal::signals::Signals;
 
 /// The maximum number of objects. The generator keeps eight bytes for each.
 const OBJECTS_MAX: usize = 100_000_000;
-
-/// Flags of `bench kubernetes`.
-#[derive(Args, Clone, Debug)]
-pub(super) struct KubernetesArgs {
-    /// Number of pods, of 2 to 10 KiB each; 175000 are 1 GiB
-    #[arg(long, default_value = "10000", value_parser = parse_positive)]
-    pods: usize,
-    /// Number of nodes, each with a lease object of 870 bytes
-    #[arg(long, default_value = "1000", value_parser = parse_positive)]
-    nodes: usize,
-    /// Updates of pods per second
-    #[arg(long, default_value = "500", value_parser = parse_uint)]
-    pod_rate: u64,
-    /// Updates of node leases per second
-    #[arg(long, default_value = "500", value_parser = parse_uint)]
-    lease_rate: u64,
-    /// How long to update objects after they are created
-    #[arg(long, default_value = "30s", value_parser = go::parse_duration)]
-    duration: Duration,
-    /// Number of API servers; each watches all objects, with previous values
-    #[arg(long, default_value = "3", value_parser = parse_uint)]
-    watchers: u64,
-    /// Number of clients for each resource, each with one write in flight
-    #[arg(long, default_value = "64", value_parser = parse_positive)]
-    clients: usize,
-    /// Number of connections that the writers share; watchers and lists have their own
-    #[arg(long, default_value = "3", value_parser = parse_positive)]
-    conns: usize,
-    /// Contents of the objects
-    #[arg(long, value_enum, default_value = "text")]
-    values: Values,
-    /// Time between lists of all pods; 0 disables them
-    #[arg(long, default_value = "10s", value_parser = go::parse_duration)]
-    list_interval: Duration,
-    /// Pods per page of a list
-    #[arg(long, default_value = "500", value_parser = parse_positive)]
-    page_size: usize,
-    /// Time between compactions, which delete the older history of ALL keys; 0 disables them
-    #[arg(long, default_value = "0s", value_parser = go::parse_duration)]
-    compact_interval: Duration,
-    /// How long to wait for events after the last write
-    #[arg(long, default_value = "30s", value_parser = go::parse_duration)]
-    drain: Duration,
-    /// Seed of keys and values (default: random, see the report)
-    #[arg(long, value_parser = parse_uint)]
-    seed: Option<u64>,
-    #[command(flatten)]
-    keys: KeyArgs,
-}
 
 /// A running measurement. It uses one thread, and never holds a borrow across an await.
 struct Run<'a> {

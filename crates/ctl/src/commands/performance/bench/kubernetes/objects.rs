@@ -4,10 +4,9 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::ValueEnum;
 use fastrand::Rng;
 
-use super::KubernetesArgs;
+use super::args::{KubernetesArgs, Values};
 
 /// Digits of the number in a key.
 pub(super) const KEY_DIGITS: usize = 9;
@@ -28,15 +27,6 @@ const LINE_OWN_BYTES: usize = 16;
 pub(super) enum Resource {
     Pod,
     Lease,
-}
-
-/// The contents of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Values {
-    /// Similar texts, which compress like plain objects
-    Text,
-    /// Random bytes, like objects that are encrypted at rest
-    Random,
 }
 
 /// Generates keys and values.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::super::report::{Errors, Latencies};
-use super::KubernetesArgs;
+use super::args::KubernetesArgs;
 use super::objects::Resource;
 use crate::error::Error;
 use crate::print::Format;
