@@ -128,11 +128,10 @@ pub(crate) fn state_options(config: &Config) -> Options {
 /// The size of the value cache of a member that may use `memory_bytes`. The default share is small, because clients may
 /// take a third of the memory, and a member that installs a snapshot has two states.
 fn value_cache_bytes(config: &Config, memory_bytes: usize) -> usize {
+    const DEFAULT_BYTES_MIN: usize = 64 << 20;
     const DEFAULT_BYTES_MAX: usize = 8 << 30;
-    if !config.value_cache_follows_memory {
-        return config.value_cache_bytes;
-    }
-    (memory_bytes / 16).min(DEFAULT_BYTES_MAX).max(config.value_cache_bytes)
+    let default = (memory_bytes / 16).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX);
+    config.value_cache_bytes.unwrap_or(default)
 }
 
 impl bootstrap::MemberFiles for DiskFiles<'_> {

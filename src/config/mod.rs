@@ -186,9 +186,8 @@ pub struct Config {
     /// The `--log-*` flags and `--enable-log-rotation`.
     pub log: LogSettings,
     /// `--quorate-value-cache-bytes`: the size of the cache for recent values.
-    pub value_cache_bytes: usize,
-    /// Whether that flag was not given, so that the cache is larger if the member has enough memory.
-    pub value_cache_follows_memory: bool,
+    /// If `None`, the size is derived from the memory available to the process.
+    pub value_cache_bytes: Option<usize>,
     /// `--quorate-wal-segment-bytes`: the size of a log segment.
     pub wal_segment_bytes: u64,
     /// `--quorate-client-memory-bytes`. If 0, the limit is derived from the memory available to the process.
@@ -363,8 +362,7 @@ impl Config {
             features: features(values),
             reuse_port: values.bool("socket-reuse-port"),
             log: log_settings(values)?,
-            value_cache_bytes: size(values.uint("quorate-value-cache-bytes")),
-            value_cache_follows_memory: !values.is_given("quorate-value-cache-bytes"),
+            value_cache_bytes: given_size(values, "quorate-value-cache-bytes"),
             wal_segment_bytes: values.uint("quorate-wal-segment-bytes"),
             client_memory_bytes: values.uint("quorate-client-memory-bytes"),
             worker_threads: Some(size(values.uint("quorate-serving-threads"))).filter(|n| *n > 0),
@@ -457,6 +455,11 @@ fn nonzero<T: Default + PartialEq>(value: T, default: T) -> T {
 
 fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
+}
+
+/// The value of a flag for a size; `None` if the flag is not given.
+fn given_size(values: &Values, flag: &str) -> Option<usize> {
+    Some(size(values.uint(flag))).filter(|_| values.is_given(flag))
 }
 
 /// The value of a flag for a directory; `None` if it is empty.
