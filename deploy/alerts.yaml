@@ -263,3 +263,16 @@ groups:
         annotations:
           summary: "The newest backup on {{ $labels.instance }} is {{ $value | humanizeDuration }} old."
           action: "Check the output of quoratectl backup run."
+      - alert: QuorateBackupBehind
+        expr: time() - quorate_backup_continuous_timestamp_seconds > 120
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} lacks the writes of {{ $value | humanizeDuration }}."
+          action: "Check the bucket and the output of quoratectl backup run: journalctl -u quorate-backup"
+      - alert: QuorateBackupGap
+        expr: increase(quorate_backup_gaps_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} has a gap."
+          action: "quoratectl backup list shows it. If gaps recur, raise --snapshot-catchup-entries on the members."

@@ -41,7 +41,7 @@ strip --strip-debug -o "$root/usr/bin/quoratectl" "$client"
 chmod 755 "$root"/usr/bin/*
 
 # The units in the repository are for programs that were copied to /usr/local/bin by hand.
-for unit in quorate.service quorate-elect@.service; do
+for unit in quorate.service quorate-backup.service quorate-elect@.service; do
     sed 's,/usr/local/bin/,/usr/bin/,' "$deploy/$unit" >"$root/usr/lib/systemd/system/$unit"
 done
 install -m 644 "$deploy/debian/needrestart.conf" "$root/etc/needrestart/conf.d/quorate.conf"

@@ -8,6 +8,8 @@
 #   REDIS_SERVER                         Redis 7.4        conda-forge; needs micromamba
 #   ZOOKEEPER_SERVER, ZOOKEEPER_SOURCE   ZooKeeper 3.9    its Maven packages; needs java and mvn
 #   PROMTOOL                             promtool         PATH, or Debian
+#   AGE                                  age              PATH, or Debian
+#   MINIO                                MinIO 2025.01    conda-forge; the test starts it, and needs curl
 #
 # The servers are new, and listen on free loopback ports. If a program cannot be installed, its variables stay as they
 # are, and the tests that need them report a skip.
@@ -73,5 +75,12 @@ fi
 if [ -z "${PROMTOOL:-}" ] && need_unpacked promtool prometheus; then
     PROMTOOL=$(command -v promtool)
     export PROMTOOL
+fi
+if need_unpacked age age; then
+    AGE=$(command -v age)
+    export AGE
+fi
+if need_debian curl curl && need_conda minio minio-server=2025.01; then
+    export MINIO=$tools/bin/minio
 fi
 "$@"

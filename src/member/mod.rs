@@ -16,6 +16,7 @@
 //! | `changes` | the history of keys for clients, and rollbacks |
 //! | `client` | the identity of a caller |
 //! | `compact` | removing compacted history |
+//! | `continuous` | the log and copies of the state, for continuous backups |
 //! | `corruption` | comparing the members' data |
 //! | `counts`, `histograms`, `usage` | metrics |
 //! | `defragmentation` | requests for a defragmentation after a compaction |
@@ -67,6 +68,7 @@ mod builder;
 mod changes;
 mod client;
 mod compact;
+mod continuous;
 mod coordination;
 mod corruption;
 mod counts;
@@ -106,6 +108,7 @@ pub(crate) use auth::hash_password;
 pub use auth::{AuthOptions, Jwt, JwtError, JwtOptions, TokenKind};
 pub use builder::{MemberBuilder, WorkerThread};
 pub use client::{Client, client_network};
+pub use continuous::{ContinuousError, StateCopy};
 pub use coordination::{Contender, Coordination, LeaseOverview};
 pub use counts::OperationCounts;
 pub use dynamodb::DynamoDbError;

@@ -37,6 +37,7 @@
 //! - `backlog_limit`: waits while the storage has too much to write
 //! - `checkpoints`: makes the state durable and purges the log
 //! - `snapshot`: sends, receives and installs snapshots
+//! - `committed`: reads committed entries for continuous backups
 //! - `read_index`: the index that must be applied before a linearizable read
 //! - `sole_member`: when a member may read its state without a read round
 //! - `cluster_clock`: the clock that all members share, for leases and expiry
@@ -67,6 +68,7 @@ mod backlog_limit;
 mod checkpoints;
 mod cluster_clock;
 pub mod codec;
+mod committed;
 mod deferred;
 mod feature_level;
 mod health;

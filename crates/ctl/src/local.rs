@@ -4,8 +4,10 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
 
 use crate::error::{Error, at};
 
@@ -50,6 +52,12 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
         _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
     };
     created.map_err(at(path))
+}
+
+/// A directory below `$TMPDIR` that only its owner can read.
+pub(crate) fn scratch_dir() -> io::Result<TempDir> {
+    let private = fs::Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix("quorate-backup-").permissions(private).tempdir()
 }
 
 /// The path of an incomplete file. The file is removed on drop, unless it has been renamed.

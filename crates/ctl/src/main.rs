@@ -161,7 +161,7 @@ enum Verb {
     /// Save, inspect and restore snapshots
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Snapshot(snapshot::SnapshotArgs),
-    /// Save snapshots on a schedule
+    /// Back up to a directory or a bucket, and restore from there
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Backup(backup::BackupArgs),
     /// Copy keys and their changes to another cluster

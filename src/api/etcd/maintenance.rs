@@ -22,7 +22,7 @@ use crate::state::{Access, HashResult, Response};
 use crate::tasks;
 
 /// A client that stops reading its snapshot for this long is disconnected, because a snapshot blocks compaction.
-const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `ServingStatus.SERVING` of grpc.health.v1.
 const HEALTH_SERVING: i32 = 1;

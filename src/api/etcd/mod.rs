@@ -8,7 +8,8 @@
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance`, `lock`, `election`: the services of the same names.
 //!   `observe` is part of `election`, and `downgrade` is part of `maintenance`. `lock` and `election` share
 //!   `wait_queue`.
-//! - `tables` (DynamoDB access keys and tables), `rate_limits`: RPCs for `quoratectl`. `reflection`: gRPC reflection.
+//! - `tables` (DynamoDB access keys and tables), `rate_limits`, `continuous` (backups): RPCs for `quoratectl`.
+//! - `reflection`: gRPC reflection.
 //! - `encode`: responses of KV, encoded without intermediate messages. `errors`: codes. `gateway`: JSON over HTTP.
 //!
 //! **Invariant:** this layer neither changes the state nor orders requests. A refused request has no effect.
@@ -23,6 +24,7 @@ use crate::metrics::Metrics;
 
 mod auth;
 mod cluster;
+mod continuous;
 mod downgrade;
 mod election;
 mod encode;

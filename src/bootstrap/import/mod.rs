@@ -29,7 +29,7 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
     if config.data_dir.join("member/IDENTITY").exists() {
         return Ok(None);
     }
-    match restore::find(&config.data_dir)? {
+    match restore::find(config)? {
         None => etcd::find(config, tls),
         found => Ok(found),
     }

@@ -11,7 +11,6 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
 
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -19,7 +18,7 @@ use sha2::{Digest, Sha256};
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
 use crate::bootstrap::{Backup, InitialMembership, LogTail};
-use crate::config::InitialCluster;
+use crate::config::{Config, InitialCluster, Url};
 use crate::raft::BaseSnapshot;
 
 /// The contents of `restore.json`, which correspond to the command's flags.
@@ -35,8 +34,9 @@ struct RestoreOptions {
     sha256: String,
 }
 
-/// Looks for a backup below `data_dir`.
-pub(crate) fn find(data_dir: &Path) -> Result<Option<DataImport>, DataImportError> {
+/// Looks for a backup in the data directory.
+pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportError> {
+    let data_dir = &config.data_dir;
     let dir = data_dir.join("restore");
     let part = data_dir.join("restore.part");
     if part.exists() && !dir.exists() {
@@ -65,6 +65,11 @@ pub(crate) fn find(data_dir: &Path) -> Result<Option<DataImport>, DataImportErro
         let reason = format!("the member {} is not in the initial cluster", options.name);
         return Err(DataImportError::new(&path, reason));
     };
+    // A member without peers works with any peer URL.
+    if membership.members.len() > 1 && !config.force_new_cluster {
+        let restored = cluster.peer_urls(&options.name).unwrap_or_default();
+        check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
+    }
     let backup = Backup::open(&file).map_err(|error| DataImportError::new(&file, error))?;
     let (term, index) = backup.applied();
     let RestoreOptions { bump_revision, mark_compacted, sha256, .. } = options;
@@ -82,4 +87,26 @@ pub(crate) fn find(data_dir: &Path) -> Result<Option<DataImport>, DataImportErro
         tail: LogTail::default(),
         cleanup: Cleanup::Delete(dir),
     }))
+}
+
+/// Refuses `restored` peer URLs at which the other members could never reach this one, because only one side would use
+/// TLS. The members would wait for each other forever.
+fn check_schemes(restored: &[Url], config: &Config) -> Result<(), String> {
+    let (listened, advertised) = (&config.listen_peer_urls, &config.initial_advertise_peer_urls);
+    // A proxy may add TLS in front of the member. So `https://` is wrong only if the same address is advertised without.
+    let is_wrong = |url: &Url| {
+        let mut own = advertised.iter().filter(|it| it.host_port() == url.host_port()).peekable();
+        listened.iter().all(|it| it.is_secure() != url.is_secure())
+            && (!url.is_secure() || (own.peek().is_some() && own.all(|it| !it.is_secure())))
+    };
+    if !restored.iter().all(is_wrong) {
+        return Ok(());
+    }
+    let list = |urls: &[Url]| urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",");
+    Err(format!(
+        "the backup was restored with the peer URL {}, but the member listens on {}, and only one of them uses TLS. \
+         Empty the data directory, and restore again with the member's URLs",
+        list(restored),
+        list(listened)
+    ))
 }

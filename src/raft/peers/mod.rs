@@ -427,6 +427,12 @@ pub(crate) fn failure_reason(status: &tonic::Status) -> String {
         reason = error.to_string();
         cause = error.source();
     }
+    // A TLS alert is not a valid HTTP/2 frame, and an HTTP/2 frame is not a valid TLS record.
+    if reason.contains("frame with invalid size") {
+        reason += "; the member probably uses TLS, but its peer URL has http://";
+    } else if reason.contains("InvalidContentType") {
+        reason += "; the member does not use TLS, but its peer URL has https://";
+    }
     reason
 }
 

@@ -278,6 +278,26 @@ async fn late_backup_is_kept() {
     assert!(data_dir(2).join("restore/db").exists());
 }
 
+/// Regression: members with TLS that were restored with `http://` waited for each other forever.
+#[tokio::test]
+async fn restored_url_that_contradicts_tls_is_refused() {
+    let scratch = TempDir::new().unwrap();
+    let (_source, file) = saved(scratch.path()).await;
+    let plain: Vec<MemberAddresses> = ["a", "b"].map(MemberAddresses::free).into();
+    let mut secure = plain.clone();
+    secure.iter_mut().for_each(|it| it.peer_url = it.peer_url.replace("http:", "https:"));
+    for (name, restored, started) in [("1", &plain, &secure), ("2", &secure, &plain)] {
+        let data_dir = scratch.path().join(name);
+        restore(&file, &restored[0], restored, &data_dir, &[]);
+        let alone = Launch::alone(&program_under_test(), &data_dir, &["--peer-auto-tls"]);
+        let (addresses, all) = (started[0].clone(), started.clone());
+        let mut member = Server::launch(Launch { addresses, all, ..alone });
+        assert_eq!(member.until_exit(DEADLINE).await.code(), Some(1));
+        let line = member.until_line("only one of them uses TLS", DEADLINE).await;
+        assert!(line.contains(&plain[0].peer_url) && line.contains(&secure[0].peer_url), "{line}");
+    }
+}
+
 /// Regression: if `restore` had been killed, the member formed a new, empty cluster.
 #[tokio::test]
 async fn member_does_not_start_beside_an_incomplete_backup() {

@@ -433,7 +433,7 @@ fn urls_as_paths_and_unknown_subcommands_fail() {
     let scratch = tempfile::tempdir().unwrap();
     let url = "s3:// is not supported";
     for (line, expected) in [
-        ("backup run --once --dir=s3://bucket/a", url),
+        ("backup run --once --dir=ftp://host/a", "ftp:// is not supported"),
         ("snapshot save s3://bucket/a", url),
         ("snapshot status s3://bucket/a", url),
         ("snapshot restore s3://bucket/a", url),

@@ -75,11 +75,13 @@ async fn rules_and_dashboards_use_existing_metrics() {
     let is_for_people = |line: &str| line.starts_with('#') || line.contains("summary:");
     let rules: Vec<&str> = rules.lines().filter(|line| !is_for_people(line)).collect();
     let mut asked = metrics_in(&(expressions.join("\n") + &rules.join("\n")));
-    // Do not expect these metrics: the first two need TLS, and `quoratectl backup run` writes the third.
+    // Do not expect these metrics: the first two need TLS, and `quoratectl backup run` writes the others.
     for name in [
         "quorate_certificate_seconds_left",
         "quorate_certificate_reload_failures_total",
         "quorate_backup_last_success_timestamp_seconds",
+        "quorate_backup_continuous_timestamp_seconds",
+        "quorate_backup_gaps_total",
     ] {
         assert!(asked.remove(name), "{name}");
     }
@@ -354,7 +356,7 @@ fn systemd_accepts_the_units() {
     }
     let folder = tempfile::tempdir().unwrap();
     let programs = format!("{}/", quoratectl().parent().unwrap().display());
-    for name in ["quorate.service", "quorate-elect@.service"] {
+    for name in ["quorate.service", "quorate-backup.service", "quorate-elect@.service"] {
         let unit = folder.path().join(name);
         fs::write(&unit, text(name).replace("/usr/local/bin/", &programs)).unwrap();
         let verified =
@@ -401,6 +403,7 @@ fn the_package_is_complete() {
         "usr/bin/quorate",
         "usr/bin/quoratectl",
         "usr/lib/systemd/system/quorate.service",
+        "usr/lib/systemd/system/quorate-backup.service",
         "usr/lib/systemd/system/quorate-elect@.service",
         "usr/share/man/man1/quorate.1.gz",
         "usr/share/bash-completion/completions/quoratectl",

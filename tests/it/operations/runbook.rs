@@ -334,6 +334,18 @@ fn restoring() {
     run("Back up, and restore");
 }
 
+/// Regression: the restore used `http://` for members with TLS, and a second restore moved the data into the copy of
+/// the first.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn restoring_twice_with_tls_and_users() {
+    let lab = Lab::new();
+    let part = |title| script(&lab, chapters().find(|(it, _)| *it == title).expect("a chapter").1);
+    let set_up = [part("Set up three members with TLS"), part("Users and roles"), KEYS.to_owned()];
+    let copies = "[ \"$(ls -d \"$LAB\"/m1/var/lib/quorate/data.old-*/member | wc -l)\" = 2 ]\n";
+    lab.run(&(set_up.concat() + &part("Back up, and restore").repeat(2) + copies + CHECK));
+}
+
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_lost_majority() {

@@ -252,6 +252,90 @@ pub struct ReplaceRequest {
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Identifies a committed log entry, and with it the history that leads to the entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogCursor {
+    /// The random id that the cluster got when it was formed or restored.
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// CRC32C of the entry's proposal. 0 if it has none, or if the entry was already purged.
+    #[prost(uint32, tag = "4")]
+    pub checksum: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLogRequest {
+    /// Without a cursor, the page has no entries and ends at the last applied entry.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<LogCursor>,
+}
+/// Consecutive log entries: about 1 MiB, or one larger entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogPage {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<LogEntry>,
+    /// The last entry, or the cursor of the request if there are no newer ones.
+    #[prost(message, optional, tag = "2")]
+    pub end: ::core::option::Option<LogCursor>,
+    /// The state after the last entry. Missing if more entries follow.
+    #[prost(message, optional, tag = "3")]
+    pub digest: ::core::option::Option<StateDigest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogEntry {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
+    /// As in the log; see quorate.command.Proposal. Empty for the first entry of a term and for changes of the membership.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub proposal: ::prost::bytes::Bytes,
+}
+/// Describes the state after a log entry. A copy that has applied the same entries has the same revision, number of keys
+/// and checksums.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateDigest {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The member's time of day, in milliseconds of Unix time. In a LogPage, it is taken before the read, so the log has
+    /// every write that was acknowledged before it. In a StatePart, it is taken afterwards, so no write is newer.
+    #[prost(uint64, tag = "2")]
+    pub time_unix_ms: u64,
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(int64, tag = "4")]
+    pub keys: i64,
+    /// One for each of the other data models: DynamoDB, Redis and ZooKeeper.
+    #[prost(uint32, repeated, tag = "5")]
+    pub model_checksums: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadStateRequest {
+    /// The state includes this entry.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<LogCursor>,
+}
+/// The first part has only the digest, and the others only pairs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StatePart {
+    #[prost(message, optional, tag = "1")]
+    pub digest: ::core::option::Option<StateDigest>,
+    #[prost(message, repeated, tag = "2")]
+    pub pairs: ::prost::alloc::vec::Vec<StoredPair>,
+}
+/// A key and a value of the member's storage.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredPair {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
 /// Generated client implementations.
 pub mod operate_client {
     #![allow(
@@ -607,6 +691,54 @@ pub mod operate_client {
                 .insert(GrpcMethod::new("quorate.operate.Operate", "CallTables"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reads committed log entries, for a continuous backup. Requires feature level 3 and a majority. Fails with
+        /// OUT_OF_RANGE if this member cannot continue after the cursor: it has purged the entries, or has another history.
+        pub async fn read_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogPage>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/ReadLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "ReadLog"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends the member's state as it is stored, so that log entries can be applied to the copy. Fails as ReadLog does.
+        pub async fn read_state(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadStateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::StatePart>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/ReadState",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "ReadState"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -705,6 +837,23 @@ pub mod operate_server {
             tonic::Response<super::CallTablesResponse>,
             tonic::Status,
         >;
+        /// Reads committed log entries, for a continuous backup. Requires feature level 3 and a majority. Fails with
+        /// OUT_OF_RANGE if this member cannot continue after the cursor: it has purged the entries, or has another history.
+        async fn read_log(
+            &self,
+            request: tonic::Request<super::ReadLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogPage>, tonic::Status>;
+        /// Server streaming response type for the ReadState method.
+        type ReadStateStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::StatePart, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends the member's state as it is stored, so that log entries can be applied to the copy. Fails as ReadLog does.
+        async fn read_state(
+            &self,
+            request: tonic::Request<super::ReadStateRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ReadStateStream>, tonic::Status>;
     }
     /// Quorate's own calls for operators; etcd responds to them with UNIMPLEMENTED. While authentication is enabled, all
     /// but Features, Outlook and CallTables require the role `root`.
@@ -1267,6 +1416,95 @@ pub mod operate_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/ReadLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadLogSvc<T: Operate>(pub Arc<T>);
+                    impl<T: Operate> tonic::server::UnaryService<super::ReadLogRequest>
+                    for ReadLogSvc<T> {
+                        type Response = super::LogPage;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::read_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadLogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/ReadState" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadStateSvc<T: Operate>(pub Arc<T>);
+                    impl<
+                        T: Operate,
+                    > tonic::server::ServerStreamingService<super::ReadStateRequest>
+                    for ReadStateSvc<T> {
+                        type Response = super::StatePart;
+                        type ResponseStream = T::ReadStateStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadStateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::read_state(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadStateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

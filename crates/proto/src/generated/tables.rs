@@ -617,6 +617,44 @@ static QUORATE_OPERATE_REPLACEREQUEST: Message = Message { name: "quorate.operat
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
 ] };
+static QUORATE_OPERATE_LOGCURSOR: Message = Message { name: "quorate.operate.LogCursor", fields: &[
+    Field { number: 1, name: "incarnation", json_name: "incarnation", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "index", json_name: "index", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "term", json_name: "term", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "checksum", json_name: "checksum", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_READLOGREQUEST: Message = Message { name: "quorate.operate.ReadLogRequest", fields: &[
+    Field { number: 1, name: "after", json_name: "after", kind: Kind::Message(&QUORATE_OPERATE_LOGCURSOR), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LOGPAGE: Message = Message { name: "quorate.operate.LogPage", fields: &[
+    Field { number: 1, name: "entries", json_name: "entries", kind: Kind::Message(&QUORATE_OPERATE_LOGENTRY), is_repeated: true, oneof: "" },
+    Field { number: 2, name: "end", json_name: "end", kind: Kind::Message(&QUORATE_OPERATE_LOGCURSOR), is_repeated: false, oneof: "" },
+    Field { number: 3, name: "digest", json_name: "digest", kind: Kind::Message(&QUORATE_OPERATE_STATEDIGEST), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_LOGENTRY: Message = Message { name: "quorate.operate.LogEntry", fields: &[
+    Field { number: 1, name: "index", json_name: "index", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "term", json_name: "term", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "leader", json_name: "leader", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "proposal", json_name: "proposal", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_STATEDIGEST: Message = Message { name: "quorate.operate.StateDigest", fields: &[
+    Field { number: 1, name: "index", json_name: "index", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "time_unix_ms", json_name: "timeUnixMs", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "model_checksums", json_name: "modelChecksums", kind: Kind::Uint32, is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_READSTATEREQUEST: Message = Message { name: "quorate.operate.ReadStateRequest", fields: &[
+    Field { number: 1, name: "after", json_name: "after", kind: Kind::Message(&QUORATE_OPERATE_LOGCURSOR), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_STATEPART: Message = Message { name: "quorate.operate.StatePart", fields: &[
+    Field { number: 1, name: "digest", json_name: "digest", kind: Kind::Message(&QUORATE_OPERATE_STATEDIGEST), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "pairs", json_name: "pairs", kind: Kind::Message(&QUORATE_OPERATE_STOREDPAIR), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_STOREDPAIR: Message = Message { name: "quorate.operate.StoredPair", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, is_repeated: false, oneof: "" },
+] };
 /// The methods of etcd's services and of `History`.
 pub static METHODS: &[Method] = &[
     Method { path: "/etcdserverpb.KV/Range", request: &ETCDSERVERPB_RANGEREQUEST, answer: &ETCDSERVERPB_RANGERESPONSE, takes_stream: false, answers_stream: false },
@@ -723,6 +761,8 @@ impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE:
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
 impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }
 impl Described for crate::quorate::operate::OutlookRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_OUTLOOKREQUEST); }
+impl Described for crate::quorate::operate::ReadLogRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READLOGREQUEST); }
+impl Described for crate::quorate::operate::ReadStateRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READSTATEREQUEST); }
 impl Described for crate::quorate::operate::ReplaceRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REPLACEREQUEST); }
 impl Described for crate::quorate::operate::RevisionAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REVISIONATREQUEST); }
 impl Described for crate::quorate::operate::RollbackRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ROLLBACKREQUEST); }

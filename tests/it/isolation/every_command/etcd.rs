@@ -27,7 +27,8 @@ const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace 
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
-                     ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt";
+                     ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt \
+                     ReadLog ReadState";
 
 /// RPCs whose first field is a name or a key. Their cases set that field to a value of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \

@@ -1,7 +1,7 @@
 //! Commands that save, restore and copy the data of a cluster.
 //!
 //! - [`snapshot`]: `snapshot`, `hashkv` and `defrag`
-//! - [`backup`]: snapshots on a schedule
+//! - [`backup`]: backups on a schedule or continuously, in a directory or a bucket
 //! - [`migrate`]: copies a running etcd, Quorate, Redis or ZooKeeper
 //! - [`mirror`]: the command `make-mirror`
 //! - [`offline`]: `defrag` and `migrate` with `--data-dir`, as in etcdutl

@@ -31,7 +31,7 @@ pub(crate) struct Status {
     pub(crate) revision: i64,
     /// The revision of the store. It is higher than `revision` if a compaction has removed the record of the last
     /// change.
-    pub(super) store_revision: i64,
+    pub(crate) store_revision: i64,
     /// Number of keys.
     pub(crate) keys: usize,
     /// The other APIs, such as Redis, whose data the file contains. etcd ignores this data. The keys of these APIs are
@@ -102,7 +102,7 @@ fn open_verified(path: &Path) -> Result<Reader<File>, Error> {
 }
 
 /// Verifies and reads a whole snapshot.
-pub(super) fn read_status(path: &Path) -> Result<Status, Error> {
+pub(crate) fn read_status(path: &Path) -> Result<Status, Error> {
     status_of(&open_verified(path)?).map_err(|error| damaged(path, &error))
 }
 

@@ -9,9 +9,9 @@
 
 mod advertised;
 mod file;
-mod restore;
+pub(crate) mod restore;
 
-pub(crate) use file::Status;
+pub(crate) use file::{Status, read_status};
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -181,7 +181,7 @@ async fn save_current(client: &Client, path: &Path) -> Result<Status, Error> {
     let saved = part.0.clone();
     // Verify on another thread, so that signals are handled meanwhile.
     #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
-    let verified = tokio::task::spawn_blocking(move || file::read_status(&saved));
+    let verified = tokio::task::spawn_blocking(move || read_status(&saved));
     let status = verified.await.map_err(io::Error::other)??;
     if status.store_revision < revision {
         return Err(Error::General(format!(

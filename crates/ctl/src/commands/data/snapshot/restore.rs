@@ -34,6 +34,13 @@ pub(super) struct RestoreArgs {
     /// The snapshot file
     #[arg(value_name = "FILE")]
     arguments: Vec<OsString>,
+    #[command(flatten)]
+    options: RestoreOptions,
+}
+
+/// The flags that `snapshot restore` and `backup restore` share.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RestoreOptions {
     /// The data directory to create
     #[arg(long, default_value = "")]
     data_dir: String,
@@ -57,7 +64,7 @@ pub(super) struct RestoreArgs {
     skip_hash_check: bool,
     /// Skip this many revisions, so that clients notice that the store has changed
     #[arg(long, default_value = "0", value_parser = parse_uint)]
-    bump_revision: u64,
+    pub(crate) bump_revision: u64,
     /// Compact all older revisions; required with --bump-revision
     #[arg(long)]
     mark_compacted: bool,
@@ -66,12 +73,52 @@ pub(super) struct RestoreArgs {
     initial_memory_map_size: i64,
 }
 
+/// What a data directory is created from.
+pub(crate) struct Source {
+    /// The snapshot file.
+    pub(crate) file: PathBuf,
+    /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
+    pub(crate) bump_revision: u64,
+}
+
+impl RestoreOptions {
+    /// The data directory to create.
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        match self.data_dir.as_str() {
+            "" => PathBuf::from(format!("{}.etcd", self.name)),
+            dir => PathBuf::from(dir),
+        }
+    }
+
+    /// Tells the user how to start the restored member.
+    pub(crate) fn write_next_step(&self, out: &mut dyn Write) -> io::Result<()> {
+        let (name, data_dir) = (&self.name, self.data_dir());
+        writeln!(
+            out,
+            "Start the member with: quorate --name={name} --data-dir={}",
+            data_dir.display()
+        )
+    }
+}
+
 /// Runs `snapshot restore`.
 pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Error> {
     let [path] = &args.arguments[..] else {
         return Err(Error::BadArgs("snapshot restore requires exactly one argument".to_owned()));
     };
     crate::local::check(path)?;
+    let (file, options) = (PathBuf::from(path), &args.options);
+    create(options, |_| Ok(Source { file, bump_revision: options.bump_revision }))?;
+    writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
+    Ok(options.write_next_step(out)?)
+}
+
+/// Validates `args`, and creates the data directory from what `fetch` returns. `fetch` gets a scratch directory on the
+/// disk of the data directory.
+pub(crate) fn create(
+    args: &RestoreOptions,
+    fetch: impl FnOnce(&Path) -> Result<Source, Error>,
+) -> Result<(), Error> {
     crate::local::check(&args.data_dir)?;
     if (args.bump_revision > 0) != args.mark_compacted {
         return Err(Error::BadArgs("--mark-compacted required if --revision-bump > 0".to_owned()));
@@ -86,10 +133,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     };
     let advertised = &args.initial_advertise_peer_urls;
     advertised::check(&args.name, &cluster, advertised).map_err(Error::General)?;
-    let data_dir = match &args.data_dir {
-        dir if dir.is_empty() => PathBuf::from(format!("{}.etcd", args.name)),
-        dir => PathBuf::from(dir),
-    };
+    let data_dir = args.data_dir();
     let part = data_dir.join(PART);
     let is_other = |entry: io::Result<DirEntry>| !entry.is_ok_and(|it| it.file_name() == PART);
     if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.any(is_other)) {
@@ -108,13 +152,15 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         // their owner for all new files.
         chown_recursive(&created, owner)?;
     }
-    let restored = copy(Path::new(path), &part.join("db"), args.skip_hash_check).and_then(|sum| {
+    let restored = tempfile::tempdir_in(&part).map_err(Error::from).and_then(|scratch| {
+        let source = fetch(scratch.path())?;
+        let sum = copy(&source.file, &part.join("db"), args.skip_hash_check)?;
         let plan = json!({
             "name": args.name,
             "initial-cluster": cluster,
             "initial-cluster-token": args.initial_cluster_token,
-            "bump-revision": args.bump_revision,
-            "mark-compacted": args.mark_compacted,
+            "bump-revision": source.bump_revision,
+            "mark-compacted": source.bump_revision > 0,
             "sha256": sum,
         });
         let mut file = create_private(&part.join("restore.json"))?;
@@ -130,11 +176,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         chown_recursive(&part, owner)?;
     }
     fs::rename(&part, data_dir.join("restore"))?;
-    File::open(&data_dir)?.sync_all()?;
-    let data_dir = data_dir.display();
-    writeln!(out, "Restored {} to {data_dir}", Path::new(path).display())?;
-    writeln!(out, "Start the member with: quorate --name={} --data-dir={data_dir}", args.name)?;
-    Ok(())
+    Ok(File::open(&data_dir)?.sync_all()?)
 }
 
 /// If this process runs as root, returns the user and group that new files should belong to. They are taken from
@@ -164,7 +206,7 @@ fn chown_recursive(path: &Path, (user, group): (u32, u32)) -> Result<(), Error> 
 }
 
 /// Creates a directory that only its owner can read.
-fn create_private_dir(dir: &Path) -> Result<(), Error> {
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Error> {
     use std::os::unix::fs::DirBuilderExt;
     Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?)
 }

@@ -17,12 +17,12 @@ pub(super) const EXAMPLES: &str =
 /// A wall clock time, in milliseconds of Unix time. It is displayed in RFC 3339, in UTC and with milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Time {
-    pub(super) unix_ms: u64,
+    pub(crate) unix_ms: u64,
 }
 
 impl Time {
     /// The time on this machine.
-    pub(super) fn now() -> Time {
+    pub(crate) fn now() -> Time {
         let elapsed = calendar::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Time { unix_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX) }
     }

@@ -1,9 +1,6 @@
 //! `backup run`: saves snapshots on a schedule, verifies each by reading it back, and keeps only the newest snapshots.
 //!
-//! ```text
-//! DIR/snapshot-20261218T170000Z.db    a verified snapshot
-//!     quorate_backup.prom             metrics for the textfile collector of Prometheus' node exporter
-//! ```
+//! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified in a scratch directory.
 //! Existing snapshots are never changed. After a restart, the schedule continues from the newest one.
 
 use std::io::Write;
@@ -12,86 +9,50 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use clap::{Args, Subcommand};
-
-use crate::client::with_password;
+use super::args::RunArgs;
+use super::catalog::{self, Catalog};
+use super::metrics::Metrics;
+use super::store::{ABANDONED_AGE, Store, blocking};
 use crate::commands::data::snapshot;
+use crate::commands::keys::history::Time;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
+use crate::local::scratch_dir;
 use crate::terminal::paint::counted;
+use crate::terminal::progress::byte_bar;
 use crate::terminal::signals::Signals;
-use crate::{calendar, go, local};
 
 /// Maximum delay before a failed snapshot is retried.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// An incomplete file that has not been written to for this long is considered abandoned.
-const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
-
-const METRICS: &str = "quorate_backup.prom";
-const FAILURES: &str = "quorate_backup_failures";
-
-/// `backup` and its subcommand.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct BackupArgs {
-    #[command(subcommand)]
-    verb: BackupVerb,
-}
-
-#[derive(Clone, Debug, Subcommand)]
-enum BackupVerb {
-    /// Save verified snapshots on a schedule, and delete old ones
-    Run(RunArgs),
-}
-
-/// Arguments of `backup run`.
-#[derive(Args, Clone, Debug)]
-struct RunArgs {
-    /// Directory of the snapshots
-    #[arg(long)]
-    dir: PathBuf,
-    /// Interval between snapshots
-    #[arg(long, default_value = "1h", value_parser = go::parse_duration)]
-    every: Duration,
-    /// Number of snapshots to keep
-    #[arg(long, default_value = "48")]
-    keep: usize,
-    /// Save one snapshot and exit, for use with another scheduler
-    #[arg(long)]
-    once: bool,
-}
-
-/// Runs `backup`.
-pub(crate) async fn run(
-    args: &BackupArgs,
+/// Runs until a signal arrives, or saves one snapshot.
+pub(super) async fn run(
+    args: &RunArgs,
+    store: &Store,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let BackupVerb::Run(args) = &args.verb;
-    local::check(&args.dir)?;
-    fs::create_dir_all(&args.dir).map_err(at(&args.dir))?;
-    report_readable(&args.dir)?;
-    let flags = &with_password(flags)?;
+    if let Some(dir) = store.location.directory() {
+        report_readable(dir)?;
+    }
     let mut signals = Signals::install()?;
     if args.once {
         return tokio::select! {
-            saved = attempt(args, flags, out) => saved,
+            saved = attempt(args, store, flags, out) => saved,
             () = signals.next() => Err(Error::Interrupted("interrupted".to_owned())),
         };
     }
     let mut has_failed = false;
     loop {
-        // Ignore an unreadable directory here: the backup attempt then fails and is retried.
-        let newest = snapshots(&args.dir).ok().and_then(|mut all| all.pop());
-        let age = newest.map(|(written, _)| written.elapsed().unwrap_or_default());
-        let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
-        let wait = if has_failed { wait.max(RETRY.min(args.every)) } else { wait };
-        tokio::select! {
-            () = tokio::time::sleep(wait) => {}
-            () = signals.next() => return Ok(()),
-        }
+        let next = async {
+            let age = newest(store).await.map(|saved| saved.elapsed().unwrap_or_default());
+            let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
+            let wait = if has_failed { wait.max(RETRY.min(args.every)) } else { wait };
+            tokio::time::sleep(wait).await;
+            attempt(args, store, flags, out).await
+        };
         let saved = tokio::select! {
-            saved = attempt(args, flags, out) => saved,
+            saved = Box::pin(next) => saved,
             () = signals.next() => return Ok(()),
         };
         has_failed = saved.is_err();
@@ -102,25 +63,88 @@ pub(crate) async fn run(
     }
 }
 
+/// The directory, if snapshots are saved there as they are.
+fn plain_directory(store: &Store) -> Option<&Path> {
+    store.location.directory().filter(|_| store.recipients.is_empty())
+}
+
+/// When the newest snapshot was saved. Ignores errors: the next attempt then fails, and is retried.
+async fn newest(store: &Store) -> Option<SystemTime> {
+    if let Some(dir) = plain_directory(store) {
+        return Some(snapshots(dir).ok()?.pop()?.0);
+    }
+    let store = store.clone();
+    let catalog = blocking(move || Catalog::read(&store)).await.ok()?;
+    // Ignore times in the future, which a wrong clock has left. They would keep the metric from ageing.
+    let now = Time::now();
+    let newest = catalog.snapshots.iter().rfind(|it| it.unix_ms <= now.unix_ms)?;
+    Some(UNIX_EPOCH + Duration::from_millis(newest.unix_ms))
+}
+
 /// Saves one snapshot, and records the result in the metrics.
-async fn attempt(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
-    let saved = save(args, flags, out).await;
-    let failures = if saved.is_ok() { 0 } else { failures(&args.dir) + 1 };
-    let written = write_metrics(&args.dir, failures);
-    saved.and(written)
+async fn attempt(
+    args: &RunArgs,
+    store: &Store,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let saved = Box::pin(save(args, store, flags, out)).await;
+    let Some(dir) = args.metrics_dir.as_deref().or(store.location.directory()) else {
+        return saved;
+    };
+    let mut metrics = Metrics::read(Some(dir));
+    metrics.failures = if saved.is_ok() { 0 } else { metrics.failures + 1 };
+    if let Some(newest) = newest(store).await {
+        metrics.last_success = newest.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    }
+    saved.and(metrics.write(Some(dir)))
 }
 
 /// Saves one snapshot, reads it back, and deletes old ones.
-async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
-    // Remove the separators: some file systems do not allow colons.
-    let now = calendar::format(calendar::now()).replace(['-', ':'], "");
-    let saved = args.dir.join(format!("snapshot-{now}.db"));
-    let status = snapshot::save_verified(flags, &saved).await?;
-    let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
-    let path = saved.display();
-    let revision = status.revision;
-    writeln!(out, "Saved {path}: revision {revision}, {}{others}", counted(status.keys, "key"))?;
-    Ok(delete_old(&args.dir, &saved, args.keep)?)
+async fn save(
+    args: &RunArgs,
+    store: &Store,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let name = catalog::snapshot_name(Time::now().unix_ms);
+    let mut report = |path: &dyn std::fmt::Display, status: snapshot::Status| {
+        let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
+        let keys = counted(status.keys, "key");
+        writeln!(out, "Saved {path}: revision {}, {keys}{others}", status.revision)
+    };
+    if let Some(dir) = plain_directory(store) {
+        let saved = dir.join(name);
+        report(&saved.display(), snapshot::save_verified(flags, &saved).await?)?;
+        return Ok(delete_old(dir, &saved, args.keep)?);
+    }
+    let scratch = scratch_dir()?;
+    let file = scratch.path().join(&name);
+    let status = snapshot::save_verified(flags, &file).await?;
+    let (target, keep) = (store.clone(), args.keep);
+    let uploaded = move || upload(&target, &file, &name).map_err(|it| target.failure(&name, &it));
+    let saved = blocking(uploaded).await?;
+    report(&format!("{}/{saved}", store.location), status)?;
+    let store = store.clone();
+    blocking(move || {
+        let all = Catalog::read(&store)?.snapshots.into_iter().map(|snapshot| snapshot.name);
+        let mut old: Vec<String> = all.filter(|name| *name != saved).collect();
+        old.truncate((old.len() + 1).saturating_sub(keep.max(1)));
+        store.remove_abandoned("");
+        store.delete(old)
+    })
+    .await
+}
+
+/// Copies a file to the object `name`, and returns the object's full name.
+fn upload(store: &Store, file: &Path, name: &str) -> io::Result<String> {
+    let file = fs::File::open(file)?;
+    let progress = byte_bar();
+    progress.set_length(file.metadata()?.len());
+    let mut upload = store.create(name)?;
+    io::copy(&mut progress.wrap_read(file), &mut upload)?;
+    progress.finish_and_clear();
+    upload.finish()
 }
 
 /// Deletes old snapshots until `keep` remain. The snapshot `saved` is always kept. Also deletes incomplete files that
@@ -173,33 +197,9 @@ fn report_readable(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Attempts that failed since the last success, according to the metrics.
-fn failures(dir: &Path) -> u64 {
-    let text = fs::read_to_string(dir.join(METRICS)).unwrap_or_default();
-    let value = text.lines().find_map(|line| line.strip_prefix(FAILURES));
-    value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
-}
-
-/// Replaces the metrics file atomically, as the collector requires.
-fn write_metrics(dir: &Path, failures: u64) -> Result<(), Error> {
-    let last = snapshots(dir)?.pop();
-    let last = last.and_then(|(written, _)| written.duration_since(UNIX_EPOCH).ok());
-    let last = last.map_or(0, |at| at.as_secs());
-    let text = format!(
-        "# HELP quorate_backup_last_success_timestamp_seconds When the newest verified snapshot was saved.\n\
-         # TYPE quorate_backup_last_success_timestamp_seconds gauge\n\
-         quorate_backup_last_success_timestamp_seconds {last}\n\
-         # HELP {FAILURES} Attempts that failed since then.\n\
-         # TYPE {FAILURES} gauge\n\
-         {FAILURES} {failures}\n"
-    );
-    let part = dir.join(format!("{METRICS}.part"));
-    fs::write(&part, text).map_err(at(&part))?;
-    Ok(fs::rename(part, dir.join(METRICS))?)
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::store::Location;
     use super::*;
     use crate::flags::of_words;
 
@@ -237,18 +237,25 @@ mod tests {
 
     /// Regression: `backup run --once` counted no failures.
     #[tokio::test]
-    async fn failures_are_counted_until_a_success() {
+    async fn failures_are_counted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_owned();
-        let every = Duration::from_secs(1);
-        let args = RunArgs { dir: path.clone(), every, keep: 1, once: true };
+        let args = RunArgs {
+            dir: path.clone(),
+            every: Duration::ZERO,
+            keep: 1,
+            once: true,
+            continuous: false,
+            retain: Duration::ZERO,
+            encrypt_to: Vec::new(),
+            metrics_dir: None,
+        };
+        let store = Store::open(Location::Directory(path.clone())).unwrap();
         let endpoint = format!("--endpoints=unix://{}/missing", path.display());
         let flags = of_words(&[endpoint, "--command-timeout=10ms".to_owned()]).unwrap();
         for count in 1..3 {
-            attempt(&args, &flags, &mut Vec::new()).await.unwrap_err();
-            assert_eq!(failures(&path), count);
+            attempt(&args, &store, &flags, &mut Vec::new()).await.unwrap_err();
+            assert_eq!(Metrics::read(Some(&path)).failures, count);
         }
-        write_metrics(&path, 0).unwrap();
-        assert_eq!(failures(&path), 0);
     }
 }

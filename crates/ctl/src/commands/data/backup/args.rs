@@ -1,0 +1,38 @@
+//! The flags of `backup run`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::age::Recipient;
+use crate::go;
+
+/// Arguments of `backup run`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct RunArgs {
+    /// Directory of the backup, or s3://BUCKET/PREFIX with settings from the variables AWS_*
+    #[arg(long)]
+    pub(super) dir: PathBuf,
+    /// Interval between snapshots, or between the bases of --continuous
+    #[arg(long, default_value = "1h", value_parser = go::parse_duration)]
+    pub(super) every: Duration,
+    /// Number of snapshots to keep
+    #[arg(long, default_value = "48", conflicts_with = "continuous")]
+    pub(super) keep: usize,
+    /// Save one snapshot and exit, for use with another scheduler
+    #[arg(long, conflicts_with = "continuous")]
+    pub(super) once: bool,
+    /// Also save the log every second, so that any moment can be restored
+    #[arg(long)]
+    pub(super) continuous: bool,
+    /// How far back the moments of --continuous can be restored
+    #[arg(long, default_value = "48h", value_parser = go::parse_duration, requires = "continuous")]
+    pub(super) retain: Duration,
+    /// Encrypt to this public key of age; may be repeated
+    #[arg(long, value_name = "KEY", value_parser = Recipient::parse)]
+    pub(super) encrypt_to: Vec<Recipient>,
+    /// Directory of quorate_backup.prom, for Prometheus; by default --dir, unless that is a bucket
+    #[arg(long, value_name = "DIR")]
+    pub(super) metrics_dir: Option<PathBuf>,
+}

@@ -1,0 +1,298 @@
+//! What a backup contains, and which moments can be restored from it.
+//!
+//! ```text
+//! snapshot-20261218T170000Z.db                                  a snapshot in etcd's format
+//! continuous/<start>-<incarnation>-<random>/                    a chain: a part of one history
+//!     base-<index>-<revision>-<time>.gz                         the state after a log entry
+//!     log-<after>-<index>-<revision>-<time>-<term>-<crc>.gz     a segment: the entries after `after`, up to `index`
+//! ```
+//! The names say everything that is needed to continue, list and prune a backup, so none of that needs the private key.
+//! Segments of one chain may overlap, as they do if two uploaders run: committed entries are the same for everyone.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use quorate_proto::quorate::operate::{LogCursor, StateDigest};
+
+use super::store::{ENCRYPTED, Store};
+use crate::calendar;
+use crate::commands::keys::history::Time;
+use crate::error::Error;
+
+/// The folder of all chains.
+pub(super) const CHAINS: &str = "continuous";
+
+/// A moment in the history of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Point {
+    /// The last log entry.
+    pub(super) index: u64,
+    pub(super) revision: i64,
+    pub(super) unix_ms: u64,
+}
+
+impl Point {
+    pub(super) fn of(digest: &StateDigest) -> Point {
+        Point { index: digest.index, revision: digest.revision, unix_ms: digest.time_unix_ms }
+    }
+
+    pub(super) fn time(&self) -> Time {
+        Time { unix_ms: self.unix_ms }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Snapshot {
+    pub(super) unix_ms: u64,
+    pub(super) name: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Base {
+    pub(super) name: String,
+    pub(super) at: Point,
+}
+
+#[derive(Debug)]
+pub(super) struct Segment {
+    pub(super) name: String,
+    /// The entry before the first one. A segment without entries only shows that the cluster was idle.
+    after: u64,
+    /// The revision and the time are lower bounds if the uploader was behind.
+    pub(super) end: Point,
+    pub(super) cursor: LogCursor,
+}
+
+#[derive(Debug, Default)]
+struct Chain {
+    bases: Vec<Base>,
+    segments: Vec<Segment>,
+}
+
+/// A part of a chain without missing entries. Every moment from its first base to its end can be restored.
+#[derive(Debug)]
+pub(super) struct Span<'c> {
+    pub(super) chain: &'c str,
+    /// Empty if the base is missing or was not completed. Nothing can be restored then.
+    pub(super) bases: Vec<&'c Base>,
+    pub(super) segments: Vec<&'c Segment>,
+    /// The entry before the first segment.
+    pub(super) after: u64,
+    pub(super) end: Point,
+}
+
+impl Span<'_> {
+    fn extend_to(&mut self, point: Point) {
+        self.end.index = self.end.index.max(point.index);
+        self.end.revision = self.end.revision.max(point.revision);
+        self.end.unix_ms = self.end.unix_ms.max(point.unix_ms);
+    }
+}
+
+/// The objects of a backup. Objects with other names are ignored.
+#[derive(Debug, Default)]
+pub(super) struct Catalog {
+    /// Oldest first.
+    pub(super) snapshots: Vec<Snapshot>,
+    chains: BTreeMap<String, Chain>,
+}
+
+/// The time in names. It has no separators, because some file systems do not allow colons.
+fn compact_time(unix_ms: u64) -> String {
+    calendar::format(UNIX_EPOCH + Duration::from_millis(unix_ms)).replace(['-', ':'], "")
+}
+
+pub(super) fn snapshot_name(unix_ms: u64) -> String {
+    format!("snapshot-{}.db", compact_time(unix_ms))
+}
+
+pub(super) fn new_chain_name(unix_ms: u64, incarnation: u64) -> String {
+    format!("{CHAINS}/{}-{incarnation:016x}-{:08x}", compact_time(unix_ms), fastrand::u32(..))
+}
+
+pub(super) fn base_name(chain: &str, Point { index, revision, unix_ms }: Point) -> String {
+    format!("{chain}/base-{index:020}-{revision}-{unix_ms}.gz")
+}
+
+pub(super) fn segment_name(chain: &str, after: u64, end: Point, cursor: LogCursor) -> String {
+    let (Point { index, revision, unix_ms }, LogCursor { term, checksum, .. }) = (end, cursor);
+    format!("{chain}/log-{after:020}-{index:020}-{revision}-{unix_ms}-{term}-{checksum}.gz")
+}
+
+impl Catalog {
+    pub(super) fn read(store: &Store) -> Result<Catalog, Error> {
+        Ok(Catalog::of(store.list(CHAINS)?))
+    }
+
+    /// Reads the catalog, and fails if it is empty.
+    pub(super) fn read_existing(store: &Store) -> Result<Catalog, Error> {
+        let catalog = Catalog::read(store)?;
+        if catalog.snapshots.is_empty() && catalog.chains().next().is_none() {
+            return Err(Error::General(format!("there is no backup in {}", store.location)));
+        }
+        Ok(catalog)
+    }
+
+    pub(super) fn of(names: Vec<String>) -> Catalog {
+        let mut catalog = Catalog::default();
+        for name in names {
+            catalog.add(&name);
+        }
+        catalog.snapshots.sort();
+        for chain in catalog.chains.values_mut() {
+            chain.bases.sort_by_key(|base| base.at);
+            chain.segments.sort_by_key(|segment| (segment.after, segment.end));
+        }
+        catalog
+    }
+
+    fn add(&mut self, name: &str) -> Option<()> {
+        let (plain, name) = (name.trim_end_matches(ENCRYPTED), name.to_owned());
+        if let Some(time) = plain.strip_prefix("snapshot-") {
+            let time = time.strip_suffix(".db")?;
+            let (year, month, day_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
+            let (minute, second) = (time.get(11..13)?, time.get(13..)?);
+            let time = calendar::parse(&format!("{year}-{month}-{day_hour}:{minute}:{second}"))?;
+            let unix_ms = time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000;
+            self.snapshots.push(Snapshot { unix_ms, name });
+            return Some(());
+        }
+        let (chain, file) = plain.strip_suffix(".gz")?.rsplit_once('/')?;
+        let incarnation = u64::from_str_radix(chain.split('-').nth(1)?, 16).ok()?;
+        let (kind, numbers) = file.split_once('-')?;
+        let numbers = numbers.split('-').map(|it| it.parse::<i64>().ok().map(i64::cast_unsigned));
+        let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
+        match (kind, numbers.as_slice()) {
+            ("base", &[index, revision, unix_ms]) => {
+                let at = Point { index, revision: revision.cast_signed(), unix_ms };
+                self.chains.entry(chain.to_owned()).or_default().bases.push(Base { name, at });
+            }
+            ("log", &[after, index, revision, unix_ms, term, checksum]) => {
+                let end = Point { index, revision: revision.cast_signed(), unix_ms };
+                let cursor =
+                    LogCursor { incarnation, index, term, checksum: checksum.try_into().ok()? };
+                let segment = Segment { name, after, end, cursor };
+                self.chains.entry(chain.to_owned()).or_default().segments.push(segment);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// The names of all chains.
+    pub(super) fn chains(&self) -> impl Iterator<Item = &str> {
+        self.chains.keys().map(String::as_str)
+    }
+
+    /// The spans of all chains, in the order of the times at which they end.
+    pub(super) fn spans(&self) -> Vec<Span<'_>> {
+        let mut all = Vec::new();
+        for (chain, Chain { bases, segments }) in &self.chains {
+            let span = |after, end| Span { chain, bases: vec![], segments: vec![], after, end };
+            let mut spans: Vec<Span<'_>> = Vec::new();
+            for segment in segments {
+                if spans.last().is_none_or(|span| span.end.index < segment.after) {
+                    spans.push(span(segment.after, segment.end));
+                }
+                let last = spans.last_mut().expect("there is one now");
+                last.segments.push(segment);
+                last.extend_to(segment.end);
+            }
+            for base in bases {
+                let has_base = |it: &Span<'_>| (it.after..=it.end.index).contains(&base.at.index);
+                let at = spans.iter().position(has_base).unwrap_or_else(|| {
+                    spans.push(span(base.at.index, base.at));
+                    spans.len() - 1
+                });
+                spans[at].bases.push(base);
+                spans[at].extend_to(base.at);
+            }
+            all.append(&mut spans);
+        }
+        all.sort_by_key(|span| (span.end.unix_ms, span.end.index));
+        all
+    }
+
+    /// The objects that are not needed to restore the moments from `cutoff_ms` on, nor the newest moment. Bases come
+    /// first, so that a deletion that is interrupted leaves no base without its log.
+    pub(super) fn expired(&self, cutoff_ms: u64) -> Vec<String> {
+        let spans = self.spans();
+        let Some(newest) = spans.iter().rposition(|span| !span.bases.is_empty()) else {
+            return Vec::new();
+        };
+        let (mut bases, mut segments) = (Vec::new(), Vec::new());
+        for (number, span) in spans.iter().enumerate() {
+            if number < newest && span.end.unix_ms < cutoff_ms {
+                bases.extend(span.bases.iter().copied());
+                segments.extend(span.segments.iter().copied());
+            } else if let Some(kept) = span.bases.iter().rposition(|it| it.at.unix_ms <= cutoff_ms)
+            {
+                let at = span.bases[kept].at;
+                bases.extend(span.bases[..kept].iter().copied());
+                let is_before =
+                    |it: &&Segment| it.end.index <= at.index && it.end.unix_ms < at.unix_ms;
+                segments.extend(span.segments.iter().copied().filter(is_before));
+            }
+        }
+        let bases = bases.into_iter().map(|base| base.name.clone());
+        bases.chain(segments.into_iter().map(|segment| segment.name.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// Names from a short form: `a:b5` is a base of the chain `a` at entry 5, and `a:5-9` is a segment. The revision is
+    /// the index, and the time is the index in seconds.
+    pub(in super::super) fn names(text: &str) -> Vec<String> {
+        let name = |word: &str| {
+            let (chain, object) = word.split_once(':').unwrap();
+            let chain = format!("{CHAINS}/19700101T000000Z-{chain}-0");
+            let point = |index: &str| {
+                let index: u64 = index.parse().unwrap();
+                Point { index, revision: index.cast_signed(), unix_ms: index * 1000 }
+            };
+            match object.split_once('-') {
+                None => base_name(&chain, point(&object[1..])),
+                Some((after, last)) => {
+                    segment_name(&chain, after.parse().unwrap(), point(last), LogCursor::default())
+                }
+            }
+        };
+        text.split_whitespace().map(name).collect()
+    }
+
+    #[test]
+    fn overlapping_segments_form_one_span_and_a_missing_one_ends_it() {
+        let catalog = Catalog::of(names("a:b2 a:1-5 a:1-3 a:3-4 a:4-7 a:8-9 a:b12 b:20-21 b:b20"));
+        let spans = catalog.spans();
+        let spans: Vec<_> =
+            spans.iter().map(|it| (it.after, it.end.index, it.bases.len())).collect();
+        assert_eq!(spans, [(1, 7, 1), (8, 9, 0), (12, 12, 1), (20, 21, 1)]);
+    }
+
+    #[test]
+    fn retention_keeps_the_base_before_the_cutoff_and_the_newest_span() {
+        let catalog = Catalog::of(names("a:b1 a:1-3 b:b10 b:10-12 b:12-15 b:b14 b:15-20 c:30-31"));
+        assert_eq!(catalog.expired(3_000), names(""));
+        assert_eq!(catalog.expired(13_000), names("a:b1 a:1-3"));
+        assert_eq!(catalog.expired(14_000), names("a:b1 b:b10 a:1-3 b:10-12"));
+        assert_eq!(catalog.expired(u64::MAX), catalog.expired(14_000));
+        assert_eq!(Catalog::of(names("a:1-3")).expired(u64::MAX), names(""));
+    }
+
+    #[test]
+    fn snapshots_have_the_time_of_their_names_and_other_files_are_ignored() {
+        let others =
+            ["snapshot-é.db", "snapshot-20261218T170000Z.db.part", "continuous/a-1/x-1.gz"];
+        let mut names = others.map(str::to_owned).to_vec();
+        names.push(snapshot_name(1_797_613_200_999) + ENCRYPTED);
+        let catalog = Catalog::of(names);
+        assert_eq!(
+            catalog.snapshots.iter().map(|it| it.unix_ms).collect::<Vec<_>>(),
+            [1_797_613_200_000]
+        );
+        assert_eq!(catalog.chains().count(), 0);
+    }
+}

@@ -1,0 +1,502 @@
+//! `backup run --continuous`: uploads the committed log about every second, and a base at longer intervals.
+//!
+//! Three loops run independently, so that a slow bucket or a large base does not make the reader miss entries:
+//!
+//! ```text
+//! members ── ReadLog ──► follow ──► queue ──► upload_log ──► segments
+//!         ── ReadState ───────────► maintain_bases ────────► bases; deletes what has expired
+//! ```
+//! The uploader keeps nothing on its own disk. After a restart, it continues after the newest segment. If no member can
+//! continue there, it starts a new chain, and the time until that chain's first base is a gap.
+//!
+//! **Invariant:** segments are uploaded in order, and pages leave the queue only when their segment is durable.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use prost::Message;
+use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::{
+    LogCursor, LogPage, ReadLogRequest, ReadStateRequest, StatePart,
+};
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::args::RunArgs;
+use super::catalog::{self, Catalog, Point};
+use super::frames::Writer;
+use super::metrics::Metrics;
+use super::store::{Store, blocking};
+use crate::client::{Client, Repeat, Session};
+use crate::error::Error;
+use crate::flags::GlobalFlags;
+use crate::go;
+use crate::terminal::progress::StatusLine;
+use crate::terminal::signals::Signals;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// While the cluster is idle, an empty segment is uploaded at this interval, to show that nothing is missing.
+const IDLE_INTERVAL_MS: u64 = 10_000;
+
+/// The delay after a failure doubles up to this limit.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// The time for the last upload after a signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A segment ends with the page that reaches this size.
+const SEGMENT_BYTES: usize = 8 << 20;
+
+/// Reading pauses once this much log waits for the bucket.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+/// A place in a chain.
+#[derive(Clone)]
+struct Place {
+    chain: Rc<str>,
+    cursor: LogCursor,
+    point: Point,
+}
+
+/// A page that has not been uploaded.
+struct Queued {
+    page: LogPage,
+    bytes: usize,
+    end: Place,
+}
+
+struct Uploader<'a> {
+    args: &'a RunArgs,
+    store: Store,
+    client: Client,
+    /// The end of what was read from the cluster; `None` if the next page starts a chain.
+    read: RefCell<Option<Place>>,
+    /// The end of what is in the backup.
+    uploaded: RefCell<Option<Place>>,
+    queue: RefCell<VecDeque<Queued>>,
+    /// The chain that is known to have a base for its newest entries.
+    restorable: RefCell<Option<Rc<str>>>,
+    metrics: Cell<Metrics>,
+    metrics_dir: Option<&'a Path>,
+}
+
+/// Runs until a signal arrives. Failures of the cluster or the bucket are reported and retried.
+pub(super) async fn run(
+    args: &RunArgs,
+    store: Store,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let mut signals = Signals::install()?;
+    let location = store.location.clone();
+    let metrics_dir = args.metrics_dir.as_deref().or(location.directory());
+    let metrics = Metrics { gaps: Some(0), ..Metrics::read(metrics_dir) };
+    metrics.write(metrics_dir)?;
+    let uploader = Uploader {
+        args,
+        store,
+        client: Client::new(flags)?,
+        read: RefCell::default(),
+        uploaded: RefCell::default(),
+        queue: RefCell::default(),
+        restorable: RefCell::default(),
+        metrics: Cell::new(metrics),
+        metrics_dir,
+    };
+    tokio::select! {
+        () = uploader.resume() => {}
+        () = signals.next() => return Ok(()),
+    }
+    tokio::select! {
+        error = Box::pin(uploader.follow()) => return Err(error),
+        never = uploader.upload_log() => match never {},
+        error = Box::pin(uploader.maintain_bases(out)) => return Err(error.into()),
+        () = signals.next() => {}
+    }
+    let last_upload = async {
+        // Upload what was read, even if the cluster has stopped, too.
+        let read = async { while uploader.read_page().await.is_ok_and(|has_more| has_more) {} };
+        timeout(UPLOAD_INTERVAL, read).await.ok();
+        uploader.upload_queue(0).await
+    };
+    timeout(STOP_TIMEOUT, Box::pin(last_upload)).await.map_err(|_| Error::Deadline)?
+}
+
+/// The consecutive failures of one activity.
+struct Failures {
+    activity: &'static str,
+    count: u32,
+}
+
+impl Failures {
+    fn of(activity: &'static str) -> Failures {
+        Failures { activity, count: 0 }
+    }
+
+    /// A delay that grows with the number of failures.
+    fn delay(&self) -> Duration {
+        (UPLOAD_INTERVAL * (1 << self.count.min(10)) / 2).min(RETRY_DELAY_MAX)
+    }
+
+    fn end(&mut self) {
+        if std::mem::take(&mut self.count) > 0 {
+            eprintln!("The backup can {} again", self.activity);
+        }
+    }
+}
+
+impl Uploader<'_> {
+    /// Counts a failure. Prints the first one, and then fewer and fewer.
+    fn report(&self, failures: &mut Failures, error: &Error) {
+        failures.count += 1;
+        if failures.count.is_power_of_two() {
+            eprintln!(
+                "Warning: cannot {} (attempt {}): {error}",
+                failures.activity, failures.count
+            );
+        }
+        self.update_metrics(|metrics| metrics.failures += 1);
+    }
+
+    fn update_metrics(&self, update: impl FnOnce(&mut Metrics)) {
+        let mut metrics = self.metrics.get();
+        update(&mut metrics);
+        self.metrics.set(metrics);
+        // Continue after an error: the backup matters more, and the outdated file raises the alert.
+        metrics.write(self.metrics_dir).ok();
+    }
+
+    /// Records in the metrics how far the backup can be restored.
+    fn publish_progress(&self) {
+        let Some(uploaded) = self.uploaded.borrow().clone() else { return };
+        if self.restorable.borrow().as_ref() == Some(&uploaded.chain) {
+            let last_success = uploaded.point.unix_ms / 1000;
+            self.update_metrics(|it| *it = Metrics { last_success, failures: 0, ..*it });
+        }
+    }
+
+    async fn catalog(&self) -> Result<Catalog, Error> {
+        let store = self.store.clone();
+        blocking(move || Catalog::read(&store)).await
+    }
+
+    /// Finds the newest segment, after which the backup continues.
+    async fn resume(&self) {
+        let mut failures = Failures::of("read the backup");
+        let catalog = loop {
+            match self.catalog().await {
+                Ok(catalog) => break catalog,
+                Err(error) => self.report(&mut failures, &error),
+            }
+            sleep(failures.delay()).await;
+        };
+        failures.end();
+        let newest = catalog.spans().iter().rev().find_map(|span| {
+            let segment = span.segments.iter().max_by_key(|segment| segment.end)?;
+            Some(Place { chain: span.chain.into(), cursor: segment.cursor, point: segment.end })
+        });
+        self.read.replace(newest.clone());
+        self.uploaded.replace(newest);
+    }
+
+    /// Reads the log into the queue. Returns only with an error that the user has to correct.
+    async fn follow(&self) -> Error {
+        let mut failures = Failures::of("read the log");
+        let mut has_read = false;
+        loop {
+            let queued_bytes: usize = self.queue.borrow().iter().map(|it| it.bytes).sum();
+            if queued_bytes < QUEUE_BYTES_MAX {
+                match self.read_page().await {
+                    Ok(has_more) => {
+                        has_read = true;
+                        failures.end();
+                        if has_more {
+                            continue;
+                        }
+                    }
+                    Err(error) => match (has_read, code_of(&error)) {
+                        (false, Some(Code::Unimplemented)) => {
+                            return Error::General(
+                                "--continuous needs Quorate 0.4.0 or later".to_owned(),
+                            );
+                        }
+                        (false, Some(Code::PermissionDenied | Code::InvalidArgument)) => {
+                            return error;
+                        }
+                        _ => self.report(&mut failures, &error),
+                    },
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Adds the next page to the queue. Returns whether more can be read at once.
+    async fn read_page(&self) -> Result<bool, Error> {
+        let before = self.read.borrow().clone();
+        let page = match self.request_page(before.as_ref().map(|place| place.cursor)).await {
+            Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
+                let time = before.map(|place| place.point).unwrap_or_default().time();
+                let cause = status.message();
+                eprintln!("Warning: the backup has a gap from {time} until the next base: {cause}");
+                self.update_metrics(|metrics| metrics.gaps = metrics.gaps.map(|gaps| gaps + 1));
+                self.read.replace(None);
+                return Ok(true);
+            }
+            page => page?,
+        };
+        let (cursor, has_more) = (page.end.unwrap_or_default(), page.digest.is_none());
+        let known = before.as_ref().map(|place| place.point).unwrap_or_default();
+        let point = page.digest.as_ref().map_or(Point { index: cursor.index, ..known }, Point::of);
+        // Keep the times in order, even if the clocks of two members differ.
+        let point = Point { unix_ms: point.unix_ms.max(known.unix_ms), ..point };
+        let new_chain = || catalog::new_chain_name(point.unix_ms, cursor.incarnation).into();
+        let end = Place { chain: before.map_or_else(new_chain, |it| it.chain), cursor, point };
+        self.read.replace(Some(end.clone()));
+        let mut queue = self.queue.borrow_mut();
+        match queue.back_mut() {
+            // A page without entries only advances the time.
+            Some(last) if page.entries.is_empty() && last.end.chain == end.chain => {
+                (last.page.end, last.page.digest, last.end) = (page.end, page.digest, end);
+            }
+            _ => queue.push_back(Queued { bytes: page.encoded_len(), page, end }),
+        }
+        Ok(has_more)
+    }
+
+    /// Reads a page from the current member, or from any other if that member no longer has the entries.
+    async fn request_page(&self, after: Option<LogCursor>) -> Result<LogPage, Error> {
+        let request = ReadLogRequest { after };
+        let send = |session: Session, request| {
+            let mut operate = self.operate(&session);
+            async move { operate.read_log(request).await }
+        };
+        let error = match self.client.call(Repeat::Safe, &request, send).await {
+            Err(error) if code_of(&error) == Some(Code::OutOfRange) => error,
+            page => return page,
+        };
+        for number in 0..self.client.endpoints().count() {
+            let page = self.client.within_timeout(async {
+                let session = self.client.session_at(number).await?;
+                let request = session.request(request);
+                Ok::<_, Error>(send(session, request).await?.into_inner())
+            });
+            if let Ok(page) = Box::pin(page).await {
+                return Ok(page);
+            }
+        }
+        Err(error)
+    }
+
+    fn operate(&self, session: &Session) -> OperateClient<Channel> {
+        OperateClient::new(session.channel.clone())
+            .max_decoding_message_size(self.client.response_bytes_max())
+    }
+
+    async fn upload_log(&self) -> Infallible {
+        let mut failures = Failures::of("upload the log");
+        let mut ticks = interval(UPLOAD_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            match self.upload_queue(IDLE_INTERVAL_MS).await {
+                Ok(()) => failures.end(),
+                Err(error) => self.report(&mut failures, &error),
+            }
+        }
+    }
+
+    /// Uploads the pages that are in the queue now. A segment without entries is uploaded only if it advances the time
+    /// by more than `idle_ms`.
+    async fn upload_queue(&self, idle_ms: u64) -> Result<(), Error> {
+        let mut left = self.queue.borrow().len();
+        while left > 0 {
+            let (pages, end) = self.next_segment();
+            let first = pages.iter().flat_map(|page| &page.entries).next();
+            let is_recent = |uploaded: &Place| {
+                uploaded.chain == end.chain && end.point.unix_ms <= uploaded.point.unix_ms + idle_ms
+            };
+            let count = pages.len();
+            if first.is_some() || !self.uploaded.borrow().as_ref().is_some_and(is_recent) {
+                let after = first.map_or(end.cursor.index, |entry| entry.index - 1);
+                let name = catalog::segment_name(&end.chain, after, end.point, end.cursor);
+                let store = self.store.clone();
+                blocking(move || {
+                    write_segment(&store, &name, &pages)
+                        .map_err(|error| store.failure(&name, &error))
+                })
+                .await?;
+                self.uploaded.replace(Some(end));
+                self.publish_progress();
+            }
+            self.queue.borrow_mut().drain(..count);
+            left = left.saturating_sub(count);
+        }
+        Ok(())
+    }
+
+    /// The first pages of the queue, which must not be empty, and their end.
+    fn next_segment(&self) -> (Vec<LogPage>, Place) {
+        let queue = self.queue.borrow();
+        let (mut pages, mut bytes, mut end) = (Vec::new(), 0, &queue[0].end);
+        for queued in queue.iter() {
+            if bytes >= SEGMENT_BYTES || queued.end.chain != end.chain {
+                break;
+            }
+            pages.push(queued.page.clone());
+            bytes += queued.bytes;
+            end = &queued.end;
+        }
+        (pages, end.clone())
+    }
+
+    /// Gives each new chain a base, and adds one at every interval. Returns only if `out` fails.
+    async fn maintain_bases(&self, out: &mut dyn Write) -> io::Error {
+        let mut failures = Failures::of("upload a base");
+        let every_ms = millis(self.args.every);
+        let resumed_at = self.read.borrow().as_ref().map(|place| place.point);
+        // All times are those of the cluster, so the clock of this machine does not matter.
+        let mut base_ms: u64 = 0;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            // Wait until the cluster has confirmed the chain that was resumed.
+            let place = self.read.borrow().clone().filter(|it| Some(it.point) != resumed_at);
+            let Some(place) = place else { continue };
+            // Wait for the chain's first segment: a restarted uploader can continue only after a segment.
+            if self.uploaded.borrow().as_ref().is_none_or(|it| it.chain != place.chain) {
+                continue;
+            }
+            let has_base = self.restorable.borrow().as_ref() == Some(&place.chain);
+            if has_base && place.point.unix_ms < base_ms.saturating_add(every_ms) {
+                continue;
+            }
+            match self.renew_base(&place, out).await {
+                Ok(unix_ms) => {
+                    base_ms = unix_ms;
+                    failures.end();
+                }
+                Err(error) => {
+                    self.report(&mut failures, &error);
+                    sleep(failures.delay()).await;
+                }
+            }
+            if let Err(error) = out.flush() {
+                return error;
+            }
+        }
+    }
+
+    /// Uploads a base unless the chain has a recent one, and deletes expired objects. Returns the time of the base.
+    async fn renew_base(&self, place: &Place, out: &mut dyn Write) -> Result<u64, Error> {
+        let catalog = self.catalog().await?;
+        let spans = catalog.spans();
+        let newest = spans.iter().rfind(|span| span.chain == &*place.chain);
+        let base_ms = newest.and_then(|span| span.bases.last()).map(|base| base.at.unix_ms);
+        drop(spans);
+        let age_ms = |unix_ms: u64| place.point.unix_ms.saturating_sub(unix_ms);
+        let base_ms = match base_ms.filter(|unix_ms| age_ms(*unix_ms) < millis(self.args.every)) {
+            Some(unix_ms) => {
+                if self.restorable.borrow().is_none() {
+                    writeln!(out, "Continuing {}/{}", self.store.location, place.chain)?;
+                }
+                unix_ms
+            }
+            None => {
+                let (name, at) = self.upload_base(&place.chain).await?;
+                writeln!(out, "Saved {}/{name}: revision {}", self.store.location, at.revision)?;
+                at.unix_ms
+            }
+        };
+        self.restorable.replace(Some(Rc::clone(&place.chain)));
+        self.publish_progress();
+        let cutoff_ms = place.point.unix_ms.saturating_sub(millis(self.args.retain));
+        let store = self.store.clone();
+        let deleted = blocking(move || {
+            store.delete(catalog.expired(cutoff_ms))?;
+            catalog.chains().for_each(|chain| store.remove_abandoned(chain));
+            Ok(())
+        });
+        if let Err(error) = deleted.await {
+            eprintln!("Warning: old objects are kept: {error}");
+        }
+        Ok(base_ms)
+    }
+
+    /// Streams the state of a member into a new base of `chain`.
+    async fn upload_base(&self, chain: &str) -> Result<(String, Point), Error> {
+        let place = self.read.borrow().clone().filter(|place| &*place.chain == chain);
+        let after = place.ok_or_else(|| Error::General("the chain has ended".to_owned()))?.cursor;
+        let request = ReadStateRequest { after: Some(after) };
+        let opened = self.client.call(Repeat::Safe, &request, |session, request| {
+            let mut operate = self.operate(&session);
+            async move { operate.read_state(request).await }
+        });
+        let mut parts = opened.await?;
+        let first = parts.message().await?.unwrap_or_default();
+        let at = first.digest.as_ref().map(Point::of);
+        let at = at.ok_or_else(|| Error::General("the member has sent no state".to_owned()))?;
+        let (store, name) = (self.store.clone(), catalog::base_name(chain, at));
+        let (sender, received) = mpsc::channel(2);
+        let written = blocking(move || {
+            write_base(&store, &name, received).map_err(|error| store.failure(&name, &error))
+        });
+        let read = async move {
+            let (progress, mut bytes) = (StatusLine::new(), 0);
+            let mut next = Some(first);
+            while let Some(part) = next {
+                bytes += part.encoded_len() as u64;
+                progress.report(|| format!("Saving a base: {}", go::format_bytes(bytes)));
+                // If sending fails, the writer has failed and reports why.
+                if sender.send(Some(part)).await.is_err() {
+                    break;
+                }
+                next = parts.message().await?;
+            }
+            progress.clear();
+            sender.send(None).await.ok();
+            Ok(())
+        };
+        let ((), name) = tokio::try_join!(read, written)?;
+        Ok((name, at))
+    }
+}
+
+fn write_segment(store: &Store, name: &str, pages: &[LogPage]) -> io::Result<()> {
+    let mut writer = Writer::create(store, name)?;
+    pages.iter().try_for_each(|page| writer.write(page))?;
+    writer.finish().map(drop)
+}
+
+/// Writes the parts up to a `None`. If the channel closes before that, the base is incomplete and is discarded.
+fn write_base(
+    store: &Store,
+    name: &str,
+    mut parts: mpsc::Receiver<Option<StatePart>>,
+) -> io::Result<String> {
+    let mut writer = Writer::create(store, name)?;
+    while let Some(part) = parts.blocking_recv().ok_or(io::ErrorKind::Interrupted)? {
+        writer.write(&part)?;
+    }
+    writer.finish()
+}
+
+fn code_of(error: &Error) -> Option<Code> {
+    match error {
+        Error::Rpc(status) => Some(status.code()),
+        Error::Connection(error) => code_of(error),
+        _ => None,
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,112 @@
+//! The HTTP client for `object_store`: HTTP/1.1 through hyper, over the connections of `quorate-client`.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::header::{HOST, HeaderValue};
+use http::{Uri, uri};
+use http_body_util::BodyExt;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpResponseBody, HttpService,
+};
+use object_store::{ClientConfigKey, ClientOptions};
+use parking_lot::Mutex;
+use quorate_client::Tls;
+use quorate_client::raw::{Address, Dialer};
+use rustls::ClientConfig;
+use tokio::time::timeout;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A response must begin within this time, plus the time to send the request at [`BYTES_PER_SECOND_MIN`].
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const BYTES_PER_SECOND_MIN: u64 = 128 * 1024;
+
+/// Creates the clients for the bucket and for the services that issue credentials.
+#[derive(Debug)]
+pub(super) struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let allows_http = allows_http.is_some_and(|value| value == "true");
+        Ok(HttpClient::new(Service { allows_http, ..Service::default() }))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Service {
+    allows_http: bool,
+    tls: OnceLock<Result<Arc<ClientConfig>, String>>,
+    /// Open connections by origin. One is ready again once its last response has been read.
+    connections: Mutex<Vec<(String, SendRequest<HttpRequestBody>)>>,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Service {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let uri = request.uri().clone();
+        let authority = uri.authority().map_or("", uri::Authority::as_str);
+        let origin = format!("{}://{authority}", uri.scheme_str().unwrap_or_default());
+        let mut connection = match self.take_idle(&origin) {
+            Some(connection) => connection,
+            None => self.connect(&uri).await?,
+        };
+        request.headers_mut().insert(HOST, HeaderValue::from_str(authority).map_err(invalid)?);
+        *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        let sending_seconds = request.body().content_length() as u64 / BYTES_PER_SECOND_MIN;
+        let limit = RESPONSE_TIMEOUT + Duration::from_secs(sending_seconds);
+        let response = match timeout(limit, connection.send_request(request)).await {
+            Ok(response) => response.map_err(|error| HttpError::new(HttpErrorKind::Request, error)),
+            Err(elapsed) => Err(HttpError::new(HttpErrorKind::Timeout, elapsed)),
+        };
+        // After a failure, the other connections are probably broken, too.
+        let response = response.inspect_err(|_| self.connections.lock().clear())?;
+        self.connections.lock().push((origin, connection));
+        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+    }
+}
+
+impl Service {
+    fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {
+        let mut connections = self.connections.lock();
+        connections.retain(|(_, connection)| !connection.is_closed());
+        let at = connections.iter().position(|(to, it)| to == origin && it.is_ready())?;
+        Some(connections.swap_remove(at).1)
+    }
+
+    async fn connect(&self, uri: &Uri) -> Result<SendRequest<HttpRequestBody>, HttpError> {
+        let (tls, default_port) = match uri.scheme_str() {
+            Some("https") => (Some(self.tls.get_or_init(tls).clone().map_err(invalid)?), 443),
+            Some("http") if self.allows_http => (None, 80),
+            _ => return Err(invalid("the URL must begin with https://")),
+        };
+        let port = uri.port_u16().unwrap_or(default_port);
+        let address = Address::parse(&format!("{}:{port}", uri.host().unwrap_or_default()));
+        let dialer = address.and_then(|address| Dialer::new(address, tls)).map_err(invalid)?;
+        let failed = |error| HttpError::new(HttpErrorKind::Connect, error);
+        let socket = timeout(CONNECT_TIMEOUT, dialer.connect(Some(b"http/1.1"))).await;
+        let socket = socket.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let opened = handshake(TokioIo::new(socket.map_err(failed)?)).await;
+        let (connection, driver) = opened.map_err(io::Error::other).map_err(failed)?;
+        #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
+        tokio::spawn(driver);
+        Ok(connection)
+    }
+}
+
+/// Trusts the CAs in `AWS_CA_BUNDLE`, or else those of the system.
+fn tls() -> Result<Arc<ClientConfig>, String> {
+    let bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
+    let tls = bundle.map_or_else(Tls::new, |path| Tls::new().ca_file(path));
+    tls.config().map_err(|error| error.to_string())
+}
+
+fn invalid(error: impl ToString) -> HttpError {
+    HttpError::new(HttpErrorKind::InvalidRequest, io::Error::other(error.to_string()))
+}

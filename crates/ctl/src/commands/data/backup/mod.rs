@@ -1,0 +1,104 @@
+//! `backup`: saves a cluster to a directory or a bucket, on a schedule or continuously, and restores it from there.
+//!
+//! - [`args`]: the flags of `run`
+//! - [`schedule`]: `run`, which saves snapshots
+//! - [`continuous`]: `run --continuous`, which saves bases and the log
+//! - [`restore`]: `restore` and `verify`
+//! - [`catalog`]: the names of the objects, and their retention
+//! - [`plan`]: which objects a restore needs; `list`
+//! - [`replay`]: rebuilds a state from a base and the log
+//! - [`export`]: writes that state as a snapshot file
+//! - [`frames`]: the format of bases and segments
+//! - [`store`]: directories and buckets
+//! - [`http`]: the HTTP client for buckets
+//! - [`age`]: encrypts and decrypts objects
+//! - [`metrics`]: the age of the backup, for Prometheus
+
+mod age;
+mod args;
+mod catalog;
+mod continuous;
+mod export;
+mod frames;
+mod http;
+mod metrics;
+mod plan;
+mod replay;
+mod restore;
+mod schedule;
+mod store;
+
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use self::args::RunArgs;
+use self::catalog::Catalog;
+use self::store::{Location, Store, blocking};
+use crate::client::with_password;
+use crate::commands::data::snapshot::restore::create_private_dir;
+use crate::error::{Error, at};
+use crate::flags::GlobalFlags;
+use crate::local;
+
+/// `backup` and its subcommand.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: BackupVerb,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum BackupVerb {
+    /// Save verified snapshots on a schedule, or every write continuously, and delete old ones
+    Run(RunArgs),
+    /// Show which times can be restored, and the gaps between them
+    List {
+        /// Directory of the backup, or s3://BUCKET/PREFIX
+        #[arg(value_name = "URL")]
+        location: PathBuf,
+    },
+    /// Restore into a temporary directory, and compare hashes
+    Verify(restore::MomentArgs),
+    /// Create the data directory of a member of a new cluster, with the newest state or an earlier one
+    Restore(Box<restore::RestoreArgs>),
+}
+
+/// Runs `backup`.
+pub(crate) async fn run(
+    args: &BackupArgs,
+    flags: &GlobalFlags,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    match &args.verb {
+        BackupVerb::Run(args) => Box::pin(save(args, flags, out)).await,
+        BackupVerb::List { location } => {
+            let store = Store::open(Location::parse(location)?)?;
+            Ok(plan::describe(&blocking(move || Catalog::read_existing(&store)).await?, out)?)
+        }
+        BackupVerb::Verify(args) => restore::verify(args, out).await,
+        BackupVerb::Restore(args) => restore::restore(args, out).await,
+    }
+}
+
+/// Runs `backup run`.
+async fn save(args: &RunArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
+    let location = Location::parse(&args.dir)?;
+    args.metrics_dir.iter().try_for_each(local::check)?;
+    for dir in location.directory().into_iter().chain(args.metrics_dir.as_deref()) {
+        fs::create_dir_all(dir).map_err(at(dir))?;
+    }
+    if let Some(dir) = location.directory().filter(|_| args.continuous) {
+        // The objects contain all values and password hashes.
+        create_private_dir(&dir.join(catalog::CHAINS))?;
+    }
+    let mut store = Store::open(location)?;
+    store.recipients = args.encrypt_to.clone().into();
+    let flags = &with_password(flags)?;
+    match args.continuous {
+        true => Box::pin(continuous::run(args, store, flags, out)).await,
+        false => schedule::run(args, &store, flags, out).await,
+    }
+}

@@ -1,0 +1,179 @@
+//! Selects the objects for a restore, and describes what a backup covers for `backup list`.
+//!
+//! **Invariant:** a moment that cannot be restored is an error. An earlier one is never restored in its place.
+
+use std::io::{self, Write};
+
+use super::catalog::{Base, Catalog, Segment, Snapshot, Span};
+use crate::commands::keys::history::Time;
+use crate::error::Error;
+use crate::print::aligned;
+
+/// The moment to restore.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Target {
+    Newest,
+    Time(Time),
+    /// The last moment at which the store had this revision.
+    Revision(i64),
+}
+
+/// The objects to read.
+#[derive(Debug)]
+pub(super) enum Plan<'c> {
+    Snapshot(&'c Snapshot),
+    Replay(Replay<'c>),
+}
+
+#[derive(Debug)]
+pub(super) struct Replay<'c> {
+    pub(super) base: &'c Base,
+    /// The base before `base`. `backup verify` replays the log between them, and compares the results.
+    pub(super) previous: Option<&'c Base>,
+    /// The log up to the target, without missing entries. It may begin before the bases.
+    pub(super) segments: Vec<&'c Segment>,
+}
+
+pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Error> {
+    let spans = catalog.spans();
+    let replay = spans.iter().rev().find_map(|span| Some((span, replay(span, target)?)));
+    let found = match target {
+        Target::Newest => {
+            let replay = replay.map(|(span, replay)| (span.end.unix_ms, Plan::Replay(replay)));
+            let snapshot = catalog.snapshots.last().map(|it| (it.unix_ms, Plan::Snapshot(it)));
+            let newest = snapshot.into_iter().chain(replay).max_by_key(|(unix_ms, _)| *unix_ms);
+            let restorable = newest.as_ref().map(|&(unix_ms, _)| Time { unix_ms });
+            let is_newer =
+                |span: &&Span<'_>| restorable.is_none_or(|it| it.unix_ms < span.end.unix_ms);
+            if let Some(broken) = spans.last().filter(is_newer) {
+                return Err(incomplete(broken, restorable));
+            }
+            newest.map(|(_, plan)| plan)
+        }
+        Target::Time(time) => replay.map(|(_, replay)| Plan::Replay(replay)).or_else(|| {
+            catalog.snapshots.iter().find(|it| it.unix_ms == time.unix_ms).map(Plan::Snapshot)
+        }),
+        Target::Revision(_) => replay.map(|(_, replay)| Plan::Replay(replay)),
+    };
+    found.ok_or_else(|| {
+        let what = match target {
+            Target::Newest => return Error::General("there is no backup".to_owned()),
+            Target::Time(time) => time.to_string(),
+            Target::Revision(revision) => format!("revision {revision}"),
+        };
+        let hint = "`quoratectl backup list` shows what can be restored.".to_owned();
+        Error::Hinted { text: format!("the backup does not cover {what}"), hint }
+    })
+}
+
+/// The plan for `target`, if `span` covers it.
+fn replay<'c>(span: &Span<'c>, target: Target) -> Option<Replay<'c>> {
+    let number = span.bases.iter().rposition(|base| match target {
+        Target::Newest => true,
+        Target::Time(time) => (base.at.unix_ms..=span.end.unix_ms).contains(&time.unix_ms),
+        Target::Revision(revision) => (base.at.revision..=span.end.revision).contains(&revision),
+    })?;
+    // Leave out the segments after the target, so that their damage does not matter.
+    let last = span.segments.iter().position(|segment| match target {
+        Target::Newest => false,
+        Target::Time(time) => segment.end.unix_ms >= time.unix_ms,
+        Target::Revision(revision) => segment.end.revision > revision,
+    });
+    let segments = span.segments[..last.map_or(span.segments.len(), |last| last + 1)].to_vec();
+    let previous = number.checked_sub(1).map(|number| span.bases[number]);
+    Some(Replay { base: span.bases[number], previous, segments })
+}
+
+fn incomplete(broken: &Span<'_>, restorable: Option<Time>) -> Error {
+    let text = format!(
+        "the newest writes, up to {}, cannot be restored: {}",
+        broken.end.time(),
+        cause(broken)
+    );
+    let Some(time) = restorable else { return Error::General(text) };
+    Error::Hinted { text, hint: format!("To restore without them, add --time={time}") }
+}
+
+fn cause(broken: &Span<'_>) -> String {
+    format!("{} lacks the base or the log up to entry {}", broken.chain, broken.after)
+}
+
+/// Writes a table of the times that can be restored, and of the gaps between them.
+pub(super) fn describe(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
+    let spans = catalog.spans();
+    let row = |kind: &str, from: u64, to: u64, details: String| {
+        let time = |unix_ms| Time { unix_ms }.to_string();
+        vec![kind.to_owned(), time(from), time(to), details]
+    };
+    let mut rows = Vec::new();
+    let mut covered: Vec<_> =
+        spans.iter().filter_map(|it| Some((it.bases.first()?.at, it))).collect();
+    covered.sort_by_key(|(start, _)| start.unix_ms);
+    let mut last: Option<&Span<'_>> = None;
+    for (start, span) in covered {
+        if let Some(last) = last.filter(|last| last.end.unix_ms < start.unix_ms) {
+            let details = match last.chain == span.chain {
+                true => format!("the log after entry {} is missing", last.end.index),
+                false => "the backup was interrupted, or the cluster was restored".to_owned(),
+            };
+            rows.push(row("gap", last.end.unix_ms, start.unix_ms, details));
+        }
+        let details = format!("revisions {} to {}", start.revision, span.end.revision);
+        rows.push(row("continuous", start.unix_ms, span.end.unix_ms, details));
+        last = last.filter(|last| last.end.unix_ms > span.end.unix_ms).or(Some(span));
+    }
+    if let Some(broken) = spans.last().filter(|span| span.bases.is_empty()) {
+        let from = last.map_or(broken.segments[0].end.unix_ms, |last| last.end.unix_ms);
+        rows.push(row("gap", from, broken.end.unix_ms, cause(broken)));
+    }
+    let snapshot = |it: &Snapshot| row("snapshot", it.unix_ms, it.unix_ms, it.name.clone());
+    rows.extend(catalog.snapshots.iter().map(snapshot));
+    rows.sort_by(|a, b| a[1..3].cmp(&b[1..3]));
+    let lines = aligned(&["KIND", "FROM", "TO", "DETAILS"], &rows, &[0, 1, 2, 3]);
+    lines.iter().try_for_each(|line| writeln!(out, "{line}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::catalog::tests::names;
+    use super::*;
+
+    /// The index of the selected base and of the last entry, or the error.
+    fn selected(objects: &str, target: Target) -> Result<(u64, u64), String> {
+        match select(&Catalog::of(names(objects)), target) {
+            Ok(Plan::Replay(it)) => Ok((it.base.at.index, it.segments.last().unwrap().end.index)),
+            Ok(Plan::Snapshot(_)) => panic!("there are no snapshots"),
+            Err(error) => Err(format!("{error}. {}", error.hint().unwrap_or_default())),
+        }
+    }
+
+    #[test]
+    fn the_last_base_before_the_target_is_selected() {
+        let objects = "a:b2 a:1-4 a:4-6 a:b5 a:6-9 b:b20 b:20-22";
+        let second = |second: u64| Target::Time(Time { unix_ms: second * 1000 });
+        assert_eq!(selected(objects, Target::Newest), Ok((20, 22)));
+        assert_eq!(selected(objects, second(4)), Ok((2, 4)));
+        assert_eq!(selected(objects, second(7)), Ok((5, 9)));
+        assert_eq!(selected(objects, Target::Revision(4)), Ok((2, 6)));
+        for target in [second(1), second(10), second(23), Target::Revision(15)] {
+            assert!(selected(objects, target).unwrap_err().contains("does not cover"));
+        }
+    }
+
+    #[test]
+    fn missing_objects_before_the_newest_are_errors_and_gaps() {
+        for objects in ["a:b1 a:1-4 a:6-9", "a:b1 a:1-4 b:6-9"] {
+            let error = selected(objects, Target::Newest).unwrap_err();
+            assert!(error.contains("up to entry 6") && error.ends_with(":04.000Z"), "{error}");
+        }
+        assert!(selected("a:1-4", Target::Newest).unwrap_err().contains("lacks the base"));
+        let mut out = Vec::new();
+        let objects = "a:b1 a:1-4 a:6-9 a:b8 b:b20 b:20-25 c:b21 c:21-22 b:27-29";
+        describe(&Catalog::of(names(objects)), &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap().replace("1970-01-01T00:00:", "");
+        let gaps = text.lines().filter_map(|line| line.strip_prefix("gap"));
+        let gaps: Vec<_> =
+            gaps.map(|it| it.split_whitespace().take(2).collect::<String>()).collect();
+        assert_eq!(gaps, ["04.000Z08.000Z", "09.000Z20.000Z", "25.000Z29.000Z"], "{text}");
+    }
+}

@@ -1,0 +1,233 @@
+//! `backup restore` and `backup verify`. Both turn the chosen moment into a verified snapshot file.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::age::Identity;
+use super::catalog::Catalog;
+use super::plan::{self, Plan, Target};
+use super::store::{Location, Store, blocking};
+use super::{export, frames, replay};
+use crate::commands::data::snapshot::restore::{self, RestoreOptions, Source};
+use crate::commands::data::snapshot::{Status, read_status};
+use crate::commands::keys::history::Time;
+use crate::error::Error;
+use crate::local::{create_private, scratch_dir};
+use crate::terminal::paint::counted;
+use crate::terminal::progress::byte_bar;
+use crate::terminal::signals::Signals;
+
+/// The highest rate at which a cluster is assumed to create revisions: a million a second.
+const REVISIONS_PER_MS: u64 = 1000;
+
+/// If this machine's clock is further behind the backup, no revision is derived from it.
+const CLOCK_SKEW_MS_MAX: u64 = 5000;
+
+/// Arguments of `backup verify`: a backup, and a moment in it.
+#[derive(Args, Clone, Debug)]
+pub(super) struct MomentArgs {
+    /// Directory of the backup, or s3://BUCKET/PREFIX
+    #[arg(value_name = "URL")]
+    location: PathBuf,
+    /// Use the state at this time instead of the newest, such as 2026-12-26T14:05:07Z or '10m ago'
+    #[arg(long, value_parser = Time::parse)]
+    time: Option<Time>,
+    /// Use the state at this revision instead of the newest
+    #[arg(long, conflicts_with = "time", value_parser = clap::value_parser!(i64).range(1..))]
+    revision: Option<i64>,
+    /// File with the private key of an encrypted backup, from age-keygen
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+}
+
+/// Arguments of `backup restore`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    moment: MomentArgs,
+    #[command(flatten)]
+    options: RestoreOptions,
+    /// Keep the revision and the history. Clients that have seen later revisions must be restarted
+    #[arg(long, conflicts_with = "bump_revision")]
+    keep_revision: bool,
+}
+
+/// A verified snapshot file with the chosen moment.
+struct Fetched {
+    file: PathBuf,
+    status: Status,
+    /// No write in the file is newer.
+    time: Time,
+}
+
+impl MomentArgs {
+    fn open(&self) -> Result<Store, Error> {
+        let identities = self.identity.as_deref().map(Identity::read_all).transpose()?;
+        let mut store = Store::open(Location::parse(&self.location)?)?;
+        store.identities = identities.unwrap_or_default().into();
+        Ok(store)
+    }
+
+    /// Creates the snapshot file in `scratch`, and describes it in `out`. With `compares`, also computes hashes.
+    fn fetch(&self, scratch: &Path, compares: bool, out: &mut Vec<u8>) -> Result<Fetched, Error> {
+        let store = self.open()?;
+        let catalog = Catalog::read_existing(&store)?;
+        let target = self.time.map(Target::Time).or(self.revision.map(Target::Revision));
+        let file = scratch.join("snapshot.db");
+        let target = target.unwrap_or(Target::Newest);
+        let (time, name) =
+            write_file(&store, &catalog, target, &file, compares.then_some(&mut *out))?;
+        let in_backup = |error: Error| {
+            let name = format!("{}/{name}", store.location);
+            Error::General(error.to_string().replace(&file.display().to_string(), &name))
+        };
+        // `read_status` accepts a file without a checksum, which is what a truncation at a page boundary leaves.
+        if file.metadata()?.len() % 512 == 0 {
+            return Err(store.failure(&name, &frames::damaged("it has no checksum")));
+        }
+        let status = read_status(&file).map_err(in_backup)?;
+        let others = status.other_data().map(|data| format!(", {data}")).unwrap_or_default();
+        let keys = counted(status.keys, "key");
+        writeln!(out, "Verified revision {}: {keys}{others}", status.store_revision)?;
+        let (time, bound) = match time {
+            LastWrite::At(time) => (time, ""),
+            LastWrite::Before(time) => (time, " or earlier"),
+        };
+        writeln!(out, "The last write is from {time}{bound}")?;
+        Ok(Fetched { file, status, time })
+    }
+}
+
+/// The time of the last write. It is known exactly only if the write was replayed.
+enum LastWrite {
+    At(Time),
+    Before(Time),
+}
+
+/// Writes the snapshot `file` for `target`. Also returns the name of the snapshot or base that it came from. If there
+/// is a `report`, compares hashes and describes them there.
+fn write_file(
+    store: &Store,
+    catalog: &Catalog,
+    target: Target,
+    file: &Path,
+    mut report: Option<&mut Vec<u8>>,
+) -> Result<(LastWrite, String), Error> {
+    let plan = match plan::select(catalog, target)? {
+        Plan::Replay(plan) => plan,
+        Plan::Snapshot(snapshot) => {
+            let name = &snapshot.name;
+            download(store, name, file).map_err(|error| store.failure(name, &error))?;
+            // The name has whole seconds.
+            return Ok((
+                LastWrite::Before(Time { unix_ms: snapshot.unix_ms + 1000 }),
+                name.clone(),
+            ));
+        }
+    };
+    let dir = file.with_file_name("state");
+    if let (Some(report), Some(previous)) = (&mut report, plan.previous) {
+        replay::compare_bases(store, &plan, previous, &dir)?;
+        let (from, to) = (previous.at.time(), plan.base.at.time());
+        writeln!(report, "The base of {from} and its log give the hashes of the base of {to}")?;
+    }
+    let rebuilt = replay::rebuild(store, &plan, target, &dir)?;
+    if let Some(report) = report {
+        let (keys, _) = rebuilt.hashes()?;
+        writeln!(
+            report,
+            "Hash of the keys, as in `endpoint hashkv --rev={}`: {}",
+            keys.hash_revision, keys.hash
+        )?;
+    }
+    export::write(&rebuilt.state, file)?;
+    let time = rebuilt.last_write_ms.map(|unix_ms| LastWrite::At(Time { unix_ms }));
+    drop(rebuilt);
+    std::fs::remove_dir_all(dir)?;
+    Ok((time.unwrap_or(LastWrite::Before(plan.base.at.time())), plan.base.name.clone()))
+}
+
+fn download(store: &Store, name: &str, file: &Path) -> io::Result<()> {
+    let (bytes, stored) = store.download(name)?;
+    let progress = byte_bar();
+    progress.set_length(bytes);
+    io::copy(&mut store.decrypt(name, progress.wrap_read(stored))?, &mut create_private(file)?)?;
+    progress.finish_and_clear();
+    Ok(())
+}
+
+/// Runs `backup verify`.
+pub(super) async fn verify(args: &MomentArgs, out: &mut dyn Write) -> Result<(), Error> {
+    // Handle signals, so that the unencrypted copy is removed.
+    let mut signals = Signals::install()?;
+    let scratch = scratch_dir()?;
+    let (args, path) = (args.clone(), scratch.path().to_owned());
+    let verified = blocking(move || {
+        let mut report = Vec::new();
+        args.fetch(&path, true, &mut report).map(|_| report)
+    });
+    tokio::select! {
+        report = verified => Ok(out.write_all(&report?)?),
+        () = signals.next() => Err(Error::Interrupted("interrupted".to_owned())),
+    }
+}
+
+/// Runs `backup restore`.
+pub(super) async fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Error> {
+    let RestoreArgs { moment, options, keep_revision } = args.clone();
+    let restored = blocking(move || {
+        let mut report = Vec::new();
+        restore::create(&options, |scratch| {
+            let Fetched { file, status, time } = moment.fetch(scratch, false, &mut report)?;
+            let revision = status.store_revision.cast_unsigned();
+            let mut bump_revision = options.bump_revision;
+            if bump_revision == 0 && !keep_revision {
+                bump_revision = revisions_to_skip(revision, time, Time::now())?;
+                writeln!(
+                    report,
+                    "The revision advances to {}. To restore the same on another member, add: \
+                     --bump-revision={bump_revision} --mark-compacted",
+                    revision + bump_revision
+                )?;
+            }
+            Ok(Source { file, bump_revision })
+        })?;
+        Ok(report)
+    });
+    out.write_all(&restored.await?)?;
+    writeln!(out, "Restored to {}", args.options.data_dir().display())?;
+    Ok(args.options.write_next_step(out)?)
+}
+
+/// How far to advance a store that had `revision` at the time `then`, so that no lost revision is used again.
+///
+/// The new revision is at least the current time in microseconds. Unlike a fixed amount, that also exceeds the
+/// revisions of clusters that were restored from the same backup before.
+fn revisions_to_skip(revision: u64, then: Time, now: Time) -> Result<u64, Error> {
+    if now.unix_ms + CLOCK_SKEW_MS_MAX < then.unix_ms {
+        return Err(Error::Hinted {
+            text: format!("this machine's clock ({now}) is behind the backup ({then})"),
+            hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
+        });
+    }
+    let elapsed_ms = now.unix_ms.saturating_sub(then.unix_ms).max(1);
+    Ok((now.unix_ms * REVISIONS_PER_MS).saturating_sub(revision).max(elapsed_ms * REVISIONS_PER_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revisions_follow_the_clock() {
+        let second = |second: u64| Time { unix_ms: second * 1000 };
+        let after = |revision, then, now| {
+            revisions_to_skip(revision, second(then), second(now)).map(|skip| revision + skip)
+        };
+        assert_eq!(after(7, 100, 160).unwrap(), 160_000_000);
+        assert_eq!(after(900_000_000, 100, 160).unwrap(), 960_000_000);
+        assert!(after(7, 100, 60).unwrap_err().to_string().contains("clock"));
+    }
+}

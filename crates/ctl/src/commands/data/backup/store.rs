@@ -1,0 +1,368 @@
+//! The place of a backup, which is a directory or a prefix in an S3 bucket, and the encryption of its objects.
+//!
+//! All methods block. Call them through [`blocking`], because they run their own runtime.
+//!
+//! **Invariant:** an object appears under its name only when it is complete and durable.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use std::{env, fmt, fs};
+
+use bytes::{Buf, Bytes};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, future, stream};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path as Key;
+use object_store::prefix::PrefixStore;
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
+use tokio::runtime::Runtime;
+
+use super::age::{Decryptor, Encryptor, Identity, Recipient};
+use super::http::Connector;
+use crate::error::{Error, at};
+
+/// The end of the names of encrypted objects.
+pub(super) const ENCRYPTED: &str = ".age";
+
+/// Larger objects are uploaded in parts of this size. S3 allows 10,000 parts, which makes 156 GiB.
+const PART_BYTES: usize = 16 << 20;
+
+/// An operation fails if it makes no progress for this long, with all its retries.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A file that has not been written to for this long belongs to a process that was killed.
+pub(super) const ABANDONED_AGE: Duration = Duration::from_secs(60 * 60);
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("the main runtime was created in the same way")
+});
+
+/// Runs `work` on a thread of its own. The process does not wait for that thread when it exits.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().spawn(move || drop(sender.send(work())))?;
+    result.await.map_err(io::Error::other)?
+}
+
+fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+    let limited = async { tokio::time::timeout(OPERATION_TIMEOUT, Box::pin(operation)).await };
+    RUNTIME.block_on(limited)?.map_err(io::Error::other)
+}
+
+/// Where a backup is, as the user names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Location {
+    Directory(PathBuf),
+    Bucket { name: String, prefix: Key },
+}
+
+impl Location {
+    /// Parses a path, `file:///PATH` or `s3://BUCKET/PREFIX`. Errors omit the URL, which may contain a password.
+    pub(super) fn parse(path: &Path) -> Result<Location, Error> {
+        if crate::local::check(path).is_ok() {
+            return Ok(Location::Directory(path.to_owned()));
+        }
+        let text = path.to_string_lossy();
+        let (scheme, rest) = text.split_once(':').unwrap_or_default();
+        let invalid = |text: &str| Error::BadArgs(text.to_owned());
+        match (scheme.to_lowercase().as_str(), rest.strip_prefix("//")) {
+            ("file", Some(path)) if path.starts_with('/') => {
+                let path = percent_encoding::percent_decode_str(path).decode_utf8();
+                let path = path.map_err(|_| invalid("the file URL is not UTF-8"))?;
+                Ok(Location::Directory(path.into_owned().into()))
+            }
+            ("file", _) => Err(invalid("expected file:///PATH, or just the path")),
+            ("s3", rest) => {
+                let rest = rest.unwrap_or_default();
+                let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let is_name = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+                let is_valid = !name.is_empty() && name.chars().all(is_name);
+                let expected = "expected s3://BUCKET/PREFIX. Set the server and the credentials in \
+                                AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+                let prefix = Key::parse(prefix).ok().filter(|_| is_valid);
+                let prefix = prefix.ok_or_else(|| invalid(expected))?;
+                Ok(Location::Bucket { name: name.to_owned(), prefix })
+            }
+            _ => Err(invalid(&format!(
+                "{scheme}:// is not supported: name a directory or s3://BUCKET/PREFIX"
+            ))),
+        }
+    }
+
+    /// The path, if this is a directory.
+    pub(super) fn directory(&self) -> Option<&Path> {
+        match self {
+            Location::Directory(path) => Some(path),
+            Location::Bucket { .. } => None,
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Location::Directory(path) => path.display().fmt(formatter),
+            Location::Bucket { name, prefix } if prefix.as_ref().is_empty() => {
+                write!(formatter, "s3://{name}")
+            }
+            Location::Bucket { name, prefix } => write!(formatter, "s3://{name}/{prefix}"),
+        }
+    }
+}
+
+/// The objects of a backup. Names are relative to its location.
+#[derive(Clone)]
+pub(super) struct Store {
+    pub(super) location: Location,
+    objects: Arc<dyn ObjectStore>,
+    /// New objects are encrypted to these keys, if there are any.
+    pub(super) recipients: Arc<[Recipient]>,
+    /// The keys for reading encrypted objects.
+    pub(super) identities: Arc<[Identity]>,
+}
+
+impl Store {
+    /// Opens an existing directory, or configures the client of a bucket. Sends no request.
+    pub(super) fn open(location: Location) -> Result<Store, Error> {
+        let failed = |error| Error::General(format!("{location}: {error}"));
+        let objects: Arc<dyn ObjectStore> = match &location {
+            Location::Directory(path) => {
+                fs::read_dir(path).map_err(at(path))?;
+                Arc::new(LocalFileSystem::new_with_prefix(path).map_err(failed)?.with_fsync(true))
+            }
+            Location::Bucket { name, prefix } => {
+                let bucket = bucket_settings()?.with_bucket_name(name).build().map_err(failed)?;
+                Arc::new(PrefixStore::new(bucket, prefix.clone()))
+            }
+        };
+        Ok(Store { location, objects, recipients: Arc::new([]), identities: Arc::new([]) })
+    }
+
+    /// The error for a failure with the object `name`.
+    pub(super) fn failure(&self, name: &str, error: &io::Error) -> Error {
+        use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
+        let is_damaged = matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof);
+        let what = if is_damaged { " is truncated or altered" } else { "" };
+        Error::General(format!("{}/{name}{what}: {error}", self.location))
+    }
+
+    /// The names of the objects at the top, and of all objects below `folder`.
+    pub(super) fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let failed = |error| Error::General(format!("cannot list {}: {error}", self.location));
+        let top = wait(self.objects.list_with_delimiter(None)).map_err(failed)?;
+        let mut names: Vec<String> = top.objects.into_iter().map(|it| it.location.into()).collect();
+        let mut below = self.objects.list(Some(&folder.into()));
+        while let Some(object) = wait(below.try_next()).map_err(failed)? {
+            names.push(object.location.into());
+        }
+        Ok(names)
+    }
+
+    /// Deletes objects. Another process may have deleted them already.
+    pub(super) fn delete(&self, names: Vec<String>) -> Result<(), Error> {
+        let keys = stream::iter(names).map(|name| Ok(Key::from(name)));
+        let mut results = self.objects.delete_stream(keys.boxed()).filter(|result| {
+            future::ready(!matches!(result, Err(object_store::Error::NotFound { .. })))
+        });
+        let failed = |error| Error::General(format!("cannot delete in {}: {error}", self.location));
+        while wait(results.try_next()).map_err(failed)?.is_some() {}
+        Ok(())
+    }
+
+    /// In a directory, removes the incomplete files that killed processes have left in `folder`, and then the folder if
+    /// it is empty. Failures are ignored: they only waste space.
+    pub(super) fn remove_abandoned(&self, folder: &str) {
+        let Some(path) = self.location.directory().map(|dir| dir.join(folder)) else { return };
+        for file in fs::read_dir(&path).into_iter().flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            let is_incomplete = [".gz#", ".age#"].iter().any(|mark| name.contains(mark));
+            let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
+            if is_incomplete && age().is_some_and(|age| age > ABANDONED_AGE) {
+                fs::remove_file(file.path()).ok();
+            }
+        }
+        if !folder.is_empty() {
+            fs::remove_dir(path).ok();
+        }
+    }
+
+    /// Starts the object `name`. If it is encrypted, [`ENCRYPTED`] is appended to the name.
+    pub(super) fn create(&self, name: &str) -> io::Result<Upload> {
+        let mut buffer = Vec::new();
+        let encryptor = match &*self.recipients {
+            [] => None,
+            recipients => Some(Encryptor::new(recipients, &mut buffer)?),
+        };
+        let key = format!("{name}{}", if encryptor.is_some() { ENCRYPTED } else { "" }).into();
+        Ok(Upload { objects: Arc::clone(&self.objects), key, encryptor, buffer, parts: None })
+    }
+
+    /// Starts to download an object, and returns its size as stored.
+    pub(super) fn download(&self, name: &str) -> io::Result<(u64, impl Read + use<>)> {
+        let object = wait(self.objects.get(&name.into()))?;
+        Ok((object.meta.size, Download { rest: object.into_stream(), piece: Bytes::new() }))
+    }
+
+    /// Downloads small objects at the same time.
+    pub(super) fn download_all(&self, names: &[&str]) -> io::Result<Vec<io::Result<Bytes>>> {
+        let get = async |name: &&str| self.objects.get(&(*name).into()).await?.bytes().await;
+        let all = wait(async { Ok(future::join_all(names.iter().map(get)).await) })?;
+        Ok(all.into_iter().map(|result| result.map_err(io::Error::other)).collect())
+    }
+
+    /// The contents of the object `name`, given its `stored` bytes.
+    pub(super) fn decrypt<'r>(
+        &self,
+        name: &str,
+        stored: impl Read + 'r,
+    ) -> io::Result<Box<dyn BufRead + 'r>> {
+        let stored = BufReader::with_capacity(128 * 1024, stored);
+        if !name.ends_with(ENCRYPTED) {
+            return Ok(Box::new(stored));
+        }
+        if self.identities.is_empty() {
+            return Err(io::Error::other("it is encrypted; pass the private key with --identity"));
+        }
+        Ok(Box::new(BufReader::new(Decryptor::new(stored, &self.identities)?)))
+    }
+}
+
+/// The settings from the variables `AWS_*`.
+fn bucket_settings() -> Result<AmazonS3Builder, Error> {
+    use AmazonS3ConfigKey as Setting;
+    let settings = AmazonS3Builder::from_env();
+    let sources = [
+        Setting::AccessKeyId,
+        Setting::WebIdentityTokenFile,
+        Setting::ContainerCredentialsRelativeUri,
+        Setting::ContainerCredentialsFullUri,
+    ];
+    let has_credentials = sources.iter().any(|key| settings.get_config_value(key).is_some());
+    // object_store does not know this variable, which all SDKs of AWS respect.
+    let disabled = env::var("AWS_EC2_METADATA_DISABLED").unwrap_or_default();
+    if !has_credentials && disabled.eq_ignore_ascii_case("true") {
+        let text = "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+        return Err(Error::BadArgs(text.to_owned()));
+    }
+    let endpoints = [Setting::Endpoint, Setting::S3Endpoint];
+    for endpoint in endpoints.iter().filter_map(|key| settings.get_config_value(key)) {
+        let uri = endpoint.parse::<http::Uri>().unwrap_or_default();
+        if !matches!(uri.scheme_str(), Some("http" | "https")) {
+            let text = "AWS_ENDPOINT_URL must be a URL such as https://HOST:PORT";
+            return Err(Error::BadArgs(text.to_owned()));
+        }
+    }
+    // Retry only briefly: `backup run` reports the failure, and then tries again.
+    let retry = RetryConfig { max_retries: 4, ..RetryConfig::default() };
+    // Plain HTTP is used only if the user has written `http://`.
+    Ok(settings.with_http_connector(Connector).with_retry(retry).with_allow_http(true))
+}
+
+/// An object that is being written. It is discarded unless [`Upload::finish`] succeeds.
+pub(super) struct Upload {
+    objects: Arc<dyn ObjectStore>,
+    key: Key,
+    encryptor: Option<Encryptor>,
+    buffer: Vec<u8>,
+    parts: Option<Box<dyn MultipartUpload>>,
+}
+
+impl Upload {
+    /// Completes the object, and returns its name.
+    pub(super) fn finish(mut self) -> io::Result<String> {
+        if let Some(encryptor) = self.encryptor.take() {
+            encryptor.finish(&mut self.buffer);
+        }
+        let rest = std::mem::take(&mut self.buffer).into();
+        match &mut self.parts {
+            None => wait(self.objects.put(&self.key, rest))?,
+            Some(parts) => wait(async {
+                parts.put_part(rest).await?;
+                parts.complete().await
+            })?,
+        };
+        self.parts = None;
+        Ok(self.key.to_string())
+    }
+}
+
+impl Write for Upload {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        match &mut self.encryptor {
+            Some(encryptor) => encryptor.update(data, &mut self.buffer),
+            None => self.buffer.extend_from_slice(data),
+        }
+        // Some servers require that all parts but the last have the same size.
+        while self.buffer.len() > PART_BYTES {
+            let parts = match &mut self.parts {
+                Some(parts) => parts,
+                None => self.parts.insert(wait(self.objects.put_multipart(&self.key))?),
+            };
+            let rest = self.buffer.split_off(PART_BYTES);
+            let part = std::mem::replace(&mut self.buffer, rest);
+            wait(async { parts.put_part(part.into()).await })?;
+        }
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if let Some(parts) = &mut self.parts {
+            // Ignore errors: the upload has already failed.
+            wait(parts.abort()).ok();
+        }
+    }
+}
+
+struct Download {
+    rest: BoxStream<'static, object_store::Result<Bytes>>,
+    piece: Bytes,
+}
+
+impl Read for Download {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            let Some(piece) = wait(self.rest.try_next())? else {
+                // A finished stream must not be polled again.
+                self.rest = stream::empty().boxed();
+                return Ok(0);
+            };
+            self.piece = piece;
+        }
+        (&mut self.piece).reader().read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locations_are_parsed() {
+        let parse = |text: &str| Location::parse(Path::new(text));
+        for (text, shown) in [
+            ("backup", "backup"),
+            ("./s3://b", "./s3://b"),
+            ("file:///a%20b", "/a b"),
+            ("S3://bucket/", "s3://bucket"),
+            ("s3://bucket/a/b/", "s3://bucket/a/b"),
+        ] {
+            assert_eq!(parse(text).unwrap().to_string(), shown);
+        }
+        for text in ["s3:/b", "s3://", "s3://key:secret@b/a", "s3://b/a//c", "gs://b", "file://a"] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}
