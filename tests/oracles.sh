@@ -6,6 +6,7 @@
 #   variables                            program          from
 #   ETCD_SERVER, ETCDCTL, ETCDUTL        etcd 3.7         its Go modules; needs go
 #   REDIS_SERVER                         Redis 7.4        conda-forge; needs micromamba
+#   REDIS_8_SERVER                       Redis 8.8        conda-forge; needs micromamba
 #   ZOOKEEPER_SERVER, ZOOKEEPER_SOURCE   ZooKeeper 3.9    its Maven packages; needs java and mvn
 #   PROMTOOL                             promtool         PATH, or Debian
 #   AGE                                  age              PATH, or Debian
@@ -25,7 +26,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 scratch=$(mktemp -d)
 servers=()
 trap '[ ${#servers[@]} -eq 0 ] || { kill "${servers[@]}" || true; wait; }; rm -rf "$scratch"' EXIT
-mapfile -t ports < <(free_ports 3)
+mapfile -t ports < <(free_ports 4)
 
 # Starts the server $4..., and waits until its response to the request $2 on port $1 contains $3.
 start() {
@@ -62,6 +63,10 @@ start_zookeeper() {
 
 if "$here/interop/etcd-oracle.sh" "$tools/etcd"; then
     export ETCD_SERVER=$tools/etcd/etcd ETCDCTL=$tools/etcd/etcdctl ETCDUTL=$tools/etcd/etcdutl
+fi
+if need_conda redis-server redis-server=8.8; then
+    start "${ports[3]}" 'PING\r\n' PONG redis-server --bind 127.0.0.1 --port "${ports[3]}" --dir "$scratch" --save ''
+    export REDIS_8_SERVER=127.0.0.1:${ports[3]}
 fi
 if need_conda redis-server redis-server=7.4; then
     start "${ports[0]}" 'PING\r\n' PONG redis-server --bind 127.0.0.1 --port "${ports[0]}" --dir "$scratch" --save ''

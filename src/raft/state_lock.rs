@@ -104,6 +104,8 @@ pub struct RedisTotals {
     pub bytes_max: u64,
     /// Keys that have expired since the member started.
     pub expired: u64,
+    /// Fields of hashes that have expired since the member started.
+    pub expired_fields: u64,
     /// Keys that were evicted since the member started.
     pub evicted: u64,
     /// For each database, the number of keys and how many of them have a TTL.
@@ -118,6 +120,7 @@ impl RedisTotals {
             bytes,
             bytes_max,
             expired: state.expired_redis_keys(),
+            expired_fields: state.expired_redis_fields(),
             evicted: state.evicted_redis_keys(),
             keys: std::array::from_fn(|number| state.redis_keys(number)),
         }

@@ -3,14 +3,14 @@
 use std::sync::LazyLock;
 
 use crate::commands::{
-    bitfield, bits, combine, dump, geo, groups, hashes, keys, lists, loglog, ranges, scan, session,
-    sets, sort, sorted, streams, strings,
+    bitfield, bits, combine, dump, field_expiry, geo, groups, hashes, keys, lists, loglog, ranges,
+    scan, session, sets, sort, sorted, streams, strings,
 };
 use crate::keyspace::Work;
 use crate::reply::{Answer, Error};
-use crate::script;
 use crate::spec::Run::Write;
-use crate::spec::{ByName, table};
+use crate::spec::{ByName, SINCE_LEVEL_3, table};
+use crate::{rdb, script};
 
 pub use crate::spec::{Args, Group, Keys, Run, Spec, flag, sources_and_targets};
 
@@ -22,6 +22,7 @@ const ALL: &[(Group, &[Spec])] = &[
     (Group::Generic, scan::TABLE),
     (Group::Generic, sort::TABLE),
     (Group::Hash, hashes::TABLE),
+    (Group::Hash, field_expiry::TABLE),
     (Group::List, lists::TABLE),
     (Group::Set, sets::TABLE),
     (Group::SortedSet, sorted::TABLE),
@@ -93,6 +94,15 @@ pub fn unknown(args: Args<'_>) -> Error {
     }
     let name = args.first().map_or(String::new(), |name| printed(name));
     Error(format!("ERR unknown command '{name}', with args beginning with: {shown}").into())
+}
+
+/// Whether a call needs feature level 3: a command for the expiry of fields, or RESTORE of a hash whose fields expire.
+/// The number of arguments must already have been checked.
+pub fn needs_level_3(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.name {
+        "restore" => rdb::has_field_expiry(&args[3]),
+        name => SINCE_LEVEL_3.contains(&name),
+    }
 }
 
 /// The command that `args` calls.

@@ -21,7 +21,10 @@ impl Work<'_> {
         is_out_of_memory: bool,
     ) -> Reply {
         self.space.is_out_of_memory = is_out_of_memory;
-        self.run(spec, args).into()
+        self.space.is_in_script = true;
+        let answer = self.run(spec, args);
+        self.space.is_in_script = false;
+        answer.into()
     }
 
     /// Executes a command whose number of arguments has been checked, and publishes its `keymiss` events.

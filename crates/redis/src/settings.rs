@@ -91,18 +91,18 @@ fn alias(name: &str) -> Option<&'static str> {
 }
 
 /// The range that Redis accepts for a numeric setting that affects connections. Release 0.2.0 accepted any number.
-fn range(name: &str) -> Option<std::ops::RangeInclusive<i64>> {
+fn range(rules: Rules, name: &str) -> Option<std::ops::RangeInclusive<i64>> {
     match name {
         "maxclients" => Some(1..=u32::MAX.into()),
         "timeout" => Some(0..=i32::MAX.into()),
-        TRACKING_KEYS => Some(0..=i64::MAX),
+        TRACKING_KEYS | "slowlog-max-len" if rules >= Rules::Level3 => Some(0..=i64::MAX),
         _ => None,
     }
 }
 
 /// Returns an error text if `value`, a valid number, is out of the range of the setting `name`.
-fn out_of_range(name: &str, value: &str) -> Option<String> {
-    let range = range(name)?;
+fn out_of_range(rules: Rules, name: &str, value: &str) -> Option<String> {
+    let range = range(rules, name)?;
     let is_inside = value.parse().is_ok_and(|number: i64| range.contains(&number));
     let (least, most) = range.into_inner();
     (!is_inside).then(|| format!("argument must be between {least} and {most} inclusive"))
@@ -214,7 +214,7 @@ pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         let text = std::str::from_utf8(value).map_err(|_| Error::SYNTAX)?;
         let value = checked(kind, text).map_err(|reason| not_set(name, reason))?;
         if work.space.rules >= Rules::Level2
-            && let Some(reason) = out_of_range(name, &value)
+            && let Some(reason) = out_of_range(work.space.rules, name, &value)
         {
             return Err(not_set(name, &reason));
         }
@@ -265,10 +265,13 @@ mod tests {
         );
         assert_eq!(checked(Memory, "100mb"), Ok("104857600".to_owned()));
         assert_eq!(
-            out_of_range("maxclients", "0").as_deref(),
+            out_of_range(Rules::Level2, "maxclients", "0").as_deref(),
             Some("argument must be between 1 and 4294967295 inclusive")
         );
-        assert!(out_of_range("timeout", "0").is_none() && out_of_range("maxmemory", "0").is_none());
+        assert!(
+            out_of_range(Rules::Level2, "timeout", "0").is_none()
+                && out_of_range(Rules::Level2, "maxmemory", "0").is_none()
+        );
         assert!(checked(Memory, "much").is_err());
         assert_eq!(checked(Policy, "allkeys-lru"), Ok("allkeys-lru".to_owned()));
         let refusal = checked(Policy, "some").unwrap_err();

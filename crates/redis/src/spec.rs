@@ -236,10 +236,27 @@ pub fn sources_and_targets<'k, K>(command: &str, keys: &'k [K]) -> Option<[&'k [
 /// Commands that releases before 0.3.0 refuse as unknown.
 const SINCE_LEVEL_2: [&str; 4] = ["dump", "replicaof", "restore", "slaveof"];
 
+/// Commands that releases before 0.4.0 refuse as unknown.
+pub(crate) const SINCE_LEVEL_3: [&str; 12] = [
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hgetdel",
+    "hgetex",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "hsetex",
+    "httl",
+];
+
 /// Whether log entries may contain the command `name` at the feature level of `rules`.
 pub(crate) fn is_known_at(rules: Rules, name: &[u8]) -> bool {
-    rules >= Rules::Level2
-        || !SINCE_LEVEL_2.iter().any(|new| name.eq_ignore_ascii_case(new.as_bytes()))
+    let is_in = |names: &[&str]| names.iter().any(|new| name.eq_ignore_ascii_case(new.as_bytes()));
+    (rules >= Rules::Level2 || !is_in(&SINCE_LEVEL_2))
+        && (rules >= Rules::Level3 || !is_in(&SINCE_LEVEL_3))
 }
 
 /// Finds a command by its name; see [`crate::command::find`].

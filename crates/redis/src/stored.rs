@@ -39,6 +39,8 @@ enum Growth {
     None,
     /// The command's arguments, plus this many bytes.
     Arguments(u64),
+    /// The command's arguments twice, because the name of a field is stored with its value and with its deadline.
+    ArgumentsTwice,
     /// The offset at which the command writes into a string.
     Offset,
     /// The element that the command moves out of a list. A move can add data, because the record of the source list may
@@ -70,12 +72,13 @@ fn growth(spec: &Spec, group: Group, args: Args<'_>) -> Growth {
         | "srem" | "spop" | "lpop" | "rpop" | "blpop" | "brpop" | "lmpop" | "blmpop" | "lrem"
         | "ltrim" | "zrem" | "zpopmin" | "zpopmax" | "bzpopmin" | "bzpopmax" | "zmpop"
         | "bzmpop" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex" | "xdel"
-        | "xtrim" | "xack" | "publish" | "spublish" => Growth::None,
+        | "xtrim" | "xack" | "hgetdel" | "hpersist" | "publish" | "spublish" => Growth::None,
         "xgroup" if is(&args[1], "DESTROY") || is(&args[1], "DELCONSUMER") => Growth::None,
         "script" if !is(&args[1], "LOAD") => Growth::None,
         "sort" if !has("STORE") => Growth::None,
         "georadius" | "georadiusbymember" if !has("STORE") && !has("STOREDIST") => Growth::None,
         "sort" if has("GET") => Growth::Patterns,
+        "hsetex" => Growth::ArgumentsTwice,
         "append" => Growth::Arguments(2 * CHUNK_BYTES),
         "incrbyfloat" | "hincrbyfloat" => Growth::Arguments(FLOAT_BYTES + DIVISION_BYTES),
         "pfadd" | "pfmerge" | "pfcount" => Growth::Arguments(SKETCH_BYTES),
@@ -112,6 +115,7 @@ pub fn fixed_bytes_max(args: &[Bytes]) -> Option<u64> {
     match classified(args) {
         None | Some((_, Growth::None)) => Some(0),
         Some((_, Growth::Arguments(more))) => Some(with_arguments(args, more)),
+        Some((_, Growth::ArgumentsTwice)) => Some(2 * with_arguments(args, DIVISION_BYTES)),
         Some(_) => None,
     }
 }
@@ -156,6 +160,7 @@ impl View<'_> {
         let more = match growth {
             Growth::None => return 0,
             Growth::Arguments(more) => return with_arguments(args, more),
+            Growth::ArgumentsTwice => return 2 * with_arguments(args, DIVISION_BYTES),
             Growth::Offset => view.filled_bytes_max(spec, args),
             Growth::Moved => {
                 let list = view.get::<List>(&args[1]).ok().flatten();

@@ -16,7 +16,7 @@ use crate::reply::Reply;
 const SYNTAX: &str = include_str!("syntax.txt");
 
 /// Values that have to be numbers.
-const NUMBERS: [&str; 16] = [
+const NUMBERS: [&str; 17] = [
     "bit",
     "count",
     "db",
@@ -25,6 +25,7 @@ const NUMBERS: [&str; 16] = [
     "index1",
     "index2",
     "milliseconds",
+    "numfields",
     "numkeys",
     "numreplicas",
     "offset",

@@ -147,7 +147,7 @@ impl Session {
     }
 
     /// The counters that CONFIG RESETSTAT resets, with their names in INFO.
-    fn counters(&self) -> [(&'static str, u64); 9] {
+    fn counters(&self) -> [(&'static str, u64); 10] {
         let counts = &self.api.registry.counts;
         let traffic = &self.api.registry.traffic;
         let size = self.api.member.redis_stats();
@@ -157,6 +157,7 @@ impl Session {
             ("total_net_input_bytes", traffic.received.load(Relaxed)),
             ("total_net_output_bytes", traffic.sent.load(Relaxed)),
             ("rejected_connections", counts.refused.load(Relaxed)),
+            ("expired_subkeys", size.expired_fields),
             ("expired_keys", size.expired),
             ("evicted_keys", size.evicted),
             ("keyspace_hits", size.hits),

@@ -323,6 +323,16 @@ impl Session {
         }
     }
 
+    /// Refuses a command that some members might not know yet.
+    fn check_level(&self, spec: &Spec, arguments: &[Bytes]) -> Result<(), Error> {
+        if command::needs_level_3(spec, arguments) && !self.api.member.has_redis_level_3() {
+            return Err(Error::new(
+                "ERR the expiry of hash fields needs feature level 3; upgrade all members to 0.4.0",
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that a command exists, has the right number of arguments, and is allowed in the connection's state.
     fn spec_of(&mut self, arguments: &[Bytes]) -> Result<&'static Spec, Error> {
         let is_sentinel = arguments[0].eq_ignore_ascii_case(sentinel::SPEC.name.as_bytes());
@@ -342,6 +352,7 @@ impl Session {
             false => Ok(spec),
         });
         let allowed = allowed.and_then(|spec| self.check_service(spec, arguments).map(|()| spec));
+        let allowed = allowed.and_then(|spec| self.check_level(spec, arguments).map(|()| spec));
         let spec = allowed.inspect_err(|_| self.abort_transaction())?;
         if spec.is(flag::NO_MULTI)
             && let Some(transaction) = &mut self.transaction

@@ -65,6 +65,7 @@ impl RedisApi {
         self.registry.slow_us.store(slow_us, Relaxed);
         let slow_us = u64::try_from(slow_us).unwrap_or(u64::MAX);
         self.member.record_slow_redis(slow_us, stopwatch);
+        self.registry.set_slowlog_len_max(number("slowlog-max-len", SLOW_LEN));
         // Invalid values, which release 0.2.0 accepted, are ignored.
         let clients_max = usize::try_from(number("maxclients", 0)).unwrap_or(0);
         let clients_max = if clients_max == 0 { CLIENTS_MAX } else { clients_max };
@@ -276,7 +277,9 @@ const TRACKED_KEYS_MAX: i64 = 1_000_000;
 /// Default of `slowlog-log-slower-than`.
 const SLOW_US: i64 = 10_000;
 /// Default of `slowlog-max-len`.
-const SLOW_MAX: usize = 128;
+const SLOW_LEN: i64 = 128;
+/// SLOWLOG keeps at most this many entries, even if `slowlog-max-len` is higher. An entry takes up to 10 KB.
+const SLOW_LEN_MAX: usize = 10_000;
 /// How many arguments of a command SLOWLOG keeps, and how many bytes of each.
 const SLOW_ARGUMENTS_MAX: usize = 32;
 const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
@@ -302,6 +305,8 @@ pub(crate) struct ClientRegistry {
     resumed: Notify,
     /// The newest first.
     slowlog: Mutex<VecDeque<SlowlogEntry>>,
+    /// The maximum length of `slowlog`.
+    slowlog_len_max: AtomicUsize,
     /// Threshold for `slowlog` in microseconds; negative disables it.
     slow_us: AtomicI64,
     /// Statistics for INFO.
@@ -526,13 +531,24 @@ impl ClientRegistry {
             }),
         };
         let mut all = self.slowlog.lock();
-        all.truncate(SLOW_MAX - 1);
         all.push_front(slow);
+        all.truncate(self.slowlog_len_max.load(Relaxed));
     }
 
-    /// The slow commands, the newest first.
-    pub(super) fn slowlog(&self) -> Vec<SlowlogEntry> {
-        self.slowlog.lock().iter().cloned().collect()
+    /// Applies `slowlog-max-len`. A negative value, which release 0.3.0 accepted, stands for the default.
+    fn set_slowlog_len_max(&self, requested: i64) {
+        let len_max = usize::try_from(requested).unwrap_or(SLOW_LEN as usize).min(SLOW_LEN_MAX);
+        self.slowlog_len_max.store(len_max, Relaxed);
+        self.slowlog.lock().truncate(len_max);
+    }
+
+    /// Up to `count` slow commands, the newest first.
+    pub(super) fn slowlog(&self, count: usize) -> Vec<SlowlogEntry> {
+        self.slowlog.lock().iter().take(count).cloned().collect()
+    }
+
+    pub(super) fn slowlog_len(&self) -> usize {
+        self.slowlog.lock().len()
     }
 
     pub(super) fn clear_slowlog(&self) {

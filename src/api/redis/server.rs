@@ -182,7 +182,7 @@ impl Session {
     pub(super) fn slowlog(&self, arguments: &[Bytes]) -> Result<Reply, Error> {
         self.needs_root()?;
         match find_subcommand("slowlog", subcommands_of("slowlog"), arguments)? {
-            "len" => Ok(Reply::count(self.api.registry.slowlog().len())),
+            "len" => Ok(Reply::count(self.api.registry.slowlog_len())),
             "reset" => {
                 self.api.registry.clear_slowlog();
                 Ok(Reply::OK)
@@ -192,8 +192,7 @@ impl Session {
                 let refusal = Error::new("ERR count should be greater than or equal to -1");
                 let count = arguments.get(2).map_or(Ok(10), |count| integer(count))?;
                 let count = if count == -1 { Ok(usize::MAX) } else { usize::try_from(count) };
-                let slow =
-                    self.api.registry.slowlog().into_iter().take(count.map_err(|_| refusal)?);
+                let slow = self.api.registry.slowlog(count.map_err(|_| refusal)?).into_iter();
                 let one = |slow: super::registry::SlowlogEntry| {
                     Reply::Array(vec![
                         Reply::Integer(slow.id.cast_signed()),

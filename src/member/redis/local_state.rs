@@ -92,6 +92,8 @@ pub struct RedisStats {
     pub bytes_max: u64,
     /// Keys that have expired since the member started.
     pub expired: u64,
+    /// Fields of hashes that have expired since the member started.
+    pub expired_fields: u64,
     /// Keys that were evicted since the member started.
     pub evicted: u64,
     /// Keys that reads on this member have found.

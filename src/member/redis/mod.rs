@@ -80,6 +80,11 @@ impl Member {
         &self.redis.tracking
     }
 
+    /// Whether the cluster has reached feature level 3, which client-side caching and the expiry of fields need.
+    pub fn has_redis_level_3(&self) -> bool {
+        self.node.peers().version().cluster_version().level >= V0_4
+    }
+
     /// Starts to notify the client `id` of changes, or replaces its options. `memory` is charged for its keys and
     /// prefixes. Returns false below feature level 3, because the leader might then drop the client's id from the
     /// commands that this member forwards.
@@ -90,7 +95,7 @@ impl Member {
         prefixes: &[Data],
         memory: &Consumer,
     ) -> bool {
-        if self.node.peers().version().cluster_version().level < V0_4 {
+        if !self.has_redis_level_3() {
             return false;
         }
         self.state().redis(0, 0, 0).record_accesses();
@@ -172,6 +177,7 @@ impl Member {
             bytes_peak: peak_before.max(totals.bytes),
             bytes_max: totals.bytes_max,
             expired: totals.expired,
+            expired_fields: totals.expired_fields,
             evicted: totals.evicted,
             hits: self.redis.hits.load(Relaxed),
             misses: self.redis.misses.load(Relaxed),

@@ -139,6 +139,16 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
         "value\n"
     );
 
+    // The expiry of fields is refused with the reason until the level has risen.
+    let deadline = clock::now() + TIMEOUT;
+    loop {
+        let reply = client.call("hexpire hash 4000000000 fields 1 a").await;
+        if reply == ":1" {
+            break;
+        }
+        assert!(reply.contains("needs feature level 3") && clock::now() < deadline, "{reply}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     until_raised(&dir).await;
     assert_eq!(answers(&mut client).await, expected);
     for (change, answer) in [
@@ -157,4 +167,5 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
     let mut client = login(&member).await;
     assert_eq!(answers(&mut client).await, changed);
     assert_eq!(client.call("scard large").await, ":301");
+    assert_eq!(client.call("hpersist hash fields 2 a b").await, ":1 :-1");
 }

@@ -359,6 +359,7 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
         "SET s text PX 600000",
         "RPUSH l 1 2 3",
         "HSET h a 1 b 2",
+        "HEXPIRE h 600 FIELDS 1 b",
         "SADD m x y",
         "ZADD z 1.5 a 2 b",
         "XADD x 1-1 f v",
@@ -396,6 +397,7 @@ async fn redis_keys_are_migrated_with_their_types_and_expiry() {
         assert_eq!(target.try_call(command).await.unwrap(), expected, "{command}");
     }
     assert_ne!(target.try_call("PTTL s").await.unwrap(), ":-1");
+    assert_eq!(target.try_call("HPERSIST h FIELDS 2 a b").await.unwrap(), ":-1 :1");
     assert!(!run(&[]).status.success(), "the target has keys");
     source.try_call("DEL l").await.unwrap();
     assert!(run(&["--overwrite"]).status.success());

@@ -358,6 +358,15 @@ async fn slowlog_shows_every_command(client: &mut Redis) {
     client.call(&format!("client setname {}", "x".repeat(10_000))).await;
     assert!(client.call("slowlog get 1").await.len() < 2000);
     client.call("client setname \"\"").await;
+    // Regression: `slowlog-max-len` had no effect.
+    for len in [200, 3, 0, 128] {
+        client.call(&format!("config set slowlog-max-len {len}")).await;
+        for _ in 0..=len {
+            client.call("ping").await;
+        }
+        assert_eq!(client.call("slowlog len").await, format!(":{len}"));
+    }
+    assert!(client.call("config set slowlog-max-len -1").await.contains("must be between 0 and"));
     client.call("config set slowlog-log-slower-than 10000").await;
 }
 

@@ -2,6 +2,7 @@
 
 mod clients;
 mod discovery;
+mod fields;
 mod keys;
 mod limits;
 mod rdb_files;

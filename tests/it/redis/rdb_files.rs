@@ -6,12 +6,30 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::support::program::quoratectl;
+use crate::support::program::{output, quoratectl};
 use crate::support::redis::{Redis, address};
 use crate::support::server::{Server, program_under_test};
 
 /// Saved by Redis 7.4 after the commands in `commands.txt` beside it.
 const DUMP: &[u8] = include_bytes!("../../fixtures/redis-7.4/dump.rdb");
+
+#[tokio::test]
+async fn fields_keep_their_expiry() {
+    let flags = ["--quorate-redis-urls=redis://127.0.0.1:0"];
+    let member = Server::start_alone_with(&program_under_test(), &flags);
+    let mut target = Redis::to(&member).await;
+    let to = format!("--to=redis://{}", address(&member).await);
+    for server in ["redis-7.4", "valkey-9.1"] {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/expiring-fields");
+        let from = format!("--from={folder}/{server}.rdb");
+        output(Command::new(quoratectl()).args(["migrate", "--overwrite", &from, &to]));
+        for key in ["short", "long"] {
+            assert_eq!(target.call(&format!("hmget {key} a b c")).await, "1 2 3", "{server}");
+            let expiries = target.call(&format!("hpexpiretime {key} fields 3 a b c")).await;
+            assert_eq!(expiries, ":4102444800000 :4102444800123 :-1", "{key} of {server}");
+        }
+    }
+}
 
 #[tokio::test]
 async fn file_is_loaded_only_if_it_is_intact_and_the_target_is_empty() {

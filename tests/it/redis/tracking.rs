@@ -1,11 +1,13 @@
 //! Client-side caching: CLIENT TRACKING in all modes, with writes through other members.
 
+use fastrand::Rng;
 use futures_util::future::join_all;
 
 use crate::support::cluster::Cluster;
 use crate::support::program::{output, quoratectl};
-use crate::support::redis::Redis;
+use crate::support::redis::{Redis, address};
 use crate::support::server::{Server, program_under_test};
+use crate::support::skip::oracle;
 
 const URLS: &str = "--quorate-redis-urls=redis://127.0.0.1:0";
 
@@ -57,6 +59,7 @@ async fn every_kind_of_change_invalidates_a_key_on_another_member() {
         ("set k 1", "move k 5"),
         ("setrange k 100000 x", "setbit k 1 1"),
         ("del k; hset k a 1", "hset k a 2"),
+        ("del k; hset k a 1", "hexpire k 1000 fields 1 a"),
         ("del k; rpush k a", "lpop k"),
         ("del k; xadd k * a 1", "xadd k * a 2"),
         ("del k", "eval \"redis.call('sadd','k','a')\" 0"),
@@ -132,6 +135,94 @@ async fn modes_select_the_reported_keys() {
     writer.call("config set tracking-table-max-keys 1").await;
     assert_eq!(messages(&mut reader).await.len(), 1);
     assert!(writer.call("info stats").await.contains("tracking_total_keys:1\r"));
+}
+
+/// The keys that `messages` invalidate, in order of their names. Redis may divide them into messages differently.
+fn invalidated(messages: &[String]) -> Vec<&str> {
+    let mut keys: Vec<&str> = messages.iter().flat_map(|it| it.split(' ').skip(1)).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
+
+/// Commands for the comparison with Redis. `K` stands for a string, `H` for a hash, and `V` for a value.
+const READS: &str = "get K | mget K K | exists K H | hlen H | hget H a | httl H fields 1 a | type H | strlen K \
+    | multi; get K; hlen H; exec | client caching yes; get K | client caching no; hget H b \
+    | client caching yes; multi; get K; get K; exec | eval \"return(redis.call('get',KEYS[1]))\" 1 K \
+    | client trackinginfo | client getredir";
+const WRITES: &str = "set K V | set K V nx | mset K V K V | incr K | del K | del H | getdel K | expire K 100000 \
+    | persist K | rename K K | copy K K replace | hset H a V | hdel H a | hexpire H 100000 fields 1 a \
+    | hpersist H fields 1 a | multi; set K V; hset H b V; exec | eval \"redis.call('set',KEYS[1],1)\" 1 K";
+
+/// One of `shapes`, with random keys and values.
+fn random_commands(random: &mut Rng, shapes: &str) -> String {
+    let shape = random.choice(shapes.split('|').collect::<Vec<_>>()).unwrap();
+    let word = |word: &str| match word.trim_end_matches(';') {
+        "K" => word.replace('K', random.choice(["a1", "a2", "b1", "c1"]).unwrap()),
+        "H" => word.replace('H', random.choice(["ah", "ch"]).unwrap()),
+        "V" => word.replace('V', &random.u8(..).to_string()),
+        _ => word.to_owned(),
+    };
+    shape.split_whitespace().map(word).collect::<Vec<_>>().join(" ")
+}
+
+/// Sends `commands` through the tracking client if `is_own` is set, and otherwise through `other`. Returns the replies
+/// and the invalidated keys.
+async fn observe(clients: &mut [Redis; 2], commands: &str, is_own: bool) -> (Vec<String>, String) {
+    let [tracking, other] = clients;
+    let mut replies = Vec::new();
+    if is_own {
+        tracking.send(&format!("{}\r\necho sent\r\n", commands.replace("; ", "\r\n"))).await;
+        while replies.last().is_none_or(|last| last != "sent") {
+            replies.push(tracking.next().await);
+        }
+    } else {
+        for command in commands.split("; ") {
+            replies.push(other.call(command).await);
+        }
+    }
+    // Redis sends the messages for BCAST before it waits for more commands, so they may follow the next reply.
+    let mut pushed = messages(tracking).await;
+    pushed.extend(messages(tracking).await);
+    pushed.extend(replies.extract_if(.., |reply| reply.starts_with("invalidate ")));
+    if commands.starts_with("httl") {
+        replies.iter_mut().for_each(|reply| reply.truncate(2));
+    }
+    (replies, invalidated(&pushed).join(" "))
+}
+
+/// Deletes all keys of the Redis at `REDIS_SERVER`.
+#[tokio::test]
+async fn same_keys_are_invalidated_as_by_redis() {
+    let Some(redis) = oracle("REDIS_SERVER") else { return };
+    let seed = std::env::var("QUORATE_SEED").map_or(fastrand::u64(..), |it| it.parse().unwrap());
+    eprintln!("QUORATE_SEED={seed}");
+    let mut random = Rng::with_seed(seed);
+    let member = Server::start_alone_with(&program_under_test(), &[URLS]);
+    let addresses = [redis, address(&member).await];
+    for options in ["", "noloop", "optin", "optout", "bcast", "bcast prefix a prefix b noloop"] {
+        let mut sides = Vec::new();
+        for address in &addresses {
+            let mut clients =
+                [Redis::at(address).await.unwrap(), Redis::at(address).await.unwrap()];
+            call_all(&mut clients[0], &format!("flushall; hello 3; client tracking on {options}"))
+                .await;
+            sides.push(clients);
+        }
+        let mut history = String::new();
+        let mut invalidations = 0;
+        for _ in 0..200 {
+            let (shapes, is_own) =
+                [(READS, true), (WRITES, true), (WRITES, false)][random.usize(..3)];
+            let commands = random_commands(&mut random, shapes);
+            history += &format!("{}: {commands}\n", if is_own { "own" } else { "other" });
+            let expected = observe(&mut sides[0], &commands, is_own).await;
+            let found = observe(&mut sides[1], &commands, is_own).await;
+            assert_eq!(found, expected, "with '{options}' after\n{history}");
+            invalidations += found.1.len();
+        }
+        assert!(invalidations > 0 || options == "optin", "{options}");
+    }
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ pub(crate) const TABLE: &[Spec] = table! {
 };
 
 fn dump(view: &View<'_>, args: Args<'_>) -> Answer {
-    let dump = |entry| Reply::text(rdb::dump(view.space, entry));
+    let dump = |entry| Reply::text(rdb::dump(view, entry));
     Ok(view.entry(&args[1]).map_or(Reply::Null, dump))
 }
 
@@ -60,7 +60,8 @@ fn restore(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         _ if is_absolute => work.space.clock_of(ttl_ms),
         _ => now_ms.saturating_add(ttl_ms),
     };
-    if ttl_ms > 0 && deadline_ms <= now_ms {
+    let has_ended = matches!(&value, Loaded::Collection(it) if it.is_empty_at(work.now_ms()));
+    if has_ended || ttl_ms > 0 && deadline_ms <= now_ms {
         work.delete(key);
         return Ok(Reply::OK);
     }

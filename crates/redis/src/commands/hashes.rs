@@ -2,7 +2,7 @@
 
 use super::args::is;
 use crate::keyspace::events::class;
-use crate::keyspace::value::Hash;
+use crate::keyspace::fields::Fields;
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer, sum, sum_nanos};
 use crate::reply::{Answer, Data, Error, Reply};
@@ -33,9 +33,9 @@ fn set_fields(work: &mut Work<'_>, args: Args<'_>, command: &str) -> Result<usiz
     if !rest.is_empty() {
         return Err(Error::wrong_number(command));
     }
-    let added = work.change(&args[1], |hash: &mut Hash| {
+    let added = work.change_fields(&args[1], pairs.iter().map(|[field, _]| field), |hash| {
         let is_new = |[field, value]: &&[bytes::Bytes; 2]| {
-            hash.set(Data::from(&field[..]), Data::from(&value[..])).is_none()
+            hash.set(Data::from(&field[..]), Data::from(&value[..]))
         };
         (pairs.iter().filter(is_new).count(), true)
     })?;
@@ -53,8 +53,8 @@ fn hmset(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn hsetnx(work: &mut Work<'_>, args: Args<'_>) -> Answer {
-    let is_new = work.change(&args[1], |hash: &mut Hash| {
-        let is_new = hash.get(&args[2]).is_none();
+    let is_new = work.change_fields(&args[1], &args[2..3], |hash| {
+        let is_new = hash.stored().get(&args[2]).is_none();
         if is_new {
             hash.set(Data::from(&args[2][..]), Data::from(&args[3][..]));
         }
@@ -67,47 +67,47 @@ fn hsetnx(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 }
 
 fn hget(view: &View<'_>, args: Args<'_>) -> Answer {
-    Ok(Reply::maybe(view.get::<Hash>(&args[1])?.and_then(|hash| hash.get(&args[2]))))
+    Ok(Reply::maybe(view.fields(&args[1])?.and_then(|hash| hash.get(&args[2]))))
 }
 
 fn hmget(view: &View<'_>, args: Args<'_>) -> Answer {
-    let hash = view.get::<Hash>(&args[1])?;
+    let hash = view.fields(&args[1])?;
     let one = |field: &bytes::Bytes| Reply::maybe(hash.and_then(|hash| hash.get(field)));
     Ok(Reply::Array(args[2..].iter().map(one).collect()))
 }
 
 fn hgetall(view: &View<'_>, args: Args<'_>) -> Answer {
-    let fields = view.get::<Hash>(&args[1])?.into_iter().flat_map(Hash::iter);
+    let fields = view.fields(&args[1])?.into_iter().flat_map(Fields::iter);
     let both = fields.flat_map(|(field, value)| [field, value]);
     Ok(Reply::Map(both.map(|data| Reply::Bulk(Data::clone(data))).collect()))
 }
 
 fn hkeys(view: &View<'_>, args: Args<'_>) -> Answer {
-    let fields = view.get::<Hash>(&args[1])?.into_iter().flat_map(Hash::iter);
+    let fields = view.fields(&args[1])?.into_iter().flat_map(Fields::iter);
     Ok(Reply::bulks(fields.map(|(field, _)| field)))
 }
 
 fn hvals(view: &View<'_>, args: Args<'_>) -> Answer {
-    let fields = view.get::<Hash>(&args[1])?.into_iter().flat_map(Hash::iter);
+    let fields = view.fields(&args[1])?.into_iter().flat_map(Fields::iter);
     Ok(Reply::bulks(fields.map(|(_, value)| value)))
 }
 
 fn hlen(view: &View<'_>, args: Args<'_>) -> Answer {
-    Ok(Reply::count(view.get::<Hash>(&args[1])?.map_or(0, Hash::len)))
+    Ok(Reply::count(view.fields(&args[1])?.map_or(0, Fields::len)))
 }
 
 fn hexists(view: &View<'_>, args: Args<'_>) -> Answer {
-    let hash = view.get::<Hash>(&args[1])?;
+    let hash = view.fields(&args[1])?;
     Ok(hash.is_some_and(|hash| hash.get(&args[2]).is_some()).into())
 }
 
 fn hstrlen(view: &View<'_>, args: Args<'_>) -> Answer {
-    let value = view.get::<Hash>(&args[1])?.and_then(|hash| hash.get(&args[2]));
+    let value = view.fields(&args[1])?.and_then(|hash| hash.get(&args[2]));
     Ok(Reply::count(value.map_or(0, |value| value.len())))
 }
 
 fn hdel(work: &mut Work<'_>, args: Args<'_>) -> Answer {
-    let gone = work.change(&args[1], |hash: &mut Hash| {
+    let gone = work.change_fields(&args[1], &args[2..], |hash| {
         let gone = args[2..].iter().filter(|field| hash.remove(field).is_some()).count();
         (gone, gone > 0)
     })?;
@@ -120,7 +120,7 @@ fn hdel(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 fn hincrby(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     let field = &args[2];
     let amount = integer(&args[3])?;
-    let before = work.view().get::<Hash>(&args[1])?.and_then(|hash| hash.get(field));
+    let before = work.view().fields(&args[1])?.and_then(|hash| hash.get(field));
     let refusal = |_| Error::new("ERR hash value is not an integer");
     let before = before.map_or(Ok(0), |value| integer(value)).map_err(refusal)?;
     let sum = before.checked_add(amount);
@@ -134,7 +134,7 @@ fn hincrbyfloat(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     if !float_by(rules, &args[3])?.is_finite() {
         return Err(Error::new("ERR value is NaN or Infinity"));
     }
-    let before = work.view().get::<Hash>(&args[1])?.and_then(|hash| hash.get(&args[2]));
+    let before = work.view().fields(&args[1])?.and_then(|hash| hash.get(&args[2]));
     let before = before.map_or(Data::from(&b"0"[..]), Data::clone);
     work.space.count_unestimated(sum_nanos(&before));
     let sum =
@@ -144,9 +144,10 @@ fn hincrbyfloat(work: &mut Work<'_>, args: Args<'_>) -> Answer {
     Ok(Reply::text(sum))
 }
 
+/// Sets the field that `args` names, and keeps its time to live.
 fn set_field(work: &mut Work<'_>, args: Args<'_>, value: &[u8], event: &str) -> Result<(), Error> {
-    work.change(&args[1], |hash: &mut Hash| {
-        hash.set(Data::from(&args[2][..]), Data::from(value));
+    work.change_fields(&args[1], &args[2..3], |hash| {
+        hash.update(Data::from(&args[2][..]), Data::from(value));
         ((), true)
     })?;
     work.notify(class::HASH, event, &args[1]);
@@ -224,6 +225,20 @@ pub(super) fn chosen<T: Clone + PartialEq>(
     left
 }
 
+/// Chooses random fields of a hash that still contains expired fields. They are chosen from a sample, because drawing
+/// from all fields might take arbitrarily many attempts.
+fn unexpired<'a>(
+    view: &View<'_>,
+    fields: Fields<'_, 'a>,
+    wanted: RandomCount,
+) -> Result<Vec<(&'a Data, &'a Data)>, Error> {
+    /// Enough fields to cover a bucket, so that each field can be chosen.
+    const SAMPLE_MIN: usize = 32;
+    let sample = fields.sample(wanted.count.max(SAMPLE_MIN))?;
+    let any = |random: u64| sample.get(random as usize % sample.len().max(1)).copied();
+    Ok(chosen(view, wanted, sample.len(), sample.iter().copied(), any))
+}
+
 fn hrandfield(view: &View<'_>, args: Args<'_>) -> Answer {
     let with_values = match args.get(3..) {
         None | Some([]) => false,
@@ -231,13 +246,22 @@ fn hrandfield(view: &View<'_>, args: Args<'_>) -> Answer {
         Some(_) => return Err(Error::SYNTAX),
     };
     let wanted = args.get(2).map(|count| random_count(view, count, with_values)).transpose()?;
-    let hash = view.get::<Hash>(&args[1])?;
+    let fields = view.fields(&args[1])?;
     let Some(wanted) = wanted else {
-        let field = hash.and_then(|hash| hash.any(view.random()));
+        let field = match fields {
+            Some(fields) if fields.expired_len() > 0 => {
+                unexpired(view, fields, RandomCount { count: 1, may_repeat: true })?.pop()
+            }
+            _ => fields.and_then(|fields| fields.hash().stored().any(view.random())),
+        };
         return Ok(Reply::maybe(field.map(|(field, _)| field)));
     };
-    let Some(hash) = hash else { return Ok(Reply::Array(Vec::new())) };
-    let found = chosen(view, wanted, hash.len(), hash.iter(), |random| hash.any(random));
+    let Some(fields) = fields else { return Ok(Reply::Array(Vec::new())) };
+    let all = fields.hash().stored();
+    let found = match fields.expired_len() {
+        0 => chosen(view, wanted, all.len(), all.iter(), |random| all.any(random)),
+        _ => unexpired(view, fields, wanted)?,
+    };
     if !with_values {
         return Ok(Reply::bulks(found.into_iter().map(|(field, _)| field)));
     }

@@ -154,7 +154,7 @@ fn pexpireat(work: &mut Work<'_>, args: Args<'_>) -> Answer {
 
 /// The conditions for changing an expiry.
 #[derive(Default)]
-struct Condition {
+pub(super) struct Condition {
     if_none: bool,
     if_some: bool,
     if_later: bool,
@@ -162,7 +162,7 @@ struct Condition {
 }
 
 impl Condition {
-    fn read(args: Args<'_>) -> Result<Condition, Error> {
+    pub(super) fn read(args: Args<'_>) -> Result<Condition, Error> {
         let mut condition = Condition::default();
         for option in args {
             let wanted = [
@@ -189,7 +189,7 @@ impl Condition {
     }
 
     /// Whether the expiry may change from `before` (0 for none) to `at`.
-    fn holds(&self, before: u64, at: i64) -> bool {
+    pub(super) fn holds(&self, before: u64, at: i64) -> bool {
         let has_one = before != 0;
         // A key without an expiry counts as expiring later than any given time.
         let order = if has_one { at.cmp(&before.cast_signed()) } else { Ordering::Less };
@@ -366,8 +366,12 @@ fn encoding(entry: &Entry) -> &'static str {
         Value::List(list) if list.it.is_large() || list.it.bytes() > 8192 => "quicklist",
         Value::List(_) => "listpack",
         Value::Hash(hash) => {
-            let parts = hash.it.iter().map(|(field, value)| field.len().max(value.len()));
-            if is_small(SMALL_HASH_LEN, Box::new(parts)) { "listpack" } else { "hashtable" }
+            let parts = hash.it.stored().iter().map(|(field, value)| field.len().max(value.len()));
+            match is_small(SMALL_HASH_LEN, Box::new(parts)) {
+                true if hash.it.stores_deadlines() => "listpackex",
+                true => "listpack",
+                false => "hashtable",
+            }
         }
         Value::Set(set) => {
             let has_integers = || set.it.iter().all(|(member, ())| integer(member).is_ok());

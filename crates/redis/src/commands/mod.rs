@@ -10,6 +10,7 @@ pub(crate) mod bits;
 pub(crate) mod combine;
 pub(crate) mod dump;
 mod entries;
+pub(crate) mod field_expiry;
 pub(crate) mod geo;
 pub(crate) mod groups;
 pub(crate) mod hashes;

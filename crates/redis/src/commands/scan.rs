@@ -8,7 +8,7 @@ use crate::keyspace::View;
 use crate::keyspace::dict::{Dict, Part};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::table::Named as _;
-use crate::keyspace::value::{Hash, Set};
+use crate::keyspace::value::Set;
 use crate::number::{integer, shortest};
 use crate::reply::{Answer, Data, Error, Reply};
 use crate::rules::Rules;
@@ -101,12 +101,12 @@ fn scan(view: &View<'_>, args: Args<'_>) -> Answer {
     Ok(page(next, names))
 }
 
-/// Returns a page of a collection; `add_value` adds the value of a field.
+/// Returns a page of a collection. `add` adds the replies for an element.
 fn walk<V: Part>(
     view: &View<'_>,
     dict: Option<&Dict<V>>,
     args: Args<'_>,
-    mut add_value: impl FnMut(&mut Vec<Reply>, &V),
+    mut add: impl FnMut(&mut Vec<Reply>, &Data, &V),
 ) -> Answer {
     let cursor = cursor(&args[2])?;
     // As in Redis, the options are not validated if the key does not exist.
@@ -116,21 +116,25 @@ fn walk<V: Part>(
     let mut replies = Vec::new();
     for (name, value) in found {
         if options.fits(view, name)? {
-            replies.push(Reply::Bulk(Data::clone(name)));
-            add_value(&mut replies, value);
+            add(&mut replies, name, value);
         }
     }
     Ok(page(next, replies))
 }
 
 fn hscan(view: &View<'_>, args: Args<'_>) -> Answer {
-    walk(view, view.get::<Hash>(&args[1])?, args, |replies, value| {
-        replies.push(Reply::Bulk(Data::clone(value)));
+    let fields = view.fields(&args[1])?;
+    walk(view, fields.map(|fields| fields.hash().stored()), args, |replies, field, value| {
+        if !fields.is_some_and(|fields| fields.has_expired(field)) {
+            replies.extend([field, value].map(|data| Reply::Bulk(Data::clone(data))));
+        }
     })
 }
 
 fn sscan(view: &View<'_>, args: Args<'_>) -> Answer {
-    walk(view, view.get::<Set>(&args[1])?, args, |_, ()| {})
+    walk(view, view.get::<Set>(&args[1])?, args, |replies, member, ()| {
+        replies.push(Reply::Bulk(Data::clone(member)));
+    })
 }
 
 fn zscan(view: &View<'_>, args: Args<'_>) -> Answer {
@@ -147,7 +151,7 @@ fn zscan(view: &View<'_>, args: Args<'_>) -> Answer {
         }
         return Ok(page(0, replies));
     }
-    walk(view, sorted.map(Sorted::scores), args, |replies, score| {
-        replies.push(Reply::text(shortest(*score)));
+    walk(view, sorted.map(Sorted::scores), args, |replies, member, score| {
+        replies.extend([Reply::Bulk(Data::clone(member)), Reply::text(shortest(*score))]);
     })
 }

@@ -7,7 +7,7 @@ use super::strings::span;
 use crate::keyspace::entry::Text;
 use crate::keyspace::events::class;
 use crate::keyspace::list::{End, List};
-use crate::keyspace::value::{Hash, Typed, Value};
+use crate::keyspace::value::{Typed, Value};
 use crate::keyspace::{View, Work};
 use crate::number::{float_by, integer};
 use crate::reply::{Answer, Data, Error, Reply};
@@ -98,7 +98,7 @@ fn value_at(view: &View<'_>, pattern: &[u8], element: &Data) -> Option<Data> {
     let key = [before, element, behind].concat();
     match field {
         None => view.string(&key).ok()?.map(Text::shared),
-        Some(field) => view.get::<Hash>(&key).ok()??.get(field).map(Data::clone),
+        Some(field) => view.fields(&key).ok()??.get(field).map(Data::clone),
     }
 }
 
@@ -121,8 +121,9 @@ fn sorted(view: &View<'_>, key: &[u8], options: &SortArgs<'_>) -> Result<Vec<Dat
     if is_left {
         let source = view.collection(key)?;
         let mut all = all;
-        if matches!(source, Some(Value::Set(_))) && options.store.is_some() {
-            // Sort the members of a set, so that the stored list is deterministic.
+        let is_in_script = view.space.is_in_script && view.space.rules >= Rules::Level3;
+        if matches!(source, Some(Value::Set(_))) && (options.store.is_some() || is_in_script) {
+            // As in Redis, the members of a set are sorted if the result is stored or goes to a script.
             all.sort_unstable();
         }
         // At feature level 1, DESC is ignored except for sorted sets.

@@ -8,7 +8,9 @@ use crate::commands::args::{count_of, is};
 use crate::commands::{self, lcs};
 use crate::keyspace::View;
 use crate::keyspace::entry::{Entry, Text};
+use crate::keyspace::hash::Hash;
 use crate::keyspace::stream::Stream;
+use crate::keyspace::value::Typed as _;
 use crate::number::integer;
 use crate::rdb;
 use crate::rules::Rules;
@@ -70,6 +72,8 @@ pub(super) enum Unit {
     Comparison(u64),
     /// The HyperLogLogs that the command reads or writes. Each is charged for all of its registers.
     Sketch(u64),
+    /// The arguments of a command that changes the deadlines of fields, if there are many.
+    Field(u64),
     /// The keys of the database.
     Key(u64),
     /// The serialized value in the arguments of RESTORE.
@@ -96,6 +100,7 @@ pub(super) const UNITS: &[(Unit, &str)] = &[
         "sinterstore sunionstore sdiffstore zunionstore zinterstore zdiffstore geosearchstore copy \
          sunion zunion zinter zdiff dump",
     ),
+    (Unit::Field(1000), "hexpire hpexpire hexpireat hpexpireat hpersist hgetex hsetex hgetdel"),
     (Unit::Sorted(600), "sort sort_ro"),
     (Unit::Element(60), "sinter sdiff sintercard zintercard smembers hgetall hkeys hvals"),
     (
@@ -125,6 +130,7 @@ pub(super) const UNITS: &[(Unit, &str)] = &[
          del unlink exists touch type rename renamenx move expire pexpire expireat pexpireat ttl \
          pttl expiretime pexpiretime persist randomkey dbsize swapdb object memory \
          hset hmset hsetnx hget hmget hlen hexists hstrlen hdel hincrby hincrbyfloat \
+         httl hpttl hexpiretime hpexpiretime \
          lpush rpush lpushx rpushx blpop brpop lmove blmove rpoplpush \
          brpoplpush llen lindex lset \
          sadd srem sismember smismember scard smove \
@@ -153,8 +159,16 @@ pub(super) fn popped_max(spec: &Spec, args: Args<'_>) -> u64 {
     count_of(spec.name, args).map_or(1, |count| count.try_into().unwrap_or(0))
 }
 
+/// The time of a command with the unit `Field(each)`.
+pub(super) fn field_nanos(args: Args<'_>, each: u64) -> u64 {
+    let count = args.len() as u64;
+    if count <= FEW_ELEMENTS { 0 } else { count * each }
+}
+
+/// The number of elements that a key counts as. The deadline of a field counts as another element.
 fn size(entry: &Entry) -> u64 {
-    (entry.len() as u64).max(entry.bytes() as u64 / ELEMENT_BYTES)
+    let deadlines = entry.value().and_then(Hash::of).map_or(0, Hash::expiring_len);
+    ((entry.len() + deadlines) as u64).max(entry.bytes() as u64 / ELEMENT_BYTES)
 }
 
 impl View<'_> {
@@ -218,6 +232,7 @@ impl View<'_> {
                 let patterns = args.iter().skip(2).filter(is_pattern).count() as u64;
                 elements().saturating_mul(each * patterns.max(1))
             }
+            Unit::Field(each) => field_nanos(args, each),
             Unit::Sketch(each) => keys().len() as u64 * each,
             Unit::Key(each) => self.database().table.len() as u64 * each,
             Unit::Read(_) | Unit::Pending(_) | Unit::Dismissed(_) => {

@@ -23,7 +23,7 @@ use crate::glob;
 use crate::keyspace::View;
 use crate::number::integer;
 use crate::spec::{Args, Spec};
-use estimate::{FEW_ELEMENTS, Unit, popped_max, unit};
+use estimate::{FEW_ELEMENTS, Unit, field_nanos, popped_max, unit};
 pub use meter::Meter;
 
 /// The cap on the estimate of a command that usually visits only a few elements of a large key. The cap keeps such a
@@ -59,6 +59,9 @@ impl Cost {
             Unit::Sketch(each) => {
                 let micros = spec.keys_of(args).len() as u64 * each / 1000;
                 Some(Cost { micros, is_script: false })
+            }
+            Unit::Field(each) => {
+                Some(Cost { micros: field_nanos(args, each) / 1000, is_script: false })
             }
             Unit::Script => Some(Cost::SCRIPT),
             _ => None,
@@ -120,8 +123,17 @@ impl View<'_> {
             {
                 self.nanos(unit, spec, args).saturating_add(METERED_NANOS_MAX)
             }
+            // HRANDFIELD may have to skip many expired fields.
+            unit @ Unit::Chosen(_) if self.has_many_expired_fields(&args[1]) => {
+                self.nanos(unit, spec, args).saturating_add(METERED_NANOS_MAX)
+            }
             unit => self.nanos(unit, spec, args),
         }
+    }
+
+    fn has_many_expired_fields(&self, key: &[u8]) -> bool {
+        let fields = self.fields(key).ok().flatten();
+        fields.is_some_and(|fields| fields.expired_len() as u64 > FEW_ELEMENTS)
     }
 }
 

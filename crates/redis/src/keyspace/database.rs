@@ -14,12 +14,58 @@ pub(crate) struct Database {
     pub(crate) table: Table<Entry>,
     /// The expiry times, with the hashes of their keys.
     pub(crate) deadlines: BTreeSet<(u64, u64)>,
+    pub(super) field_deadlines: FieldDeadlines,
     pub(crate) bytes: usize,
 }
 
 impl Default for Database {
     fn default() -> Self {
-        Database { table: Table::new(), deadlines: BTreeSet::new(), bytes: 0 }
+        Database {
+            table: Table::new(),
+            deadlines: BTreeSet::new(),
+            field_deadlines: FieldDeadlines::default(),
+            bytes: 0,
+        }
+    }
+}
+
+impl Database {
+    /// Indexes the deadlines of a key that is being inserted. `hash` is the hash of its name.
+    pub(super) fn add_deadlines(&mut self, hash: u64, entry: &Entry) {
+        if entry.deadline_ms() != 0 {
+            self.deadlines.insert((entry.deadline_ms(), hash));
+        }
+        self.field_deadlines.replace(hash, 0, entry.first_field_deadline_ms());
+    }
+
+    /// The inverse of [`Database::add_deadlines`].
+    pub(super) fn remove_deadlines(&mut self, hash: u64, entry: &Entry) {
+        if entry.deadline_ms() != 0 {
+            self.deadlines.remove(&(entry.deadline_ms(), hash));
+        }
+        self.field_deadlines.replace(hash, entry.first_field_deadline_ms(), 0);
+    }
+
+    /// The earliest deadline of a field, with the hash of its key's name; `None` if no field has expired at `now_ms`.
+    pub(super) fn first_due_fields(&self, now_ms: u64) -> Option<(u64, u64)> {
+        self.field_deadlines.0.first().copied().filter(|(deadline_ms, _)| *deadline_ms < now_ms)
+    }
+}
+
+/// For each key with fields that expire: their earliest deadline, and the hash of the key's name.
+#[derive(Debug, Default)]
+pub(super) struct FieldDeadlines(BTreeSet<(u64, u64)>);
+
+impl FieldDeadlines {
+    /// Records that the earliest deadline in a key has changed. 0 stands for none.
+    pub(super) fn replace(&mut self, hash: u64, before_ms: u64, after_ms: u64) {
+        if before_ms == after_ms {
+            return;
+        }
+        self.0.remove(&(before_ms, hash));
+        if after_ms != 0 {
+            self.0.insert((after_ms, hash));
+        }
     }
 }
 

@@ -151,6 +151,18 @@ impl<V: Part> Dict<V> {
         self.bytes + self.len() * FIELD_BYTES
     }
 
+    /// The seed for the order of fields.
+    pub(crate) fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// The size of the names and values that are rewritten if `field` changes.
+    pub(crate) fn record_bytes(&self, field: &[u8]) -> usize {
+        let Form::Large(table) = &self.form else { return self.bytes };
+        let (items, _) = table.bucket_at(table::hash(self.seed, field));
+        items.iter().map(|Item { it: (name, value), .. }| name.len() + value.bytes()).sum()
+    }
+
     /// Whether each bucket has its own record.
     pub(crate) fn is_large(&self) -> bool {
         matches!(self.form, Form::Large(_))
@@ -219,6 +231,17 @@ impl<V: Part> Dict<V> {
             Form::Small(row) => Box::new(row.iter().map(|(name, value)| (name, value))),
             Form::Large(table) => Box::new(table.iter().map(|item| (&item.it.0, &item.it.1))),
         }
+    }
+
+    /// All fields, starting at the position that `random` selects and wrapping around at the end.
+    pub(crate) fn iter_around(&self, random: u64) -> impl Iterator<Item = (&Data, &V)> {
+        let rest: Box<dyn Iterator<Item = (&Data, &V)>> = match &self.form {
+            Form::Small(row) => Box::new(self.iter().skip(random as usize % row.len().max(1))),
+            Form::Large(table) => Box::new(
+                table.iter_from(table::cursor(random)).map(|item| (&item.it.0, &item.it.1)),
+            ),
+        };
+        rest.chain(self.iter()).take(self.len())
     }
 
     /// About `count` fields from `cursor` on, and the next cursor. A small map is returned as a whole.

@@ -202,6 +202,24 @@ impl Entry {
         }
     }
 
+    /// The time after which the key no longer exists, because it has expired or all its fields have; 0 for never.
+    pub(crate) fn end_ms(&self) -> u64 {
+        match (self.deadline_ms(), self.value().map_or(0, Value::end_ms)) {
+            (end_ms, 0) | (0, end_ms) => end_ms,
+            (of_key, of_fields) => of_key.min(of_fields),
+        }
+    }
+
+    /// Whether [`Entry::end_ms`] has passed at `now_ms`.
+    pub(super) fn has_ended(&self, now_ms: u64) -> bool {
+        (1..now_ms).contains(&self.end_ms())
+    }
+
+    /// As [`Value::first_field_deadline_ms`].
+    pub(super) fn first_field_deadline_ms(&self) -> u64 {
+        self.value().map_or(0, Value::first_field_deadline_ms)
+    }
+
     /// The record, if the value is a short string.
     pub(super) fn short_record(&self) -> Option<&[u8]> {
         match &self.body {

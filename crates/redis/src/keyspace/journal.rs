@@ -29,6 +29,8 @@ pub(crate) mod kind {
     pub(crate) const GROUPED_STREAM: u8 = 9;
     /// A long string, whose bytes are in parts. Since feature level 2.
     pub(crate) const CHUNKED_STRING: u8 = 10;
+    /// A hash whose fields may have deadlines. Since feature level 3.
+    pub(crate) const EXPIRING_HASH: u8 = 11;
 }
 
 /// The records that a log entry adds and removes.

@@ -86,6 +86,7 @@ impl Loader {
             kind::CHUNKED_STRING
             | kind::LIST
             | kind::HASH
+            | kind::EXPIRING_HASH
             | kind::SET
             | kind::SORTED
             | kind::STREAM
@@ -103,7 +104,7 @@ impl Loader {
         let hash = self.space.hash(name);
         let database = &mut self.space.databases[usize::from(database_index)];
         if let Some(entry) = database.table.remove(hash, name) {
-            database.deadlines.remove(&(entry.deadline_ms(), hash));
+            database.remove_deadlines(hash, &entry);
             database.bytes -= entry.bytes();
             self.stale.push((Slot { main: entry.version, sub: 0 }, entry.record_len()));
         }
@@ -118,9 +119,7 @@ impl Loader {
         let hash = self.space.hash(entry.name());
         let database = &mut self.space.databases[usize::from(database_index)];
         database.bytes += entry.bytes();
-        if entry.deadline_ms() != 0 {
-            database.deadlines.insert((entry.deadline_ms(), hash));
-        }
+        database.add_deadlines(hash, &entry);
         database.table.insert(hash, entry);
     }
 

@@ -10,7 +10,7 @@ use super::table::Named as _;
 use super::{FIRST_SLOT, Keyspace, Steps};
 use crate::Rules;
 
-/// The maximum number of expired keys that [`Keyspace::expire`] removes.
+/// The maximum number of expired keys that [`Keyspace::expire`] removes. It removes as many fields of hashes.
 const EXPIRED_AT_ONCE: usize = 200;
 
 /// The maximum number of expired keys that are removed at the start of a log entry. It is lower than `EXPIRED_AT_ONCE`,
@@ -39,12 +39,17 @@ impl Keyspace {
         self.expire_some(EXPIRED_PER_ENTRY_MAX);
     }
 
-    /// Removes a batch of expired keys.
+    /// Removes a batch of expired keys and fields.
     pub fn expire(&mut self) {
         self.expire_some(EXPIRED_AT_ONCE);
     }
 
-    fn expire_some(&mut self, mut left: usize) {
+    fn expire_some(&mut self, count_max: usize) {
+        self.expire_some_keys(count_max);
+        self.expire_some_fields(count_max);
+    }
+
+    fn expire_some_keys(&mut self, mut left: usize) {
         for number in 0..STORED_DATABASES {
             while left > 0
                 && let Some(&(deadline_ms, hash)) = self.database(number).deadlines.first()
@@ -67,12 +72,13 @@ impl Keyspace {
         self.expired
     }
 
-    /// Whether expired keys are waiting to be removed at `cluster_ms`.
+    /// Whether expired keys or fields are waiting to be removed at `cluster_ms`.
     pub fn has_expired(&self, cluster_ms: u64) -> bool {
         let now_ms = cluster_ms + self.metadata.ahead_ms;
         let first =
             |database: &Database| database.deadlines.first().map(|(deadline_ms, _)| *deadline_ms);
         self.databases.iter().filter_map(first).any(|deadline_ms| deadline_ms < now_ms)
+            || self.databases.iter().any(|database| database.first_due_fields(now_ms).is_some())
     }
 
     /// Finishes a log entry, and returns its changes on disk and its events.

@@ -11,8 +11,8 @@
 //! This file has the state of the [`Keyspace`]. These files contain its parts:
 //!
 //! - `database`: the keys of a database. `table`: names in the order of their hashes. `entry`: a key with its value.
-//! - `value`: the types. `chunked`: long strings. `dict`, `list`, `row`, `sorted`, `ranks`, `stream`, `stream_id`,
-//!   `group`: values with several elements.
+//! - `value`: the types. `chunked`: long strings. `dict`, `hash`, `list`, `row`, `sorted`, `ranks`, `stream`,
+//!   `stream_id`, `group`: values with several elements.
 //! - `journal`: changes of records. `metadata`: clocks, settings and the order of databases.
 //! - `policy`: eviction policies. `events`: events for other connections.
 //! - `trace`: commands for INFO, MONITOR and SLOWLOG. `accesses`: reads and changes, for CLIENT TRACKING.
@@ -21,6 +21,7 @@
 //! These files operate on it:
 //!
 //! - `log_entry`: begins and finishes log entries. `view`: reading. `work`: changing. `evict`: eviction.
+//! - `fields`: the expiry of fields of hashes.
 //! - `undo`: savepoints. `transaction`: MULTI. `steps`: the budget of a log entry. `recording`: configures `trace` and
 //!   `accesses`.
 //! - `load`: loading a keyspace from its records. `model`: the keyspace as a data model of the replicated state.
@@ -32,8 +33,10 @@ pub(crate) mod dict;
 pub(crate) mod entry;
 pub(crate) mod events;
 pub(crate) mod evict;
+pub(crate) mod fields;
 mod frames;
 pub(crate) mod group;
+pub(crate) mod hash;
 pub(crate) mod journal;
 pub(crate) mod list;
 mod load;
@@ -130,6 +133,8 @@ pub struct Keyspace {
     policy: Option<Policy>,
     /// Whether commands that need memory are refused. The flag is updated before each such command.
     pub(crate) is_out_of_memory: bool,
+    /// Whether the current command was called by a script.
+    pub(crate) is_in_script: bool,
     /// The transaction that is being executed.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) journal: Journal,
@@ -148,6 +153,7 @@ pub struct Keyspace {
     /// From feature level 3 on: the steps that this log entry has used.
     steps: Steps,
     expired: u64,
+    expired_fields: u64,
     evicted: u64,
     now_ms: u64,
     random: u64,
@@ -176,6 +182,7 @@ impl Keyspace {
             events: 0,
             policy: None,
             is_out_of_memory: false,
+            is_in_script: false,
             transaction: None,
             journal: Journal { next_slot: metadata.next_slot, ..Journal::default() },
             begun_slot: metadata.next_slot,
@@ -189,6 +196,7 @@ impl Keyspace {
             undo: UndoLog::default(),
             steps: Steps::default(),
             expired: 0,
+            expired_fields: 0,
             evicted: 0,
             now_ms: 0,
             random: 0,

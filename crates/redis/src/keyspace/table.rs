@@ -51,6 +51,12 @@ pub(crate) struct Item<T> {
     pub(crate) it: T,
 }
 
+impl<T> Item<T> {
+    pub(crate) fn hash(&self) -> u64 {
+        self.hash
+    }
+}
+
 /// The location of a stored part of a collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RecordLocation {
@@ -351,7 +357,12 @@ impl<T: Named + Clone> Table<T> {
 
     /// All elements in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Item<T>> {
-        let mut next = Some(0);
+        self.iter_from(0)
+    }
+
+    /// The elements in order, from the bucket that contains `hash` on.
+    pub(crate) fn iter_from(&self, hash: u64) -> impl Iterator<Item = &Item<T>> {
+        let mut next = Some(hash);
         std::iter::from_fn(move || {
             let (items, after) = self.bucket_at(next?);
             next = after;
@@ -361,7 +372,7 @@ impl<T: Named + Clone> Table<T> {
     }
 
     /// The elements of the bucket that contains `hash`, and the first hash of the next bucket.
-    fn bucket_at(&self, hash: u64) -> (&[Item<T>], Option<u64>) {
+    pub(crate) fn bucket_at(&self, hash: u64) -> (&[Item<T>], Option<u64>) {
         let at = self.bucket_of(hash);
         let end = self.end_of(at, hash);
         (&self.buckets[at].items, Some(end).filter(|end| *end < 1 << HASH_BITS))

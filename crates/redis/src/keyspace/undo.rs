@@ -57,6 +57,7 @@ impl Keyspace {
             accesses: self.accesses.len(),
             garbage: self.garbage.len(),
             expired: self.expired,
+            expired_fields: self.expired_fields,
             evicted: self.evicted,
             random: self.random,
         });
@@ -108,6 +109,7 @@ impl Keyspace {
         self.accesses.undo_from(saved.accesses);
         self.garbage.truncate(saved.garbage);
         self.expired = saved.expired;
+        self.expired_fields = saved.expired_fields;
         self.evicted = saved.evicted;
         self.random = saved.random;
     }
@@ -138,12 +140,15 @@ impl Keyspace {
             }
             Change::Framed { name, version, counted_bytes } => {
                 let hash = self.hash(&name);
-                let entry = self.databases[database_index].table.get_mut(hash, &name);
+                let database = &mut self.databases[database_index];
+                let entry = database.table.get_mut(hash, &name);
                 let entry = entry.expect("later changes of the key are undone");
                 entry.version = version;
                 let value = entry.value_mut().expect("it is a collection");
+                let before_ms = value.first_field_deadline_ms();
                 value.undo_frame();
                 value.set_counted_bytes(counted_bytes);
+                database.field_deadlines.replace(hash, before_ms, value.first_field_deadline_ms());
             }
             Change::Flushed(database) => self.databases[database_index] = *database,
         }
@@ -155,7 +160,7 @@ impl Keyspace {
         let hash = self.hash(name);
         let database = &mut self.databases[database_index];
         let entry = database.table.remove(hash, name)?;
-        database.deadlines.remove(&(entry.deadline_ms(), hash));
+        database.remove_deadlines(hash, &entry);
         Some(entry)
     }
 
@@ -163,9 +168,7 @@ impl Keyspace {
     fn link(&mut self, database_index: usize, entry: Entry) {
         let hash = self.hash(entry.name());
         let database = &mut self.databases[database_index];
-        if entry.deadline_ms() != 0 {
-            database.deadlines.insert((entry.deadline_ms(), hash));
-        }
+        database.add_deadlines(hash, &entry);
         let before = database.table.insert(hash, entry);
         assert!(before.is_none(), "later insertions are undone");
     }

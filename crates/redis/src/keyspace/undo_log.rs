@@ -44,6 +44,7 @@ pub(super) struct Savepoint {
     pub(super) accesses: usize,
     pub(super) garbage: usize,
     pub(super) expired: u64,
+    pub(super) expired_fields: u64,
     pub(super) evicted: u64,
     pub(super) random: u64,
 }

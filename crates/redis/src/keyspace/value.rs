@@ -4,6 +4,7 @@ use super::chunked::Chunked;
 use super::dict::Dict;
 use super::frames::Undoable;
 use super::group::Groups;
+use super::hash::Hash;
 use super::journal::{Journal, kind};
 use super::list::List;
 use super::sorted::Sorted;
@@ -14,8 +15,6 @@ use crate::reply::Data;
 /// A value with more elements than this is freed later, on another thread.
 const TAKEN_APART_AT_ONCE: usize = 256;
 
-/// Fields with values.
-pub(crate) type Hash = Dict<Data>;
 /// An unordered set of members.
 pub(crate) type Set = Dict<()>;
 
@@ -173,6 +172,7 @@ impl Value {
             Value::String(_) => kind::STRING,
             Value::Chunked(_) => kind::CHUNKED_STRING,
             Value::List(_) => kind::LIST,
+            Value::Hash(kept) if kept.it.stores_deadlines() => kind::EXPIRING_HASH,
             Value::Hash(_) => kind::HASH,
             Value::Set(_) => kind::SET,
             Value::Sorted(_) => kind::SORTED,
@@ -187,6 +187,21 @@ impl Value {
             return 1;
         }
         for_each_type!(self, _ => 1, kept => kept.it.len())
+    }
+
+    /// The earliest deadline of a field, if the value is a hash; 0 for none.
+    pub(crate) fn first_field_deadline_ms(&self) -> u64 {
+        Hash::of(self).map_or(0, Hash::first_deadline_ms)
+    }
+
+    /// The time after which all elements have expired; 0 for never. Only the fields of a hash can expire.
+    pub(crate) fn end_ms(&self) -> u64 {
+        Hash::of(self).map_or(0, Hash::end_ms)
+    }
+
+    /// Whether no element is left at `now_ms`.
+    pub(crate) fn is_empty_at(&self, now_ms: u64) -> bool {
+        self.len() == 0 || (1..now_ms).contains(&self.end_ms())
     }
 
     /// The approximate memory that the value takes.
@@ -258,13 +273,7 @@ impl Value {
                 kept.it.iter().for_each(|element| list.push(End::Right, Data::clone(element)));
                 Value::List(Collection::new(owner, list))
             }
-            Value::Hash(kept) => {
-                let mut hash = Hash::new(seed);
-                kept.it.iter().for_each(|(field, value)| {
-                    hash.set(Data::clone(field), Data::clone(value));
-                });
-                Value::Hash(Collection::new(owner, hash))
-            }
+            Value::Hash(kept) => Value::Hash(Collection::new(owner, kept.it.copied(seed))),
             Value::Set(kept) => {
                 let mut set = Set::new(seed);
                 kept.it.iter().for_each(|(member, ())| {
@@ -303,6 +312,10 @@ impl Value {
             }
             kind::LIST => Value::List(Collection::new(owner, List::load(from, own)?)),
             kind::HASH => Value::Hash(Collection::new(owner, Hash::load(seed, from, own)?)),
+            kind::EXPIRING_HASH => {
+                let hash = Hash::load_with_deadlines(seed, from, own, &mut parts)?;
+                Value::Hash(Collection::new(owner, hash))
+            }
             kind::SET => Value::Set(Collection::new(owner, Set::load(seed, from, own)?)),
             kind::SORTED => Value::Sorted(Collection::new(owner, Sorted::load(seed, from, own)?)),
             kind::STREAM => {

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use super::Keyspace;
 use super::database::Database;
 use super::entry::{Entry, Text};
+use super::hash::Hash;
 use super::metadata::{DATABASES, SCRIPTS};
 use super::policy::Order;
 use super::value::{Typed, Value};
@@ -25,7 +26,7 @@ pub struct View<'a> {
     /// The current time as the reading member estimates it, on the same scale as `now_ms`. It is at least `now_ms`.
     pub(crate) clock_ms: u64,
     pub(crate) random: Cell<u64>,
-    /// Whether the reader found a key that has expired according to `clock_ms`, but not yet according to `now_ms`.
+    /// Whether the reader found a key or field that has expired according to `clock_ms`, but not yet according to `now_ms`.
     /// Other members may still return such a key.
     pub(crate) is_late: Cell<bool>,
     /// Whether every member executes the command, as part of a log entry, and must return the same reply.
@@ -137,13 +138,18 @@ impl<'a> View<'a> {
 
     /// Whether `entry` has not expired.
     pub(crate) fn is_there(&self, entry: &Entry) -> bool {
-        if entry.deadline_ms() == 0 {
-            return true;
+        !self.has_passed(entry.end_ms())
+    }
+
+    /// Whether the deadline of a key or a field has passed. 0 stands for none.
+    pub(crate) fn has_passed(&self, deadline_ms: u64) -> bool {
+        if deadline_ms == 0 {
+            return false;
         }
-        if self.clock_ms > entry.deadline_ms() && self.now_ms <= entry.deadline_ms() {
+        if (self.now_ms..self.clock_ms).contains(&deadline_ms) {
             self.is_late.set(true);
         }
-        self.now_ms <= entry.deadline_ms()
+        deadline_ms < self.now_ms
     }
 
     /// The time since `entry` was written, with a precision of about a second. It differs between members, so it is 0
@@ -204,7 +210,12 @@ impl<'a> View<'a> {
 
     /// The version of the key `name`, which is different after every change; 0 if the key does not exist.
     pub fn version(&self, name: &[u8]) -> u64 {
-        self.entry(name).map_or(0, |entry| self.space.version_of(entry))
+        let Some(entry) = self.entry(name) else { return 0 };
+        // A field that has expired is a change, even before it is removed. The count goes into the highest bits, which
+        // slots do not reach.
+        let hash = entry.value().and_then(Hash::of);
+        let expired = hash.map_or(0, |hash| self.fields_of(hash).expired_len());
+        self.space.version_of(entry) ^ (expired as u64).reverse_bits()
     }
 
     /// Whether the key `name` may have existed with `version` or a higher version, even if it has since been removed.

@@ -20,8 +20,8 @@ use super::view::{View, next_random};
 use crate::Rules;
 use crate::reply::Error;
 
-/// FLUSHDB and FLUSHALL record their removals for WATCH (see `removals`). In a database with at most this many keys,
-/// each key is recorded separately. In a larger database, a single removal that covers all keys is recorded.
+/// FLUSHDB, FLUSHALL and SWAPDB record their removals for WATCH (see `removals`). If they affect at most this many keys,
+/// each key is recorded separately. Otherwise, a single removal that covers all keys is recorded.
 const NOTED_AT_ONCE: usize = 1000;
 
 /// Whether a string is written as chunks at feature level 2. Stored scripts are never chunked, because they are read as
@@ -116,16 +116,21 @@ impl Work<'_> {
     fn remove_if_expired(&mut self, name: &[u8]) {
         let hash = self.space.hash(name);
         let now_ms = self.space.now_ms;
-        let deadline_ms = self.database().table.get(hash, name).map_or(0, Entry::deadline_ms);
-        if deadline_ms != 0 && deadline_ms < now_ms {
+        if self.database().table.get(hash, name).is_some_and(|entry| entry.has_ended(now_ms)) {
             self.expire(name);
         }
     }
 
-    /// Removes the expired key `name`.
+    /// Removes the key `name`, which has expired or has only expired fields.
     pub(crate) fn expire(&mut self, name: &[u8]) {
+        let (hash, now_ms) = (self.space.hash(name), self.space.now_ms);
+        let entry = self.database().table.get(hash, name);
+        let emptied = entry.filter(|entry| !(1..now_ms).contains(&entry.deadline_ms()));
+        let expired_fields = emptied.map(Entry::len);
         self.remove_unrequested(name);
-        self.count_expired(name);
+        let Some(expired_fields) = expired_fields else { return self.count_expired(name) };
+        self.space.expired_fields += expired_fields as u64;
+        self.notify_removal(class::HASH, "hexpired", name);
     }
 
     /// Removes an expired or evicted key. The change is not attributed to the client of the current command.
@@ -179,7 +184,7 @@ impl Work<'_> {
         let database = &mut databases[database_index];
         let before = database.table.get_mut(hash, name);
         let before_ms = before.as_ref().map_or(0, |entry| entry.deadline_ms());
-        let is_dead = before_ms != 0 && before_ms < now_ms;
+        let is_dead = before.as_ref().is_some_and(|entry| entry.has_ended(now_ms));
         let deadline_ms = deadline_ms.unwrap_or(if is_dead { 0 } else { before_ms });
         let mut entry = if *rules >= Rules::Level2 && is_long(text, self.number) {
             let value = Value::chunked(journal.reserve(), Chunked::new(text));
@@ -279,9 +284,7 @@ impl Work<'_> {
         self.space.accesses.changed(self.number, entry.name());
         let database = &mut self.space.databases[database_index];
         database.bytes += entry.bytes();
-        if entry.deadline_ms() != 0 {
-            database.deadlines.insert((entry.deadline_ms(), hash));
-        }
+        database.add_deadlines(hash, &entry);
         let before = database.table.insert(hash, entry);
         assert!(before.is_none(), "the previous entry was removed");
     }
@@ -299,9 +302,7 @@ impl Work<'_> {
             entry.value_mut().map(Value::forget_marks);
         }
         database.bytes -= entry.bytes();
-        if entry.deadline_ms() != 0 {
-            database.deadlines.remove(&(entry.deadline_ms(), hash));
-        }
+        database.remove_deadlines(hash, &entry);
         self.space.removals.note(self.number, hash, entry.version);
         self.space.undo.takes(database_index, &entry);
         self.space.accesses.changed(self.number, name);
@@ -372,7 +373,8 @@ impl Work<'_> {
         self.remove_if_expired(name);
         let hash = self.space.hash(name);
         let database_index = self.database_index();
-        let Some(entry) = self.space.databases[database_index].table.get_mut(hash, name) else {
+        let database = &mut self.space.databases[database_index];
+        let Some(entry) = database.table.get_mut(hash, name) else {
             let mut value = T::fresh(self.space.journal.next_slot, self.space.metadata.seed);
             let (result, is_changed) =
                 change(T::of_mut(&mut value).expect("it was made of this type"));
@@ -390,18 +392,19 @@ impl Work<'_> {
         let stored_len = value.stored_len();
         self.space.undo.changes(database_index, entry);
         let value = entry.value_mut().expect("it had a value");
+        let before_ms = value.first_field_deadline_ms();
         let (result, is_changed) = change(T::of_mut(value).ok_or(Error::WRONG_TYPE)?);
         if !is_changed {
             return Ok(result);
         }
-        if value.len() == 0 {
+        database.field_deadlines.replace(hash, before_ms, value.first_field_deadline_ms());
+        if value.is_empty_at(self.space.now_ms) {
             self.remove(name);
             return Ok(result);
         }
         let (before, now) = value.count_again();
         let rewrite_nanos = value.rewrite_nanos();
         entry.version = self.space.journal.reserve();
-        let database = &mut self.space.databases[database_index];
         database.bytes = database.bytes + now - before;
         self.space.accesses.changed(self.number, name);
         if version < self.space.begun_slot {
@@ -444,14 +447,38 @@ impl Work<'_> {
 
     /// Swaps two databases.
     pub(crate) fn swap(&mut self, one: usize, other: usize) {
+        if self.space.rules >= Rules::Level2 {
+            self.note_swap(one, other);
+        }
         self.space.metadata.database_indexes.swap(one, other);
         self.space.accesses.changed_all();
-        // Make WATCH notice the swap, which changes the keys of both databases without giving them new versions.
-        if self.space.rules >= Rules::Level2 {
-            let version = self.space.journal.reserve();
-            self.space.removals.note_all(version);
-        }
         self.space.notices.push(Notice::Swapped);
+    }
+
+    /// Makes WATCH notice a swap, which changes the keys of both databases without giving them new versions. As in Redis,
+    /// a name does not count as changed if it is missing or has expired in both.
+    fn note_swap(&mut self, one: usize, other: usize) {
+        /// The time to record one key.
+        const KEY_NANOS: usize = 50;
+        let version = self.space.journal.reserve();
+        let keys = self.space.keys(one).0 + self.space.keys(other).0;
+        // Below level 3, the time for the keys cannot be charged to a script.
+        if keys > NOTED_AT_ONCE || self.space.rules < Rules::Level3 {
+            return self.space.removals.note_all(version);
+        }
+        self.space.count_unestimated(keys * KEY_NANOS);
+        for number in [one, other] {
+            let database_index = self.space.database_index(number);
+            let Keyspace { databases, removals, now_ms, .. } = &mut *self.space;
+            for item in databases[database_index].table.iter() {
+                if item.it.has_ended(*now_ms) {
+                    removals.note(number, item.hash(), item.it.version);
+                } else {
+                    removals.note(one, item.hash(), version);
+                    removals.note(other, item.hash(), version);
+                }
+            }
+        }
     }
 
     /// Publishes `event` for a command that has removed elements from the collection at `name`. Also publishes `del` if

@@ -1,9 +1,8 @@
 //! The payload format of DUMP and RESTORE. A payload consists of a value in the encoding of Redis's RDB files, the RDB
 //! version, and a checksum.
 //!
-//! RESTORE reads all encodings that Redis 3 and later write, except for modules and for hashes whose fields expire.
-//! DUMP writes the plain encodings, which Redis 5 and later can read. A dumped stream can be read only by Redis 7 and
-//! later.
+//! RESTORE reads all encodings that Redis 3 and later write, except for modules. DUMP writes the plain encodings, which
+//! Redis 5 and later can read. A dumped stream needs Redis 7, and a hash whose fields expire needs Redis 7.4.
 //!
 //! - `read`: decodes values. `write`: encodes them.
 //! - `packed`: listpacks, ziplists and intsets, Redis's compact encodings of short collections. `compressed`: LZF.
@@ -42,6 +41,13 @@ mod kind {
     pub(super) const STREAM_2: u8 = 19;
     pub(super) const SET_LISTPACK: u8 = 20;
     pub(super) const STREAM_3: u8 = 21;
+    pub(super) const EXPIRING_HASH: u8 = 24;
+    pub(super) const EXPIRING_HASH_LISTPACK: u8 = 25;
+}
+
+/// Whether `payload` contains a hash whose fields expire.
+pub(crate) fn has_field_expiry(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(&(kind::EXPIRING_HASH | kind::EXPIRING_HASH_LISTPACK)))
 }
 
 /// Returns the value in `payload` without the trailing version and checksum, or `None` if the version or the checksum

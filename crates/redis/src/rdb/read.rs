@@ -7,12 +7,14 @@ use super::{compressed, kind, take, take_array, take_byte};
 use crate::keyspace::Keyspace;
 use crate::keyspace::chunked::STRING_BYTES_MAX;
 use crate::keyspace::group::Group;
+use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{End, List};
 use crate::keyspace::sorted::Sorted;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::stream_id::Id;
-use crate::keyspace::value::{Hash, Set, Typed, Value};
+use crate::keyspace::value::{Set, Typed, Value};
 use crate::reply::Data;
+use crate::rules::Rules;
 
 /// The maximum memory of a decoded stream. In the encoded form, entries may share their field names. Without this
 /// limit, one encoded megabyte could therefore expand to more memory than any member has.
@@ -65,6 +67,9 @@ fn read_value<'a>(reader: &mut Reader<'a, '_>, owner: u64) -> Option<Loaded<'a>>
                 reader.pairs(kind, set)
             })
         }
+        kind::EXPIRING_HASH | kind::EXPIRING_HASH_LISTPACK if reader.knows_field_expiry() => {
+            made::<Hash>(owner, seed, |hash| reader.expiring_fields(kind, hash))
+        }
         kind::SORTED_TEXT | kind::SORTED | kind::SORTED_ZIPLIST | kind::SORTED_LISTPACK => {
             made::<Sorted>(owner, seed, |sorted| reader.scores(kind, sorted))
         }
@@ -105,6 +110,8 @@ pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
             let shared = (unpacked / 2).saturating_mul(unpacked / 16).min(STREAM_BYTES_MAX);
             strings + unpacked * EXPANSION_MAX + shared
         }
+        // The name of a field that expires is stored twice.
+        _ if super::has_field_expiry(from) => 2 * (strings + unpacked * EXPANSION_MAX),
         _ => strings + unpacked * EXPANSION_MAX,
     }
 }
@@ -185,6 +192,11 @@ impl<'a> Reader<'a, '_> {
             kind::QUICKLIST | kind::QUICKLIST_2 => self.number()?,
             // There are two strings per listpack, because each listpack is preceded by the id of its first entry.
             kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.number()?.checked_mul(2)?,
+            kind::EXPIRING_HASH if self.knows_field_expiry() => 0,
+            // The listpack follows the earliest expiry.
+            kind::EXPIRING_HASH_LISTPACK if self.knows_field_expiry() => {
+                take_array::<8>(&mut self.rest).map(|_| 1)?
+            }
             _ => 1,
         };
         for _ in 0..strings {
@@ -255,6 +267,47 @@ impl<'a> Reader<'a, '_> {
         let mut all = all.into_iter();
         while let Some(field) = all.next() {
             each(field, all.next()?)?;
+        }
+        Some(())
+    }
+
+    /// Whether the feature level allows hashes whose fields expire.
+    fn knows_field_expiry(&self) -> bool {
+        self.space.rules >= Rules::Level3
+    }
+
+    /// Reads a hash whose fields may expire. Fields that have already expired are included.
+    fn expiring_fields(&mut self, kind: u8, hash: &mut Hash) -> Option<()> {
+        /// The latest expiry that Redis loads, in milliseconds of Unix time.
+        const UNIX_MS_MAX: u64 = (1 << 48) - 1;
+        let space = self.space;
+        // An expiry of 0 means none.
+        let mut add = |field: &[u8], value: &[u8], unix_ms: u64| {
+            (unix_ms <= UNIX_MS_MAX).then_some(())?;
+            let field = Data::from(field);
+            hash.set(Data::clone(&field), value.into());
+            if unix_ms != 0 {
+                let deadline_ms = space.clock_of(unix_ms.cast_signed()).max(1);
+                hash.set_deadline(field, deadline_ms.cast_unsigned());
+            }
+            Some(())
+        };
+        let earliest_ms = u64::from_le_bytes(take_array(&mut self.rest)?);
+        if kind == kind::EXPIRING_HASH_LISTPACK {
+            let piece = self.text()?;
+            let elements = packed::listpack(&piece)?;
+            let (triples, []) = elements.as_chunks() else { return None };
+            return triples.iter().try_for_each(|[field, value, unix_ms]| {
+                add(field, value, std::str::from_utf8(unix_ms).ok()?.parse().ok()?)
+            });
+        }
+        for _ in 0..self.number()? {
+            // The expiry is relative to the earliest one, plus 1.
+            let unix_ms = match self.number()? {
+                0 => 0,
+                relative_ms => earliest_ms.checked_add(relative_ms - 1)?,
+            };
+            add(&self.text()?, &self.text()?, unix_ms)?;
         }
         Some(())
     }

@@ -2,24 +2,28 @@
 
 use super::packed::Listpack;
 use super::{kind, sealed};
-use crate::keyspace::Keyspace;
 use crate::keyspace::entry::Entry;
+use crate::keyspace::fields::Fields;
 use crate::keyspace::group::Group;
 use crate::keyspace::stream::Stream;
 use crate::keyspace::stream_id::Id;
 use crate::keyspace::value::Value;
+use crate::keyspace::{Keyspace, View};
 
-/// The format version of Redis 5, used for everything but streams.
+/// The format version of Redis 5, used wherever possible.
 const VERSION: u16 = 9;
 /// The format version of Redis 7.0, used for streams.
 const VERSION_OF_STREAMS: u16 = 10;
+/// The format version of Redis 7.4, used for hashes whose fields expire.
+const VERSION_OF_FIELD_EXPIRY: u16 = 12;
 
 /// As in Redis, a stream's listpack is full once it reaches this length or number of entries.
 const PIECE_BYTES_MAX: usize = 4096;
 const PIECE_ENTRIES_MAX: u64 = 100;
 
-/// The reply to DUMP for an entry of `space`.
-pub(crate) fn dump(space: &Keyspace, entry: &Entry) -> Vec<u8> {
+/// The reply to DUMP for an entry of `view`.
+pub(crate) fn dump<'a>(view: &View<'a>, entry: &'a Entry) -> Vec<u8> {
+    let space = view.space;
     let mut out = Vec::new();
     if let Some(text) = entry.text() {
         out.push(kind::STRING);
@@ -36,13 +40,7 @@ pub(crate) fn dump(space: &Keyspace, entry: &Entry) -> Vec<u8> {
             head(&mut out, kind::SET, set.it.len());
             set.it.iter().for_each(|(member, ())| put_text(&mut out, member));
         }
-        Some(Value::Hash(hash)) => {
-            head(&mut out, kind::HASH, hash.it.len());
-            for (field, value) in hash.it.iter() {
-                put_text(&mut out, field);
-                put_text(&mut out, value);
-            }
-        }
+        Some(Value::Hash(hash)) => version = put_hash(&mut out, space, view.fields_of(&hash.it)),
         Some(Value::Sorted(sorted)) => {
             head(&mut out, kind::SORTED, sorted.it.len());
             for (member, score) in sorted.it.scores().iter() {
@@ -58,6 +56,27 @@ pub(crate) fn dump(space: &Keyspace, entry: &Entry) -> Vec<u8> {
         Some(Value::String(_) | Value::Chunked(_)) | None => {}
     }
     sealed(out, version)
+}
+
+/// Encodes a hash, and returns the format version that it needs.
+fn put_hash(out: &mut Vec<u8>, space: &Keyspace, fields: Fields<'_, '_>) -> u16 {
+    let earliest_ms = fields.hash().by_deadline().nth(fields.expired_len()).map(|(at_ms, _)| at_ms);
+    if let Some(earliest_ms) = earliest_ms {
+        out.push(kind::EXPIRING_HASH);
+        out.extend(space.day_of(earliest_ms).to_le_bytes());
+        put_number(out, fields.len() as u64);
+    } else {
+        head(out, kind::HASH, fields.len());
+    }
+    for (field, value) in fields.iter() {
+        if let Some(earliest_ms) = earliest_ms {
+            // The expiry is relative to the earliest one, plus 1. That leaves 0 for a field that does not expire.
+            put_number(out, (fields.hash().deadline_ms(field) + 1).saturating_sub(earliest_ms));
+        }
+        put_text(out, field);
+        put_text(out, value);
+    }
+    if earliest_ms.is_some() { VERSION_OF_FIELD_EXPIRY } else { VERSION }
 }
 
 fn head(out: &mut Vec<u8>, kind: u8, count: usize) {

@@ -13,8 +13,8 @@ pub(super) static LIMITS: LazyLock<Vec<u8>> =
     LazyLock::new(|| own_code(include_str!("limits.lua")));
 
 /// Runs after the prelude, from level 3 on.
-pub(super) static PERMISSIONS: LazyLock<Vec<u8>> =
-    LazyLock::new(|| own_code(include_str!("permissions.lua")));
+pub(super) static LEVEL_3: LazyLock<Vec<u8>> =
+    LazyLock::new(|| own_code(include_str!("level_3.lua")));
 
 /// The name of our own code in stack traces. At level 1, a script can store a stack trace in a key, so the name must be
 /// the same as in release 0.2.0.

@@ -59,6 +59,37 @@ pub(super) struct Host<'a, 'w> {
     command_error: RefCell<Cow<'static, str>>,
 }
 
+/// The arguments with which a script calls a command.
+enum Arguments {
+    Listed(MultiValue),
+    /// A table with this many arguments. They are read one at a time, because Lua has only about 8000 slots for
+    /// references from Rust.
+    Packed(Table, usize),
+}
+
+impl Arguments {
+    fn len(&self) -> usize {
+        match self {
+            Arguments::Listed(values) => values.len(),
+            Arguments::Packed(_, count) => *count,
+        }
+    }
+
+    /// Passes the argument at position `at`, counted from 0, to `read`.
+    fn with<T>(&self, at: usize, read: impl FnOnce(&Value) -> T) -> T {
+        match self {
+            Arguments::Listed(values) => read(&values[at]),
+            Arguments::Packed(table, _) => read(&table.raw_get(at + 1).unwrap_or(Value::Nil)),
+        }
+    }
+
+    /// The total length of the strings.
+    fn text_bytes(&self) -> usize {
+        let bytes = |value: &Value| value.as_string().map_or(0, |text| text.as_bytes().len());
+        (0..self.len()).map(|at| self.with(at, bytes)).sum()
+    }
+}
+
 impl<'a, 'w> Host<'a, 'w> {
     /// Prepares the execution of a script in an interpreter with this context.
     pub(super) fn new(
@@ -93,12 +124,18 @@ impl<'a, 'w> Host<'a, 'w> {
     ) -> mlua::Result<(Reply, Ended)> {
         let lua = &interpreter.lua;
         lua.scope(|scope| {
-            let call = scope.create_function(|lua, args| self.call(lua, args));
+            let call = scope.create_function(|lua, args| self.call(lua, &Arguments::Listed(args)));
             call.and_then(|call| interpreter.host_table.raw_set("call", call)).expect(SETUP_WORKS);
             if self.context.budget.rules >= Rules::Level3 {
-                let permits = scope.create_function(|_, args| self.permits(&args));
+                let permits =
+                    scope.create_function(|_, args| self.permits(&Arguments::Listed(args)));
                 let set = |permits| interpreter.host_table.raw_set("permits", permits);
                 permits.and_then(set).expect(SETUP_WORKS);
+                let call = scope.create_function(|lua, (table, count)| {
+                    self.call(lua, &Arguments::Packed(table, count))
+                });
+                let set = |call| interpreter.host_table.raw_set("call_packed", call);
+                call.and_then(set).expect(SETUP_WORKS);
             }
             self.set_arguments(lua, script)?;
             interpreter.begin();
@@ -116,7 +153,10 @@ impl<'a, 'w> Host<'a, 'w> {
     ) -> mlua::Result<Reply> {
         lua.scope(|scope| {
             let table = lua.create_table()?;
-            table.raw_set("call", scope.create_function(|lua, args| self.call(lua, args))?)?;
+            table.raw_set(
+                "call",
+                scope.create_function(|lua, args| self.call(lua, &Arguments::Listed(args)))?,
+            )?;
             let libraries = Libraries::of(script.source);
             limited_setup(machine::add_libraries(lua, &table, &self.context, libraries))?;
             self.set_arguments(lua, script)?;
@@ -166,18 +206,18 @@ impl<'a, 'w> Host<'a, 'w> {
     }
 
     /// Executes a command. On failure, returns nil and the error text.
-    fn call(&self, lua: &Lua, args: MultiValue) -> mlua::Result<(Value, Option<LuaString>)> {
+    fn call(&self, lua: &Lua, args: &Arguments) -> mlua::Result<(Value, Option<LuaString>)> {
         // Take the line number from stack level 2, which is the script. Stack level 1 is a function of the prelude.
         let line = lua.inspect_stack(2, |frame| frame.current_line()).flatten();
         self.line.set(line.unwrap_or(self.line.get()));
         // Check the memory limit before converting the arguments, because the conversion can need far more memory than
         // the Lua values do. Lua stores a repeated string only once, but each argument of a command is a separate copy.
-        let text_bytes = text_bytes(&args);
+        let text_bytes = args.text_bytes();
         if self.context.budget.is_exact && !self.context.budget.has_room(text_bytes) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
         }
         self.context.budget.builds(text_bytes)?;
-        let (reply, bytes) = match self.given(&args, text_bytes) {
+        let (reply, bytes) = match self.given(args, text_bytes) {
             Ok(arguments) => {
                 (self.traced(&arguments), arguments.iter().map(Bytes::len).sum::<usize>())
             }
@@ -210,9 +250,9 @@ impl<'a, 'w> Host<'a, 'w> {
     }
 
     /// Whether the user of the script may execute a command. On failure, returns false and the error text.
-    fn permits(&self, args: &MultiValue) -> mlua::Result<(bool, Option<String>)> {
+    fn permits(&self, args: &Arguments) -> mlua::Result<(bool, Option<String>)> {
         let budget = &self.context.budget;
-        let text_bytes = text_bytes(args);
+        let text_bytes = args.text_bytes();
         if !budget.has_room(text_bytes) || !budget.take(100 + text_bytes as u64 / 8) {
             return Err(mlua::Error::runtime(BUDGET_EXHAUSTED));
         }
@@ -242,29 +282,29 @@ impl<'a, 'w> Host<'a, 'w> {
     }
 
     /// Converts the Lua arguments of a call to those of a command. `text_bytes` is the total length of their strings.
-    fn given(&self, args: &MultiValue, text_bytes: usize) -> Result<Vec<Bytes>, Error> {
-        if args.is_empty() {
+    fn given(&self, args: &Arguments, text_bytes: usize) -> Result<Vec<Bytes>, Error> {
+        let count = args.len();
+        if count == 0 {
             let text = "ERR Please specify at least one argument for this redis lib call";
             return Err(self.worded(text, "ERR Please specify at least one argument for this call"));
         }
         // All strings share one allocation.
         let mut texts = BytesMut::with_capacity(text_bytes);
-        let mut arguments = Vec::with_capacity(args.len());
-        for value in args {
-            arguments.push(match value {
-                Value::String(text) => {
-                    texts.extend_from_slice(&text.as_bytes());
-                    texts.split().freeze()
-                }
-                Value::Integer(number) => Bytes::from(number.to_string()),
-                Value::Number(number) => Bytes::from(shortest(*number)),
-                _ => {
-                    let text = "ERR Lua redis lib command arguments must be strings or integers";
-                    return Err(
-                        self.worded(text, "ERR Command arguments must be strings or integers")
-                    );
-                }
-            });
+        let mut convert = |value: &Value| match value {
+            Value::String(text) => {
+                texts.extend_from_slice(&text.as_bytes());
+                Ok(texts.split().freeze())
+            }
+            Value::Integer(number) => Ok(Bytes::from(number.to_string())),
+            Value::Number(number) => Ok(Bytes::from(shortest(*number))),
+            _ => {
+                let text = "ERR Lua redis lib command arguments must be strings or integers";
+                Err(self.worded(text, "ERR Command arguments must be strings or integers"))
+            }
+        };
+        let mut arguments = Vec::with_capacity(count);
+        for at in 0..count {
+            arguments.push(args.with(at, &mut convert)?);
         }
         Ok(arguments)
     }
@@ -424,11 +464,6 @@ impl<'a, 'w> Host<'a, 'w> {
         let place = format!(" script: {checksum}, on @user_script:{line}.");
         Reply::script_error([code.as_bytes(), &text, place.as_bytes()].concat())
     }
-}
-
-/// The total length of the strings among `args`.
-fn text_bytes(args: &MultiValue) -> usize {
-    args.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
 }
 
 /// Panics if a setup step at level 1 has failed, unless the step ran out of memory. Running out of memory is

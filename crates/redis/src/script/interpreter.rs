@@ -19,7 +19,7 @@ use std::rc::Rc;
 use mlua::{Function, HookTriggers, Lua, Table, VmState};
 
 use super::budget::{BUDGET_EXHAUSTED, Budget, Limits, Reached};
-use super::bytecode::{LIMITS, PERMISSIONS, PRELUDE_BYTECODE};
+use super::bytecode::{LEVEL_3, LIMITS, PRELUDE_BYTECODE};
 use super::context::Context;
 use super::errors::SETUP_WORKS;
 use super::program::Program;
@@ -115,7 +115,8 @@ impl Interpreter {
         load_prelude(&lua, &host_table)?;
         if rules >= Rules::Level3 {
             host_table.raw_set("permits", false)?;
-            lua.load(&**PERMISSIONS).set_name("@permissions").call::<()>(&host_table)?;
+            host_table.raw_set("call_packed", false)?;
+            lua.load(&**LEVEL_3).set_name("@level_3").call::<()>(&host_table)?;
         }
         count_work(&lua, &context.budget, control.clone())?;
         control.call::<()>("makeold")?;

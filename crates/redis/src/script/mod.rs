@@ -15,7 +15,7 @@
 //! - `program`: compiled scripts. `machine`: the interpreter with its libraries. `interpreter`: reusable interpreters.
 //!   `host`: one execution of a script, with the commands that it calls. `header`: the flags of a script.
 //! - `prelude.lua`: the environment of scripts. `limits.lua`: keeps a script from catching the error that is raised at
-//!   its memory limit. `permissions.lua`: `redis.acl_check_cmd`.
+//!   its memory limit. `level_3.lua`: the functions that change at feature level 3.
 //! - `bytecode`: these three files, compiled. `context`: the state of the functions in Rust. `errors`: error texts.
 //! - `convert`: replies. `text`, `pattern`: strings. `json`: `cjson`. `msgpack`: `cmsgpack`. `packed`: `struct`.
 

@@ -67,19 +67,31 @@ const WIDEST: &str = "
     getset text x
     hdel hash m1
     hexists hash m1
+    hexpire hash 1000 fields 1 m1
+    hexpireat hash 9999999999 fields 1 m1
+    hexpiretime hash fields 1 m1
     hget hash m1
     hgetall hash
+    hgetdel hash fields 1 m1
+    hgetex hash ex 1000 fields 1 m1
     hincrby hash new 1
     hincrbyfloat hash new 1
     hkeys hash
     hlen hash
     hmget hash m1
     hmset hash m1 x
+    hpersist hash fields 1 m1
+    hpexpire hash 1000 fields 1 m1
+    hpexpireat hash 9999999999 fields 1 m1
+    hpexpiretime hash fields 1 m1
+    hpttl hash fields 1 m1
     hrandfield hash -4000 withvalues
     hscan hash 0 count 4000
     hset hash m1 x
+    hsetex hash ex 1000 fields 1 m1 x
     hsetnx hash m1 x
     hstrlen hash m1
+    httl hash fields 1 m1
     hvals hash
     incr number
     incrby number 1
@@ -360,6 +372,10 @@ fn bounds_cover_commands_that_store_more_than_they_contain() {
             "copy inverted copied",
             "incrbyfloat float 1e4000",
             "hincrbyfloat floats field 1e4000",
+            &format!("hsetex expiring ex 1000 fields 1 {long} x"),
+            &format!("hset later {long} x"),
+            &format!("hexpire later 1000 fields 1 {long}"),
+            "copy later later-copied",
             &format!("sadd set{members}"),
             &format!("pfadd sketch{members}"),
             "pfmerge merged sketch",

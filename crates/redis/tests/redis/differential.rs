@@ -1,8 +1,8 @@
 //! Random commands get the same replies from a real Redis and from this keyspace.
 //!
-//! `tests/oracles.sh tests/run.sh --test=redis differential::` starts Redis 7.4 and sets `REDIS_SERVER`. The
-//! tests **delete all data** of that server. `QUORATE_SEED` repeats a run, and `QUORATE_COMMANDS` sets the number of
-//! commands.
+//! `tests/oracles.sh tests/run.sh --test=redis differential::` starts Redis 7.4 and 8.8, and sets `REDIS_SERVER` and
+//! `REDIS_8_SERVER`. The tests **delete all data** of these servers. `QUORATE_SEED` repeats a run, and
+//! `QUORATE_COMMANDS` sets the number of commands.
 //!
 //! The records that each command writes are stored as they would be on a member, and the keyspace is occasionally
 //! reloaded from them. Without a Redis server, a keyspace that is often reloaded is compared with a keyspace that is
@@ -18,6 +18,8 @@ use bytes::Bytes;
 use quorate_data_model::Slot;
 use quorate_redis::resp::Version;
 use quorate_redis::{Garbage, Keyspace, Loader};
+
+use crate::shapes::{Shapes, growth};
 
 /// A reply in a comparable form.
 #[derive(Debug, Clone, PartialEq, PartialOrd)]
@@ -49,6 +51,7 @@ fn read_tree(from: &mut impl BufRead) -> Tree {
 
 struct Server {
     reader: BufReader<TcpStream>,
+    is_redis_8: bool,
 }
 
 impl Server {
@@ -144,19 +147,6 @@ impl Ours {
     }
 }
 
-/// Templates of commands. Letters stand for random words:
-///
-/// - Keys: `K` any key; `L`, `H`, `S`, `Z` and `T` keys that usually hold a list, a hash, a set, a sorted set or a
-///   string; `Y` a sorted set with equal scores; `G` a key with positions, `I` one with search results; `J` a
-///   HyperLogLog; `D` a stream.
-/// - Values: `M` a member, `V` a value, `N` an integer, `X` a number, `R` and `E` times to live, `O` an offset, `P` a
-///   pattern, `A` and `AA` ids.
-/// - Ranges and positions: `B` and `C` ends of ranges by score and by name, `Q` and `W` degrees, `F` and `U` a length
-///   with its unit.
-///
-/// Words in brackets are optional, and `a|b` is either `a` or `b`.
-const SHAPES: &str = include_str!("shapes.txt");
-
 /// Commands whose replies have no order.
 const UNORDERED: [&str; 11] = [
     "smembers",
@@ -171,153 +161,6 @@ const UNORDERED: [&str; 11] = [
     "zrandmember",
     "hrandfield",
 ];
-
-struct Shapes {
-    random: fastrand::Rng,
-    rows: Vec<&'static str>,
-}
-
-/// Commands that create a value of each type, large enough to be stored in several records.
-fn growth() -> Vec<Vec<Bytes>> {
-    let many = |head: &str, one: &dyn Fn(usize) -> String| {
-        let all: String = (0..600).map(|number| format!(" {}", one(number))).collect();
-        format!("{head}{all}")
-    };
-    let lines = [
-        many("sadd s0", &|number| number.to_string()),
-        many("sadd s1", &|number| format!("member:{number}")),
-        many("hset h0", &|number| format!("{number} value:{number}")),
-        many("zadd z0", &|number| format!("{number} {number}")),
-        many("rpush l0", &|number| format!("element:{number}")),
-        "setrange t0 50000 end".to_owned(),
-        "setbit t1 700000 1".to_owned(),
-        "xgroup create d0 g1 0 mkstream".to_owned(),
-    ];
-    let entries = (1000..1300).map(|id| format!("xadd d0 {id}-0 field {}", "x".repeat(40)));
-    let words = |line: String| line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
-    let read = "xreadgroup group g1 c1 streams d0 >".to_owned();
-    lines.into_iter().chain(entries).chain([read]).map(words).collect()
-}
-
-impl Shapes {
-    fn new(seed: u64) -> Shapes {
-        let is_row = |line: &&str| !line.is_empty() && !line.starts_with('#');
-        let rows = SHAPES.lines().filter(is_row).collect();
-        Shapes { random: fastrand::Rng::with_seed(seed), rows }
-    }
-
-    fn pick(&mut self, from: &[&str]) -> String {
-        from[self.random.usize(..from.len())].to_owned()
-    }
-
-    fn key(&mut self, kind: &str) -> String {
-        let is_of_its_own = ["Y", "G", "J", "I", "D"].contains(&kind);
-        let kind = if self.random.u8(..12) == 0 && !is_of_its_own {
-            self.pick(&["L", "H", "S", "Z", "T"])
-        } else {
-            kind.to_owned()
-        };
-        format!("{}{}", kind.to_lowercase(), self.random.u8(..4))
-    }
-
-    fn word(&mut self, word: &str) -> String {
-        let random = self.random.u32(..);
-        match word {
-            "K" => {
-                let kind = self.pick(&["L", "H", "S", "Z", "T"]);
-                self.key(&kind)
-            }
-            "L" | "H" | "S" | "Z" | "T" | "Y" => self.key(word),
-            "M" => self.pick(&["a", "b", "c", "d", "e", "1", "2", "10", "a long member", ""]),
-            "V" => self.pick(&[
-                "",
-                "x",
-                "hello",
-                "7",
-                "-3",
-                "3.25",
-                "0",
-                "10",
-                "9223372036854775807",
-                "foo bar",
-                "\u{7}\n",
-            ]),
-            "N" => self.pick(&[
-                "0",
-                "1",
-                "2",
-                "3",
-                "-1",
-                "-2",
-                "5",
-                "100",
-                "-100",
-                "7",
-                "abc",
-                "1.5",
-                "9223372036854775807",
-            ]),
-            "X" => self.pick(&[
-                "0", "1", "2", "1.5", "-2.25", "3", "0.1", "100", "inf", "-inf", "nan", "x", "100",
-                "1e16",
-            ]),
-            // These times to live outlast the test, even if a command interprets them as milliseconds.
-            "R" => self.pick(&[
-                "4000000",
-                "5000000",
-                "100000000",
-                "0",
-                "-1",
-                "abc",
-                "9223372036854775807",
-            ]),
-            "B" => {
-                self.pick(&["0", "1", "(1", "2", "(3", "-inf", "+inf", "inf", "100", "x", "(-2.25"])
-            }
-            "C" => self.pick(&["-", "+", "[a", "(a", "[c", "(d", "[", "x", "[1"]),
-            "O" => self.pick(&["0", "1", "2"]),
-            "G" | "J" | "I" | "D" => self.key(word),
-            "A" => self
-                .pick(&["*", "1-1", "5", "9-*", "100-3", "0-1", "200-*", "7-0", "x", "0-0", "300"]),
-            "AA" => self.pick(&[
-                "-", "+", "0", "5", "(5-1", "9-1", "100", "(100-3", "1-1", "x", "(0-0", "(0",
-            ]),
-            "Q" => format!("{:.4}", self.random.f64() * 362.0 - 181.0),
-            "W" => format!("{:.4}", self.random.f64() * 172.0 - 86.0),
-            "F" => self.pick(&["0", "1", "50", "700.5", "5000", "12000", "30000", "-1", "x"]),
-            "U" => self.pick(&["m", "km", "KM", "ft", "mi", "km", "km", "miles"]),
-            "E" => self.random.u32(1000..100_000_000).to_string(),
-            "P" => self.pick(&["*", "?1", "l*", "[hs]*", "*2", "a*", "nothing", "[^l]?"]),
-            _ if word.contains('|') => {
-                let all: Vec<&str> = word.split('|').collect();
-                let chosen = all[random as usize % all.len()].to_owned();
-                self.word(&chosen)
-            }
-            _ => word.to_owned(),
-        }
-    }
-
-    fn next(&mut self) -> Vec<Bytes> {
-        let row = self.rows[self.random.usize(..self.rows.len())];
-        let mut command: Vec<String> = Vec::new();
-        let mut skipping = false;
-        for word in row.split_whitespace() {
-            match word {
-                "[" => skipping = self.random.bool(),
-                "]" => skipping = false,
-                _ if skipping => {}
-                _ => command.push(self.word(word)),
-            }
-        }
-        // Occasionally drop the last argument, but not for commands that pop or pick random elements. Their last
-        // argument is a count that covers all members, and without it the reply would be random.
-        let is_left_to_chance = command[0].contains("pop") || command[0].contains("rand");
-        if self.random.u8(..50) == 0 && command.len() > 1 && !is_left_to_chance {
-            command.pop();
-        }
-        command.into_iter().map(|word| Bytes::from(word.into_bytes())).collect()
-    }
-}
 
 /// Normalizes differences that are allowed: the order of unordered elements, and times.
 fn settled(name: &str, tree: Tree) -> Tree {
@@ -384,24 +227,28 @@ fn settled(name: &str, tree: Tree) -> Tree {
             let number: i64 = number.parse().unwrap();
             Tree::Line(':', if number > 0 { "later".to_owned() } else { number.to_string() })
         }
+        Tree::Many(kind, parts) if name.contains("ttl") || name.contains("expiretime") => {
+            Tree::Many(kind, parts.into_iter().map(|part| settled(name, part)).collect())
+        }
         other => other,
     }
 }
 
-/// Connects to the server and deletes all its data. Returns `None` if `REDIS_SERVER` is not set. Other tests wait for
+/// Connects to the server and deletes all its data. Returns `None` if `variable` is not set. Other tests wait for
 /// the server until the guard is dropped.
-fn server() -> Option<(Server, MutexGuard<'static, ()>)> {
-    let (address, guard) = crate::oracle::reserve()?;
-    let stream = TcpStream::connect(address).expect("REDIS_SERVER answers");
+fn server(variable: &str) -> Option<(Server, MutexGuard<'static, ()>)> {
+    let (address, guard) = crate::oracle::reserve_at(variable)?;
+    let stream = TcpStream::connect(address).expect("the server answers");
     stream.set_nodelay(true).unwrap();
-    let mut server = Server { reader: BufReader::new(stream) };
+    let mut server =
+        Server { reader: BufReader::new(stream), is_redis_8: variable == "REDIS_8_SERVER" };
     server.say("flushall");
     Some((server, guard))
 }
 
 #[test]
 fn scripts_respond_like_redis() {
-    let Some((mut server, _in_use)) = server() else { return };
+    let Some((mut server, _in_use)) = server("REDIS_SERVER") else { return };
     let mut ours = Ours::default();
     let now_ms = server.time_ms();
     let mut differing = String::new();
@@ -459,12 +306,18 @@ fn reloaded_keyspace_behaves_identically() {
 fn may_differ(server: &mut Server, command: &[Bytes], theirs: &Tree, ours: &Tree) -> bool {
     let has = |word: &str| command.iter().any(|it| it == word);
     match (&command[0][..], theirs, ours) {
-        // Only small hashes keep the order of their fields.
+        // Only small hashes without expiring fields keep the order of their fields.
         (b"hgetall" | b"hkeys" | b"hvals" | b"hscan", Tree::Many(..), Tree::Many(..)) => {
             let encoding = server.call(&["object".into(), "encoding".into(), command[1].clone()]);
-            encoding == Tree::Bytes("hashtable".to_owned())
+            encoding != Tree::Bytes("listpack".to_owned())
                 && settled("keys", theirs.clone()) == settled("keys", ours.clone())
         }
+        // Redis 8.8 has reworded the syntax errors of these commands. Ours are those of Redis 7.4 and 8.0.
+        (
+            b"hexpire" | b"hexpireat" | b"hpexpire" | b"hpexpireat" | b"hgetex" | b"hsetex",
+            Tree::Line('-', one),
+            Tree::Line('-', other),
+        ) => server.is_redis_8 && one.starts_with("ERR ") && other.starts_with("ERR "),
         // It is unspecified which of two invalid arguments is reported.
         (b"bitcount", Tree::Line('-', _), Tree::Line('-', _)) => true,
         // Valkey accepts a start without an end.
@@ -493,17 +346,24 @@ fn random_commands_respond_like_redis() {
     let is_asked =
         ["QUORATE_SEED", "QUORATE_COMMANDS"].iter().any(|it| std::env::var_os(it).is_some());
     for (seed, count) in if is_asked { vec![run(20_000)] } else { vec![(1, 20_000), (2, 20_000)] } {
-        let Some((server, _in_use)) = server() else { return };
-        compare_random_commands(server, seed, count);
+        let Some((server, _in_use)) = server("REDIS_SERVER") else { return };
+        compare_random_commands(server, Shapes::new(seed), seed, count);
     }
 }
 
-fn compare_random_commands(mut server: Server, seed: u64, count: u32) {
+/// Only Redis 8 has HGETEX, HSETEX and HGETDEL.
+#[test]
+fn hash_commands_respond_like_redis_8() {
+    let Some((server, _in_use)) = server("REDIS_8_SERVER") else { return };
+    let (seed, count) = run(10_000);
+    compare_random_commands(server, Shapes::of_hashes(seed), seed, count);
+}
+
+fn compare_random_commands(mut server: Server, mut shapes: Shapes, seed: u64, count: u32) {
     let version = if seed.is_multiple_of(2) { Version::Resp2 } else { Version::Resp3 };
     if version == Version::Resp3 {
         server.say("hello 3");
     }
-    let mut shapes = Shapes::new(seed);
     let mut ours = Ours::default();
     let mut now_ms = 0;
     let mut differing = BTreeMap::<String, String>::new();

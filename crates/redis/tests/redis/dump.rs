@@ -1,6 +1,6 @@
 //! RESTORE reads the dumps of Redis, and both Redis and RESTORE read our dumps.
 //!
-//! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7 restores our dumps, too. The test **replaces keys** on that
+//! With `REDIS_SERVER=127.0.0.1:6379`, a real Redis 7.4 restores our dumps, too. The test **replaces keys** on that
 //! server.
 #![expect(clippy::unwrap_used, reason = "it is a test")]
 
@@ -11,7 +11,8 @@ use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Keyspace, Rules};
 
-/// Payloads that DUMP returned on Redis 7.0.15, for keys in each of its encodings.
+/// Payloads that DUMP returned on Redis 7.0.15, for keys in each of its encodings. The hashes whose fields expire are
+/// from Redis 7.4.
 const DUMPED: &[(&str, &str)] = &[
     ("text", "0007612076616c75650a0015b2f899b8be20d5"),
     ("number", "00c0b30a001da3a02b63e122e5"),
@@ -24,6 +25,11 @@ const DUMPED: &[(&str, &str)] = &[
     ("ints", "0b0e0200000003000000010002002c010a00e510b28e7b9529aa"),
     ("set", "0203c3094046017979e03900017979c00101780a008e5de01a6961a821"),
     ("hash", "10121200000004008166028176028167020c01ff0a00de133993f783817e"),
+    (
+        "expiring",
+        "1900d8c32cbb0300002c2c00000009008161020101f400d8c32cbb030000098162020201f47bd8c32cbb0300000981630203010001ff0c001c7a22c96eb8a221",
+    ),
+    ("expiring-large", "1800d8c32cbb03000003010161c001407c0162c002000163c0030c00298a66446ef0d668"),
     ("large", "04010166c3094046017a7ae03900017a7a0a00f52cbfbb6ba7997a"),
     (
         "sorted",
@@ -56,6 +62,10 @@ const CONTENT: &[(&str, &str)] = &[
     ("scard set", "3"),
     ("smismember set x 1 y", "1 1 0"),
     ("hmget hash f g", "v 12"),
+    ("hmget expiring a b c", "1 2 3"),
+    ("hpexpiretime expiring fields 3 a b c", "4102444800000 4102444800123 -1"),
+    ("hmget expiring-large a b c", "1 2 3"),
+    ("hpexpiretime expiring-large fields 3 a b c", "4102444800000 4102444800123 -1"),
     ("hstrlen large f", "70"),
     ("zrange sorted 0 -1 withscores", "c -3 a 1.5 b inf"),
     ("zrange zlarge 0.2 +inf byscore", ""),
@@ -72,7 +82,7 @@ fn words(line: &str) -> Vec<Bytes> {
 }
 
 /// The texts and numbers in a reply.
-fn flat(reply: &Reply) -> String {
+pub(crate) fn flat(reply: &Reply) -> String {
     match reply {
         Reply::Status(text) => text.to_string(),
         Reply::Integer(number) => number.to_string(),

@@ -1,7 +1,8 @@
 //! Every command publishes the same keyspace notifications as a real Redis, in the same order.
 //!
-//! `events.txt` contains commands with the events that Redis 7.2 publishes for them. To record the events again from a
-//! Redis server, run the following. It **deletes all data on that server**:
+//! `events.txt` contains commands with the events that Redis publishes for them: Redis 8.8 for the expiry of fields, and
+//! otherwise Redis 7.2. To record the events again from a Redis server, run the following. It **deletes all data on
+//! that server**:
 //!
 //! ```text
 //! REDIS_SERVER=127.0.0.1:6379 QUORATE_BLESS=1 cargo test --test redis events::

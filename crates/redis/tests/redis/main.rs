@@ -6,12 +6,14 @@ mod deletions;
 mod differential;
 mod dump;
 mod events;
+mod fields;
 mod fuzz_scripts;
 mod groups;
 mod hostile;
 mod interpreters;
 mod oracle;
 mod rules;
+mod shapes;
 #[path = "../../../../tests/support/skip.rs"]
 mod skip;
 mod split;

@@ -151,3 +151,45 @@ fn script_can_ask_for_the_permissions_of_its_user() {
         assert!(matches!(&reply, Reply::Error(it) if it.0.starts_with(text)), "{reply:?}");
     }
 }
+
+#[test]
+fn script_gets_the_members_of_an_unsorted_set_in_order() {
+    let script = "return table.concat(redis.call('sort', 's', 'by', 'nosort'))";
+    for (rules, expected) in [(Rules::Level2, "cab"), (Rules::Level3, "abc")] {
+        let mut space = space(rules);
+        say(&mut space, "sadd s c a b");
+        assert_eq!(call(&mut space, &["eval", script, "0"]), Reply::text(expected), "{rules:?}");
+        assert_eq!(crate::dump::flat(&say(&mut space, "sort s by nosort")), "c a b");
+    }
+}
+
+#[test]
+fn script_can_pass_all_results_of_unpack_to_a_command() {
+    for function in ["call", "pcall"] {
+        let script = format!(
+            "local t = {{}} for i = 1, 7999 do t[i] = 'e' .. i end return redis.{function}('rpush', 'l', unpack(t))"
+        );
+        let mut new = space(Rules::Level3);
+        assert_eq!(call(&mut new, &["eval", &script, "0"]), Reply::Integer(7999));
+        assert_eq!(say(&mut new, "lindex l -1"), Reply::text("e7999"));
+        let reply = call(&mut space(Rules::Level2), &["eval", &script, "0"]);
+        assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
+    }
+}
+
+/// Regression: SWAPDB aborted every transaction that watched a missing key.
+#[test]
+fn swapdb_changes_only_the_keys_of_its_databases_for_watch() {
+    let mut space = space(Rules::Level3);
+    for line in ["set here 1", "set there 1", "move there 1", "set expired 1 px 1"] {
+        say(&mut space, line);
+    }
+    let watched = space.view(0, 2000, 2000, 0).newest();
+    space.begin(2000, 7, false);
+    space.work(0).call(&["swapdb", "0", "1"].map(Bytes::from));
+    space.work(0).call(&["del", "there"].map(Bytes::from));
+    let _ = space.finish();
+    let view = space.view(0, 2000, 2000, 0);
+    let names: [&[u8]; 4] = [b"here", b"there", b"expired", b"missing"];
+    assert_eq!(names.map(|name| view.has_existed_since(name, watched)), [true, true, false, false]);
+}

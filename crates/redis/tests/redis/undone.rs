@@ -160,12 +160,14 @@ fn full_memory_refuses_only_the_first_write_of_a_script() {
 }
 
 /// Commands for the random test. `K` stands for the number of a key, `N` for a number below 600, `D` for a digit and
-/// `T` for text of any length. What follows `*` is repeated up to 300 times.
+/// `T` for text of any length. What follows `*` is repeated up to 300 times, and `#` is the number of repetitions.
 const SHAPES: &str = "
     set sK T | set sK N px N | append sK T | setrange sK N0D T | setbit sK N00D 1 | getdel sK | incr nK
     | mset * kN N | del * kN | get sK | pfadd pK N | randomkey | scan 0 count 50 | ttl sK
     | sadd mK * N | srem mK * N | sadd mK N | spop mK | spop mK N | smove mK mK N | srandmember mK 3
     | sunionstore mK mK mK | smembers mK | hset hK * fN N | hdel hK * fN | hset hK fN T | hgetall hK
+    | hsetex hK px N fields 1 fN T | hpexpire hK D fields 2 fN fN | hpersist hK fields 1 fN | hlen hK
+    | hsetex hK px D fields # * fN N | hgetex hK px N fields # * fN | hgetdel hK fields # * fN
     | zadd zK * N mN | zrem zK * mN | zincrby zK N mN | zpopmin zK D | zremrangebyscore zK N N
     | zrange zK 0 -1 withscores | zrank zK mN | zrangestore zK zK D N
     | rpush lK * D | lpush lK * D | rpush lK T | lpop lK | rpop lK N | lrem lK D D | lset lK N T
@@ -196,7 +198,8 @@ fn random_commands(random: &mut Rng) -> Vec<Vec<Bytes>> {
         // Repeat some insertions, because rows and buckets are split only after many insertions.
         let is_repeated =
             (shape.starts_with("linsert") || shape.starts_with("xadd")) && random.u8(..4) == 0;
-        let shape = once.to_owned() + &repeated.repeat(random.usize(1..300));
+        let repeats = random.usize(1..300);
+        let shape = once.replace('#', &repeats.to_string()) + &repeated.repeat(repeats);
         let mut line = String::new();
         for letter in shape.chars() {
             match letter {

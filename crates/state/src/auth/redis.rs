@@ -73,14 +73,20 @@ impl Auth {
 }
 
 /// Commands that write without revealing the previous value.
-const WRITE_ONLY: [&str; 26] = [
+const WRITE_ONLY: [&str; 32] = [
     "append",
     "del",
     "expire",
     "expireat",
     "hdel",
+    "hexpire",
+    "hexpireat",
     "hmset",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
     "hset",
+    "hsetex",
     "lpush",
     "lrem",
     "ltrim",

@@ -57,6 +57,10 @@ fn put_argument(out: &mut Vec<u8>, argument: &[u8]) {
 
 /// Encodes a command of `redis.txt`, with at most `repeats_max` repetitions. A `/` in a word stands for a space.
 fn encode(command: &str, values: &Values, repeats_max: usize) -> Vec<u8> {
+    if let Some((before, repeated)) = command.strip_suffix('}').and_then(|it| it.split_once(" {")) {
+        let repeats_max = (ELEMENTS - 1) / repeated.split(' ').count();
+        return encode(&format!("{before} ({repeated})"), values, repeats_max);
+    }
     let (before, repeated, after) = match command.split_once(" (") {
         Some((before, rest)) => rest.split_once(')').map(|it| (before, it.0, it.1)).unwrap(),
         None => (command, "", ""),

@@ -65,6 +65,11 @@ impl<B: Backend> State<B> {
         self.models.redis.model.expired()
     }
 
+    /// The number of expired fields of hashes since the state was opened.
+    pub fn expired_redis_fields(&self) -> u64 {
+        self.models.redis.model.expired_fields()
+    }
+
     /// The number of evicted keys since the state was opened.
     pub fn evicted_redis_keys(&self) -> u64 {
         self.models.redis.model.evicted()
@@ -243,7 +248,7 @@ impl<B: Backend> State<B> {
         self.models.redis.model.has_garbage() || self.models.redis.has_outdated()
     }
 
-    /// Whether expired keys have yet to be removed at `clock_ms` on the cluster's clock.
+    /// Whether expired keys or fields have yet to be removed at `clock_ms` on the cluster's clock.
     pub fn has_expired_redis_keys(&self, clock_ms: u64) -> bool {
         self.models.redis.model.has_expired(clock_ms)
     }

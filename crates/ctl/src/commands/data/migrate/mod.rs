@@ -13,6 +13,7 @@
 //! - [`leases`]: copies leases and renews the copies
 //! - [`redis`]: copies Redis servers
 //! - [`redis_files`]: loads RDB files
+//! - [`fields`]: the times to live of the fields of Redis hashes
 //! - [`rdb`]: the format of those files
 //! - [`resp`]: a pipelining Redis connection
 //! - [`shards`]: finds the masters of a Redis Cluster
@@ -22,6 +23,7 @@
 
 mod args;
 mod copy;
+mod fields;
 mod leases;
 mod rdb;
 mod redis;

@@ -33,9 +33,6 @@ mod opcode {
 
 const TOO_LARGE: &str =
     "its value takes more than 64 MiB; load the file into a Redis server, and copy from there";
-/// The error for a hash whose fields have a time to live. Such a hash is not copied, because those fields would become
-/// permanent.
-pub(super) const FIELDS_EXPIRE: &str = "it has fields that expire, which Quorate does not support";
 const MODULE: &str = "its type belongs to a module";
 
 /// A key of the file.
@@ -150,11 +147,13 @@ impl<R: Read> Reader<R> {
 
     /// Reads a value of the type `kind`; see [`Key::value`].
     fn value(&mut self, kind: u8) -> io::Result<Result<Vec<u8>, &'static str>> {
-        self.value = Some(vec![kind]);
+        // RESTORE does not know type 22, which differs between Valkey and the release candidates of Redis 7.4. Both
+        // become type 24, whose expiries are relative to a given time, plus 1. With the time 1, they are absolute.
+        let head = if kind == 22 { [&[24][..], &1_u64.to_le_bytes()].concat() } else { vec![kind] };
+        self.value = Some(head);
         self.skip_value(kind)?;
         Ok(match (kind, self.value.take()) {
             (7, _) => Err(MODULE),
-            (22.., _) => Err(FIELDS_EXPIRE),
             (_, None) => Err(TOO_LARGE),
             (_, Some(mut value)) => {
                 value.extend(DUMP_VERSION.to_le_bytes());
@@ -183,7 +182,7 @@ impl<R: Read> Reader<R> {
             // Lists of listpacks.
             18 => self.repeat(|it| it.skip_numbers(1).and_then(|()| it.skip_strings(1))),
             // Hashes whose fields expire.
-            22 if self.is_valkey => self.repeat(|it| it.skip_strings(2).and_then(|()| it.skip(8))),
+            22 if self.is_valkey => self.repeat(Self::convert_valkey_field),
             22 | 24 => {
                 self.skip(if kind == 24 { 8 } else { 0 })?;
                 self.repeat(|it| it.skip_numbers(1).and_then(|()| it.skip_strings(2)))
@@ -192,6 +191,25 @@ impl<R: Read> Reader<R> {
             // Strings, and collections that are packed into one string.
             _ => self.skip_strings(1),
         }
+    }
+
+    /// Reads a field of a hash of Valkey, and moves its expiry from behind the value to the front, where Redis has it.
+    fn convert_valkey_field(&mut self) -> io::Result<()> {
+        /// Starts a length that takes eight bytes.
+        const LONG_LENGTH: u8 = 0x81;
+        let start = self.value.as_ref().map_or(0, Vec::len);
+        self.skip_strings(2)?;
+        let expiry: [u8; 8] = self.array()?;
+        if let Some(value) = &mut self.value {
+            value.truncate(value.len() - expiry.len());
+            // For a field that does not expire, Valkey has -1 and Redis has 0.
+            let expiry = match i64::from_le_bytes(expiry) {
+                -1 => vec![0],
+                unix_ms => [&[LONG_LENGTH][..], &unix_ms.max(1).to_be_bytes()].concat(),
+            };
+            value.splice(start..start, expiry);
+        }
+        Ok(())
     }
 
     fn skip_stream(&mut self, kind: u8) -> io::Result<()> {
@@ -365,7 +383,8 @@ mod tests {
             [(3, &b"256"[..], Some(2000)), (3, b"h", None), (3, b"aaaaaaaaaaaa", None)]
         );
         assert!(keys[0].value.as_ref().unwrap().starts_with(b"\x00\x01v\x0c\x00"));
-        assert_eq!([&keys[1].value, &keys[2].value], [&Err(FIELDS_EXPIRE), &Err(MODULE)]);
+        assert!(keys[1].value.as_ref().unwrap().starts_with(b"\x19\0\0\0\0\0\0\0\0\x01x\x0c\x00"));
+        assert_eq!(keys[2].value, Err(MODULE));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use super::args::{MigrateArgs, check_source};
-use super::rdb::FIELDS_EXPIRE;
+use super::fields::FieldTtls;
 use super::resp::{Command, Connection, Location, Reply, command};
 use super::target::{BYTES_MAX, Target};
 use super::{shards, streams};
@@ -314,10 +314,8 @@ impl Copy {
         }
         written.extend(self.copy_together(together).await?);
         for (key, reason) in self.to.finish().await? {
-            // Report only keys that are in `written`. Any other key has already failed for a different reason.
-            if written.remove(&key) {
-                self.failed.push(format!("{}: {reason}", readable(&key)));
-            }
+            written.remove(&key);
+            self.failed.push(format!("{}: {reason}", readable(&key)));
         }
         self.copied += written.len() as u64;
         Ok(())
@@ -334,11 +332,12 @@ impl Copy {
         let pieces = replies.iter().skip(1).step_by(2);
         let hashes = keys.iter().zip(pieces).filter(|((_, kind), _)| kind == "hash");
         let hashes: Vec<_> = hashes.map(|((key, _), piece)| (&key[..], piece)).collect();
-        let expiring = self.with_expiring_fields(&hashes).await?;
+        let mut field_ttls = self.field_ttls(&hashes).await?.into_iter();
         let mut replies = replies.into_iter();
         let mut written = Vec::new();
         for (key, kind) in &keys {
             let (Some(ttl), Some(piece)) = (replies.next(), replies.next()) else { break };
+            let field_ttls = if kind == "hash" { field_ttls.next() } else { None };
             // Skip a key that was deleted or has expired since it was listed.
             if kind == "none" || ttl == Reply::Integer(-2) || piece == Reply::Nil {
                 continue;
@@ -347,10 +346,7 @@ impl Copy {
                 self.failed.push(format!("{} ({kind}): {reason}", readable(key)));
                 continue;
             }
-            if expiring.contains(key) || !self.pieces(key, kind, piece).await? {
-                self.failed.push(format!("{} ({kind}): {FIELDS_EXPIRE}", readable(key)));
-                continue;
-            }
+            self.pieces(key, kind, piece, field_ttls.unwrap_or_default()).await?;
             let ttl = ttl.integer();
             if ttl > 0 {
                 let expire = command(&[b"PEXPIRE", key, ttl.to_string().as_bytes()]);
@@ -361,55 +357,28 @@ impl Copy {
         Ok(written)
     }
 
-    /// Returns the keys of the hashes that have fields with a time to live. Each item of `hashes` is a key and its
-    /// `HSCAN` reply.
-    async fn with_expiring_fields(
-        &mut self,
-        hashes: &[(&[u8], &Reply)],
-    ) -> Result<Vec<Vec<u8>>, Error> {
-        let mut names = Vec::new();
-        let mut commands = Vec::new();
-        for (key, piece) in hashes {
-            let fields = field_names(piece);
-            if !fields.is_empty() && self.has_field_expiry {
-                let count = fields.len().to_string();
-                let mut ask = command(&[b"HPTTL", key, b"FIELDS", count.as_bytes()]);
-                ask.extend(fields);
-                commands.push(ask);
-                names.push(key.to_vec());
-            }
-        }
-        let replies = self.source().pipeline(&commands).await?;
-        for reply in &replies {
-            match reply {
-                Reply::Error(text) if text.starts_with("NOPERM") => {
-                    return Err(Error::General(format!("the source refuses HPTTL: {text}")));
-                }
-                Reply::Error(text) if text.starts_with("ERR") => self.has_field_expiry = false,
-                _ => {}
-            }
-        }
-        // Without a time to live, the reply is -1.
-        let expires = |reply: Reply| reply.array().iter().any(|ttl| ttl.integer() >= 0);
-        let expiring = names.into_iter().zip(replies).filter(|(_, reply)| expires(reply.clone()));
-        Ok(expiring.map(|(key, _)| key).collect())
+    /// The times to live of the fields in `pieces`; see [`FieldTtls::read`].
+    async fn field_ttls(&mut self, pieces: &[(&[u8], &Reply)]) -> Result<Vec<FieldTtls>, Error> {
+        FieldTtls::read(&mut self.shards[self.current], pieces, &mut self.has_field_expiry).await
     }
 
-    /// Writes the `first` piece of a key, and then reads and writes the remaining pieces. Returns false if the key is a
-    /// hash with fields that expire.
-    async fn pieces(&mut self, key: &[u8], kind: &str, first: Reply) -> Result<bool, Error> {
+    /// Writes the `first` piece of a key, and then reads and writes the remaining pieces. `ttls` belongs to the first
+    /// piece of a hash.
+    async fn pieces(
+        &mut self,
+        key: &[u8],
+        kind: &str,
+        first: Reply,
+        mut ttls: FieldTtls,
+    ) -> Result<(), Error> {
         self.to.write(key, command(&[b"DEL", key])).await?;
         let (verb, scan): (&[u8], &[u8]) = match kind {
-            "string" => {
-                self.to.write(key, command(&[b"SET", key, &first.bytes()])).await?;
-                return Ok(true);
-            }
+            "string" => return self.to.write(key, command(&[b"SET", key, &first.bytes()])).await,
             "stream" => {
                 return streams::copy(&mut self.shards[self.current], &mut self.to, key, first)
-                    .await
-                    .map(|()| true);
+                    .await;
             }
-            "list" => return self.list(key, first).await.map(|()| true),
+            "list" => return self.list(key, first).await,
             "hash" => (b"HSET", b"HSCAN"),
             "set" => (b"SADD", b"SSCAN"),
             _ => (b"ZADD", b"ZSCAN"),
@@ -421,17 +390,20 @@ impl Copy {
                 // Swap the pairs: ZSCAN returns the member first, but ZADD takes the score first.
                 elements.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
             }
-            for command in adding(&[verb, key], &elements, if kind == "set" { 1 } else { 2 }) {
+            let mut expiring = Vec::new();
+            if kind == "hash" {
+                (elements, expiring) = std::mem::take(&mut ttls).split(key, elements);
+            }
+            let others = adding(&[verb, key], &elements, if kind == "set" { 1 } else { 2 });
+            for command in others.into_iter().chain(expiring) {
                 self.to.write(key, command).await?;
             }
             if cursor == b"0" {
-                return Ok(true);
+                return Ok(());
             }
             piece = self.source().call(command(&[scan, key, &cursor, b"COUNT", ELEMENTS])).await?;
-            if kind == "hash" && !self.with_expiring_fields(&[(key, &piece)]).await?.is_empty() {
-                // Delete the partial copy: earlier fields may already have been written.
-                self.to.write(key, command(&[b"DEL", key])).await?;
-                return Ok(false);
+            if kind == "hash" {
+                ttls = self.field_ttls(&[(key, &piece)]).await?.pop().unwrap_or_default();
             }
         }
     }
@@ -485,13 +457,6 @@ fn page(reply: Reply) -> (Vec<u8>, Vec<Vec<u8>>) {
     let mut parts = reply.array().into_iter();
     let cursor = parts.next().map_or_else(|| b"0".to_vec(), Reply::bytes);
     (cursor, parts.next().map(Reply::strings).unwrap_or_default())
-}
-
-/// The fields in a reply to `HSCAN`.
-fn field_names(piece: &Reply) -> Vec<Vec<u8>> {
-    let Reply::Array(parts) = piece else { return Vec::new() };
-    let Some(Reply::Array(elements)) = parts.get(1) else { return Vec::new() };
-    elements.iter().step_by(2).map(|field| field.clone().bytes()).collect()
 }
 
 /// Builds the commands that add `elements` to a key, using as few commands as the size limits allow. The elements come

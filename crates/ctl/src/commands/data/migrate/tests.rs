@@ -74,10 +74,14 @@ async fn migrate_to(
 }
 
 #[tokio::test]
-async fn hashes_with_expiring_fields_are_reported() {
-    for (ttl, is_copied) in
-        [("*1\r\n:-1\r\n", true), ("-ERR unknown command\r\n", true), ("*1\r\n:500\r\n", false)]
-    {
+async fn fields_keep_their_times_to_live() {
+    for (ttl, expected) in [
+        ("*1\r\n:-1\r\n", Ok(&["HSET h field value"][..])),
+        ("-ERR unknown command\r\n", Ok(&["HSET h field value"])),
+        ("*1\r\n:500\r\n", Ok(&["HSETEX h PX 500 FIELDS 1 field value"])),
+        ("*1\r\n:-2\r\n", Ok(&[])),
+        ("-BUSY a script runs\r\n", Err("the source refuses HPTTL: BUSY a script runs")),
+    ] {
         let (result, sent) = migrate(|command| match command.split(' ').next().unwrap() {
             "SCAN" => format!("*2\r\n$1\r\n0\r\n{}", array(&["h"])),
             "TYPE" => "+hash\r\n".to_owned(),
@@ -90,16 +94,15 @@ async fn hashes_with_expiring_fields_are_reported() {
             _ => "+OK\r\n".to_owned(),
         })
         .await;
-        assert_eq!(sent.contains(&"HSET h field value".to_owned()), is_copied, "{ttl}: {sent:?}");
+        let written: Vec<_> = sent.iter().filter(|command| command.starts_with("HSET")).collect();
+        assert_eq!(written, expected.unwrap_or_default(), "{ttl}");
         match result {
-            Ok(text) => assert!(is_copied && text.starts_with("Copied 1 key to "), "{text}"),
-            Err(error) => assert!(!is_copied && error == "not copied: 1 key", "{error}"),
+            Ok(text) => assert!(expected.is_ok() && text.starts_with("Copied 1 key to "), "{text}"),
+            Err(error) => assert_eq!(Err(&error[..]), expected),
         }
     }
 }
 
-/// Regression: a key failed for two reasons, an expiring field and a refused write. The second failure reduced the
-/// number of copied keys, which had never included that key.
 #[tokio::test]
 async fn key_that_fails_twice_is_counted_once() {
     let source = |command: &str| match command.split(' ').next().unwrap() {
@@ -115,7 +118,9 @@ async fn key_that_fails_twice_is_counted_once() {
         _ => "+OK\r\n".to_owned(),
     };
     let (result, sent) = migrate_to(source, "-OOM memory is full\r\n").await;
-    assert!(sent.contains(&"HSET h field value".to_owned()), "{sent:?}");
+    for written in ["HSET h field value", "HSETEX h PX 500 FIELDS 1 expiring value"] {
+        assert!(sent.contains(&written.to_owned()), "{sent:?}");
+    }
     assert_eq!(result, Err("not copied: 1 key".to_owned()));
 }
 
