@@ -28,6 +28,9 @@ fn main() {
     build.files(sources).define("LUA_USE_LINUX", None).define("LUAI_PATCH", &*checksum.to_string());
     // Lua detects some signed overflows after the fact. Without `-fwrapv`, the optimizer may drop these checks.
     build.flag("-fwrapv").flag_if_supported("-fno-common").warnings(false);
+    // Compute as on x86-64 everywhere. On arm64, `char` is unsigned by default, and the compiler would fuse the
+    // multiplication and the subtraction of Lua's `%` operator, which rounds differently.
+    build.flag("-fsigned-char").flag("-ffp-contract=off");
     // Optimize in debug builds too, so that tests catch bugs that only appear in optimized code.
     if env::var("OPT_LEVEL").is_ok_and(|level| level == "0" || level == "1") {
         build.opt_level(2);

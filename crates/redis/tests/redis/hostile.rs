@@ -330,6 +330,18 @@ fn scripts_are_charged_for_long_arguments() {
 
 /// Regression: Lua's hash function skips the first bytes of these strings, so their hashes collided, and creating them
 /// took minutes.
+/// C leaves these results to the processor and the compiler. Members have to agree on them.
+#[test]
+fn numbers_are_converted_and_rounded_as_on_x86_64() {
+    let script = "assert(string.format('%x %x', -1, 2^64) == 'ffffffffffffffff 0')
+        assert(string.format('%d %d', 1e30, 0/0) == '-9223372036854775808 -9223372036854775808')
+        assert(('abc'):sub(1, 1e30) == '')
+        assert(1 % 0.1 == 0)";
+    let mut space = Keyspace::default();
+    space.begin(1000, 7, false);
+    assert_eq!(error_of(&mut space, &["eval", script, "0"]), "");
+}
+
 #[test]
 fn similar_strings_are_created_in_linear_time() {
     let script =
