@@ -183,6 +183,11 @@ pub enum ConfigError {
          not {0:?}"
     )]
     ZooKeeperUrls(String),
+    #[error(
+        "--quorate-zookeeper-advertise-url takes one address that clients can connect to, such as \
+         zookeeper://10.0.0.1:2181, not {0:?}"
+    )]
+    ZooKeeperAdvertisedUrl(String),
     #[error("--quorate-zookeeper-config: {place}: {name} cannot be taken over: {reason}")]
     ZooCfg { place: String, name: String, reason: &'static str },
     #[error(

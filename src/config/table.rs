@@ -260,6 +260,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-redis-master-name", Text, "mymaster", Works, "Name of the cluster for Sentinel clients."),
     flag("quorate-redis-protected-mode", Bool, "true", Works, "Refuse unauthenticated Redis clients on other hosts."),
     flag("quorate-zookeeper-urls", Text, "", Works, "URLs to listen on for ZooKeeper clients, as zookeeper://127.0.0.1:2181."),
+    flag("quorate-zookeeper-advertise-url", Text, "", Works, "URL of this member in /zookeeper/config, which Curator clients switch to."),
     flag("quorate-zookeeper-settings", Text, "", Works, "Settings of zoo.cfg, as maxSessionTimeout=60000,enforceQuota=true."),
     flag("quorate-zookeeper-config", Text, "", Works, "A zoo.cfg with the ports and settings for ZooKeeper clients."),
     flag("quorate-zookeeper-protected-mode", Bool, "false", Works, "Refuse ZooKeeper clients on other hosts without a certificate or a login."),

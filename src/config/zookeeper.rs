@@ -1,5 +1,6 @@
 //! The flags of the ZooKeeper API.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ const SCHEMES: [&str; 4] = ["digest", "ip", "sasl", "x509"];
 pub struct ZooKeeperFlags {
     /// `--quorate-zookeeper-urls`: IP addresses or `localhost`.
     pub listen_urls: Vec<Url>,
+    /// `--quorate-zookeeper-advertise-url`: the client address in `/zookeeper/config`. `None` if the API is disabled.
+    pub advertised_url: Option<Url>,
     /// Where the admin server listens; empty if it is off.
     pub admin_urls: Vec<Url>,
     /// `--quorate-zookeeper-settings`.
@@ -100,11 +103,25 @@ impl Default for ZooKeeperSettings {
     }
 }
 
+/// Parses at most one URL, which must name an address that clients can connect to.
+fn advertised_url(text: &str) -> Result<Option<Url>, ConfigError> {
+    let is_wildcard = |url: &Url| url.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    match url::list_with(text, "zookeeper", "zookeepers").as_deref() {
+        Ok([]) => Ok(None),
+        Ok([url]) if !url.host().is_empty() && !is_wildcard(url) && url.port() != 0 => {
+            Ok(Some(url.clone()))
+        }
+        _ => Err(ConfigError::ZooKeeperAdvertisedUrl(text.to_owned())),
+    }
+}
+
 impl ZooKeeperFlags {
     pub(super) fn of(values: &Values) -> Result<Self, ConfigError> {
         let text = values.text("quorate-zookeeper-urls");
         let listen_urls = url::list_with(&text, "zookeeper", "zookeepers");
         let listen_urls = listen_urls.map_err(ConfigError::ZooKeeperUrls)?;
+        let advertised_url = advertised_url(&values.text("quorate-zookeeper-advertise-url"))?;
+        let advertised_url = advertised_url.filter(|_| !listen_urls.is_empty());
         let settings = ZooKeeperSettings::parse(&values.text("quorate-zookeeper-settings"));
         let settings = settings.map_err(ConfigError::ZooKeeperSettings)?;
         let admin_urls = if listen_urls.is_empty() { Vec::new() } else { settings.admin.urls()? };
@@ -114,7 +131,14 @@ impl ZooKeeperFlags {
         let quota = values.int("quorate-zookeeper-quota-bytes");
         let quota = super::quota_bytes(super::nonzero(quota, values.int("quota-backend-bytes")));
         let bytes_max = quota.unwrap_or(u64::MAX);
-        Ok(ZooKeeperFlags { listen_urls, admin_urls, settings, is_protected, bytes_max })
+        Ok(ZooKeeperFlags {
+            listen_urls,
+            advertised_url,
+            admin_urls,
+            settings,
+            is_protected,
+            bytes_max,
+        })
     }
 
     /// Whether clients on other hosts can use the API without credentials. `requires_certificates` is set if TLS
@@ -269,6 +293,19 @@ fn boolean(value: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advertised_url_is_one_address_that_clients_can_connect_to() {
+        let address = |text| advertised_url(text).map(|url| url.map(|url| url.host_port()));
+        assert_eq!(address(""), Ok(None));
+        assert_eq!(address("zookeepers://[::1]:2281"), Ok(Some("[::1]:2281".to_owned())));
+        let two = "zookeeper://a:1,zookeeper://b:1";
+        for text in
+            ["a:2181", "zookeeper://0.0.0.0:2181", "zookeeper://[::]:2181", "zookeeper://a:0", two]
+        {
+            assert_eq!(address(text), Err(ConfigError::ZooKeeperAdvertisedUrl(text.to_owned())));
+        }
+    }
 
     #[test]
     fn admin_server_is_on_if_it_is_configured() {

@@ -72,6 +72,8 @@ pub struct StateSummary {
     pub auth_revision: u64,
     /// The etcd release to which a downgrade is enabled, if any.
     pub downgrade_target: Option<String>,
+    /// Whether the cluster began with a backup or with the data of an etcd.
+    pub is_imported: bool,
     /// Statistics of the Redis keys.
     pub redis: RedisTotals,
     /// Statistics of ZooKeeper's tree.
@@ -137,6 +139,7 @@ impl StateSummary {
             is_auth_enabled: state.auth().is_enabled(),
             auth_revision: state.auth().revision(),
             downgrade_target: state.downgrade_target().map(str::to_owned),
+            is_imported: state.is_imported(),
             redis: RedisTotals::of(state),
             zookeeper: ZooKeeperTotals::of(state),
         }

@@ -26,7 +26,7 @@ use crate::bootstrap::import::DataImport;
 use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
 };
-use crate::config::{self, ClusterState, Config};
+use crate::config::{self, ClusterState, Config, Url};
 use crate::data_dir::DataDir;
 use crate::identity::{Identity, MemberId};
 use crate::member::{
@@ -376,6 +376,8 @@ fn member_options(config: &Config, metrics: &Metrics) -> Result<MemberOptions, S
         dynamodb_bytes_max: config.dynamodb.memory_bytes_max,
         dynamodb_stream_bytes_max: config.dynamodb.stream_bytes_max,
         zookeeper: ZooKeeperOptions {
+            is_enabled: !config.zookeeper.listen_urls.is_empty(),
+            advertised_address: config.zookeeper.advertised_url.as_ref().map(Url::host_port),
             bytes_max: config.zookeeper.bytes_max,
             node_check_interval: config.zookeeper.settings.node_check_interval,
             is_port_open: config
@@ -485,6 +487,7 @@ impl WorkerThreads<'_> {
                             member.wait_joined().await;
                             member.compare_at_start().await;
                             member.node().wait_healthy().await;
+                            member.publish_zookeeper_config(&worker).await;
                             // Fails only if the server is stopping already.
                             ready.send(()).ok();
                             member.report_empty_passwords().await;

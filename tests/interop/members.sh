@@ -26,7 +26,7 @@ start_members() {
         [ "${redis:-no}" = no ] || api_flags=("--quorate-redis-urls=${redis_urls[number]}")
         zookeeper_addresses+=("127.0.0.1:${ports[3 * count + number]}")
         [ "${zookeeper:-no}" = no ] ||
-            api_flags+=("--quorate-zookeeper-urls=zookeeper://${zookeeper_addresses[number]}")
+            api_flags+=(--quorate-zookeeper-{urls,advertise-url}="zookeeper://${zookeeper_addresses[number]}")
         dynamodb_urls+=("http://127.0.0.1:${ports[4 * count + number]}")
         [ "${dynamodb:-no}" = no ] || api_flags+=("--quorate-dynamodb-urls=${dynamodb_urls[number]}")
         "$program" --name="m$number" --data-dir="$folder/m$number" --initial-cluster="$cluster" \

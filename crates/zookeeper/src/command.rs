@@ -86,6 +86,12 @@ pub enum Command<'a> {
         /// The leader's wall clock in Unix milliseconds.
         unix_ms: i64,
     },
+    /// Like [`Command::StartTerm`], but keeps zxids below 2^53, so that a double represents them exactly. If the tree
+    /// has already issued larger zxids, it continues with those. Requires feature level 3.
+    StartCompactTerm {
+        /// The leader's wall clock in Unix milliseconds.
+        unix_ms: i64,
+    },
     /// Sets the clock within a term, after the wall clock and the cluster's clock have diverged. Requires feature level
     /// 3.
     SetClock {
@@ -132,6 +138,13 @@ pub enum Command<'a> {
         /// The path of the node.
         path: &'a str,
     },
+    /// Replaces the list of servers in `/zookeeper/config`. Requires feature level 3.
+    SetConfig {
+        /// A line for each server.
+        servers: &'a str,
+        /// The expected [`Config::version`](crate::Config::version). The command has no effect if it differs.
+        version: i32,
+    },
 }
 
 /// The first byte of [`Command::RenewSessions`].
@@ -147,6 +160,8 @@ impl<'a> Command<'a> {
         let command = match u8::read(from)? {
             1 => Command::StartTerm { unix_ms: Jute::read(from)? },
             16 => Command::SetClock { unix_ms: Jute::read(from)? },
+            17 => Command::StartCompactTerm { unix_ms: Jute::read(from)? },
+            18 => Command::SetConfig { servers: Jute::read(from)?, version: Jute::read(from)? },
             2 => Command::CreateSession {
                 password: take_password(from)?,
                 timeout_ms: Jute::read(from)?,
@@ -197,6 +212,15 @@ impl<'a> Command<'a> {
             Command::SetClock { unix_ms } => {
                 out.push(16);
                 unix_ms.put(out);
+            }
+            Command::StartCompactTerm { unix_ms } => {
+                out.push(17);
+                unix_ms.put(out);
+            }
+            Command::SetConfig { servers, version } => {
+                out.push(18);
+                servers.put(out);
+                version.put(out);
             }
             Command::CreateSession { password, timeout_ms } => {
                 out.push(2);

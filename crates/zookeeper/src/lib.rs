@@ -34,6 +34,8 @@
 //! | command | proposed | outcome |
 //! |---|---|---|
 //! | [`StartTerm`](Command::StartTerm) | by each leader before its first other command | `Done` |
+//! | [`StartCompactTerm`](Command::StartCompactTerm) | in its place, from feature level 3 on | `Done` |
+//! | [`SetConfig`](Command::SetConfig) | by a member that finds `/zookeeper/config` outdated | `Done` |
 //! | [`SetClock`](Command::SetClock) | by the leader when its wall clock has moved against the cluster's | `Done` |
 //! | [`CreateSession`](Command::CreateSession) | for a [`ConnectRequest`] without session | `Connected` |
 //! | [`MoveSession`](Command::MoveSession) | for a [`ConnectRequest`] with a session | `Connected` or `Refused` |
@@ -106,5 +108,5 @@ pub use request::{Create, Read, Request, RequestHeader, SetWatches, Write, flag,
 pub use response::{
     EventKind, NOTIFICATION_XID, PING_XID, Reply, Response, Stat, decode_notification,
 };
-pub use tree::{Figures, Grant, Loader, Outcome, Refusal, SessionInfo, Tree};
+pub use tree::{Config, Figures, Grant, Loader, Outcome, Refusal, SessionInfo, Tree};
 pub use watches::{Watch, Watches};

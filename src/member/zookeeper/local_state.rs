@@ -25,6 +25,8 @@ pub(crate) struct LocalZooKeeperState {
     silent_since: Mutex<Option<Instant>>,
     /// Whether sessions are being ended or nodes deleted.
     pub(super) is_ending: AtomicBool,
+    /// Whether `/zookeeper/config` is being updated.
+    pub(super) is_updating_config: AtomicBool,
     /// The number of checks for expired sessions since the last search for idle nodes.
     pub(super) checks: AtomicU32,
     /// Whether this member has warned that the ZooKeeper port needs no login although authentication is enabled.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `admission` | the limit of connections per client address |
 //! | `connections` | the connections of a worker thread, and what they watch |
+//! | `ensemble` | the list of members in `/zookeeper/config` |
 //! | `event_queue` | messages to a connection other than replies |
 //! | `local_state` | this member's data for ZooKeeper besides the tree |
 //! | `options` | the quota, and how often idle containers are checked |
@@ -13,6 +14,7 @@
 
 mod admission;
 mod connections;
+mod ensemble;
 mod event_queue;
 mod local_state;
 mod options;

@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 /// The options of a member for ZooKeeper's tree.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct ZooKeeperOptions {
+    /// Whether this member serves ZooKeeper clients.
+    pub is_enabled: bool,
+    /// `--quorate-zookeeper-advertise-url` as `host:port`.
+    pub advertised_address: Option<String>,
     /// `--quorate-zookeeper-quota-bytes`: above this size of the tree, writes that make it larger are refused.
     pub bytes_max: u64,
     /// `znode.container.checkIntervalMs`: how often the leader looks for idle containers and TTL nodes.
@@ -15,7 +19,12 @@ pub struct ZooKeeperOptions {
 
 impl Default for ZooKeeperOptions {
     fn default() -> Self {
-        let node_check_interval = Duration::from_secs(60);
-        ZooKeeperOptions { bytes_max: u64::MAX, node_check_interval, is_port_open: false }
+        ZooKeeperOptions {
+            is_enabled: false,
+            advertised_address: None,
+            bytes_max: u64::MAX,
+            node_check_interval: Duration::from_secs(60),
+            is_port_open: false,
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! `StartTerm`, the first ZooKeeper command after a period without a leader or a majority. It raises the zxid above any
 //! zxid that clients can have seen. It also restarts the timeouts of all sessions, because no session could be renewed
-//! during that period.
+//! during that period. From feature level 3 on, the command is normally `StartCompactTerm`, which gives smaller zxids.
 //!
 //! The leader inserts `StartTerm` just before the first ZooKeeper command of a term, in the same log entry. So a
-//! cluster without ZooKeeper clients never writes it. In the same way, the leader inserts `SetClock` to correct the
+//! cluster without the ZooKeeper API never writes it. In the same way, the leader inserts `SetClock` to correct the
 //! tree's time of day after the cluster clock was paused or the wall clock was adjusted.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -46,6 +46,15 @@ fn is_for_zookeeper(group: &Group) -> bool {
     group.commands.iter().any(|command| matches!(command.body, Some(Body::Zookeeper(_))))
 }
 
+/// Whether the cluster began with imported data that has no zxids. If that was a backup, its cluster may have issued
+/// wide zxids afterwards, which clients still remember.
+fn may_lack_wide_zxids(node: &Node) -> bool {
+    node.replica().state.summarize(
+        |known| known.is_imported && known.zookeeper.last_zxid == 0,
+        |state| state.is_imported() && state.zookeeper().zxid() == 0,
+    )
+}
+
 impl ZooKeeperTerm {
     /// Called when the leader has lost its majority. The next ZooKeeper command is then preceded by another
     /// `StartTerm`.
@@ -68,9 +77,14 @@ impl ZooKeeperTerm {
         let unix_ms = clock::unix_ms().cast_signed();
         let offset_ms = unix_ms.saturating_sub_unsigned(proposal.time_unix_ms);
         let is_off = offset_ms.abs_diff(self.offset_ms.load(Relaxed)) > TOLERANCE_MS;
+        let is_level_3 = node.peers().version().cluster_version().level >= V0_4;
         let start = if self.begun_in.load(Relaxed) != term {
-            Command::StartTerm { unix_ms }
-        } else if is_off && node.peers().version().cluster_version().level >= V0_4 {
+            if is_level_3 && !may_lack_wide_zxids(node) {
+                Command::StartCompactTerm { unix_ms }
+            } else {
+                Command::StartTerm { unix_ms }
+            }
+        } else if is_off && is_level_3 {
             Command::SetClock { unix_ms }
         } else {
             return None;

@@ -62,6 +62,7 @@ impl Member {
     /// Called several times per second.
     pub(crate) fn maintain_zookeeper(self: &Arc<Self>, client: &Client) {
         self.warn_of_open_zookeeper_port();
+        self.maintain_zookeeper_config(client);
         let now = clock::now();
         let local = &self.zookeeper;
         let silence = local.silence(self.node.is_serving(), now);

@@ -1,5 +1,7 @@
 //! The ZooKeeper API.
 
+mod config;
 mod tls;
 mod traps;
 mod znodes;
+mod zxids;

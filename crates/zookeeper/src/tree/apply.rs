@@ -21,9 +21,13 @@ const DATA_READ_MAX: usize = 1024 * 1024;
 /// The memory that an ACL entry takes besides its strings. A fixed number is used, so that all members apply the same
 /// limit.
 const ACL_ENTRY_BYTES: usize = 100;
-/// The number of low bits of a zxid that hold a counter. The high bits hold the Unix time at which the leader's term
-/// began. The counter is wide enough for a million changes per millisecond.
-const ZXID_TIME_SHIFT: u32 = 20;
+/// A term's first zxid is the Unix time in milliseconds, shifted left by this many bits. As long as there are fewer than
+/// 1,024 changes per millisecond on average, it exceeds all earlier zxids, even those that a restored backup lacks.
+const COMPACT_ZXID_SHIFT: u32 = 10;
+/// The shift of release 0.3.0. A tree that has used it must keep it, because zxids never decrease.
+const WIDE_ZXID_SHIFT: u32 = 20;
+/// Compact zxids are below this number, up to which a double represents every integer.
+const COMPACT_ZXID_END: i64 = 1 << 53;
 /// A wall clock beyond the year 2109 is considered wrong, and is clamped to this value.
 const UNIX_MS_MAX: i64 = 1 << 42;
 
@@ -73,7 +77,17 @@ impl Tree {
     pub fn apply(&mut self, command: &Command<'_>) -> Outcome {
         let result = match command {
             Command::StartTerm { unix_ms } => {
-                self.start_term(*unix_ms);
+                self.start_term(*unix_ms, WIDE_ZXID_SHIFT);
+                Ok(Outcome::Done)
+            }
+            Command::StartCompactTerm { unix_ms } => {
+                let is_compact = self.facts.zxid < COMPACT_ZXID_END;
+                let shift = if is_compact { COMPACT_ZXID_SHIFT } else { WIDE_ZXID_SHIFT };
+                self.start_term(*unix_ms, shift);
+                Ok(Outcome::Done)
+            }
+            Command::SetConfig { servers, version } => {
+                self.set_config(servers, *version);
                 Ok(Outcome::Done)
             }
             Command::SetClock { unix_ms } => {
@@ -144,9 +158,9 @@ impl Tree {
         replies
     }
 
-    fn start_term(&mut self, unix_ms: i64) {
+    fn start_term(&mut self, unix_ms: i64, shift: u32) {
         let unix_ms = unix_ms.clamp(0, UNIX_MS_MAX);
-        self.facts.zxid = self.facts.zxid.max(unix_ms << ZXID_TIME_SHIFT);
+        self.facts.zxid = self.facts.zxid.max(unix_ms << shift);
         self.facts.term_ms = self.clock_ms;
         self.set_clock(unix_ms);
     }

@@ -7,12 +7,13 @@
 //!
 //! - `data`: the data of the tree. `node`, `packed`, `slab`, `acls`, `sessions`: the parts of that data.
 //! - `apply`: commands. `write`: requests that change nodes. `link`: lookup and basic changes. `undo`: the undo log of
-//!   a `multi`. `quota`: limits of subtrees. `size`: the limit of the whole tree.
+//!   a `multi`. `quota`: limits of subtrees. `size`: the limit of the whole tree. `config`: the list of servers.
 //! - `journal`: writes the changes of an entry. `record`: the format of records. `load`: rebuilds a tree from records.
 //! - `read`: requests that read. `view`: statistics, and the commands that the leader has to propose.
 
 mod acls;
 mod apply;
+mod config;
 mod data;
 mod journal;
 mod link;
@@ -30,6 +31,7 @@ mod view;
 mod write;
 
 pub use apply::{Grant, Outcome, Refusal};
+pub use config::Config;
 pub use data::Tree;
 pub use load::Loader;
 pub use view::{Figures, SessionInfo};

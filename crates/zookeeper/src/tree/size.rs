@@ -15,8 +15,8 @@ use crate::acl::{self, Acl, Id};
 use crate::command::{Caller, Command};
 use crate::request::{Write, flag};
 
-/// The fixed size that is counted for each node, in addition to its name and data. With a present-day zxid and
-/// timestamp, every node record has at least this much overhead.
+/// The fixed size that is counted for each node, in addition to its name and data. Every node record that release
+/// 0.3.0 has written has at least this much overhead.
 const NODE_BYTES: u64 = 26;
 /// The size of a session.
 const SESSION_BYTES: u64 = 40;
@@ -132,7 +132,9 @@ impl Tree {
             Command::RenewSessions(sessions) => {
                 RECORD_BYTES + sessions.len() as u64 * RENEWAL_BYTES
             }
+            Command::SetConfig { servers, .. } => 2 * RECORD_BYTES + servers.len() as u64,
             Command::StartTerm { .. }
+            | Command::StartCompactTerm { .. }
             | Command::SetClock { .. }
             | Command::CloseSession { .. }
             | Command::ExpireSession(_)

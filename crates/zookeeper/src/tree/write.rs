@@ -197,16 +197,28 @@ impl Tree {
             let bytes = data.map_or(0, <[u8]>::len).cast_signed() - node.data_len().cast_signed();
             self.check_quota(caller.rules, path, 0, bytes as i64)?;
         }
+        let version = next_version(node.version, version)?;
+        self.replace_data(at, path, data, version);
+        Ok(Response::Stat(self.stat(at.index)))
+    }
+
+    /// Gives a node new data and the new `version`, without any checks, and notifies its watchers.
+    pub(super) fn replace_data(
+        &mut self,
+        at: Located,
+        path: &str,
+        data: Option<&[u8]>,
+        version: i32,
+    ) {
         let content = Content::new(&Node {
             data,
-            version: next_version(node.version, version)?,
+            version,
             mzxid: self.facts.zxid,
             mtime_ms: self.now_ms(),
-            ..node
+            ..self.node(at.index)
         });
         self.set_content(at.index, edge(at, path), content);
         self.notify(EventKind::DataChanged, &path.into(), self.acl_of(at.index), at.parent);
-        Ok(Response::Stat(self.stat(at.index)))
     }
 
     /// Raises a node's counters to `version` and `creates`. This has the same effect as repeatedly setting the same

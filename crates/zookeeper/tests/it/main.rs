@@ -1,5 +1,6 @@
 //! Tests of the crate as the server uses it: log entries, storage, restarts and raw client input.
 
+mod config;
 mod limits;
 mod member;
 mod model;
@@ -8,3 +9,4 @@ mod oracle;
 mod skip;
 mod traps;
 mod wire;
+mod zxids;

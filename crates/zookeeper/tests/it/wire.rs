@@ -141,6 +141,8 @@ fn commands() -> Vec<Command<'static>> {
     let data = Write::Read(Read::GetData { path: "/a", watch: false });
     vec![
         Command::StartTerm { unix_ms: 0 },
+        Command::StartCompactTerm { unix_ms: 0 },
+        Command::SetConfig { servers: "server.1=a:1:0:participant", version: 0 },
         Command::CreateSession { password: [7; 16], timeout_ms: 4000 },
         Command::Write { caller, writes: writes() },
         Command::Write { caller: anonymous(), writes: writes() },

@@ -4,6 +4,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
@@ -47,10 +48,11 @@ public final class Recipes {
                 run.eachClient(run::leadOnce);
                 run.compare(client, seen);
             }
+            run.discoverMembers();
             check(run.lostSessions.get() == 0, "no session ends while a majority runs");
             client.delete().deletingChildrenIfNeeded().forPath("/curator");
         }
-        System.out.println("interop zookeeper: Curator's latch, lock and cache work");
+        System.out.println("interop zookeeper: Curator's latch, lock, cache and discovery of members work");
     }
 
     private interface Work {
@@ -134,6 +136,23 @@ public final class Recipes {
         while (!new TreeMap<>(seen).equals(stored)) {
             check(System.nanoTime() < DEADLINE, "the cache has " + seen + " instead of " + stored);
             TimeUnit.MILLISECONDS.sleep(20);
+        }
+    }
+
+    /** A client that knows one member learns the addresses of the others from /zookeeper/config. */
+    private void discoverMembers() throws Exception {
+        String[] all = servers.split(",");
+        try (CuratorFramework client =
+                CuratorFrameworkFactory.newClient(all[0], SESSION_MS, SESSION_MS, new RetryForever(100))) {
+            client.start();
+            while (true) {
+                String known = client.getZookeeperClient().getCurrentConnectionString();
+                if (Set.of(known.split(",")).equals(Set.of(all))) {
+                    return;
+                }
+                check(System.nanoTime() < DEADLINE, "the client knows " + known + " instead of " + servers);
+                TimeUnit.MILLISECONDS.sleep(20);
+            }
         }
     }
 

@@ -142,6 +142,10 @@ async fn finish(
     let unmark = Request::Write(Write::Delete { path: MARK, version: -1 });
     let _is_gone = copy.to.connection.call(&unmark).await?;
     writeln!(out, "Let the clients use {} from now on", copy.to.location.servers.join(","))?;
+    if copy.to.connection.zxid() < copy.from.connection.zxid() {
+        let text = "Restart them: the target's zxid is lower, so it refuses clients that remember the source's";
+        writeln!(out, "{text}")?;
+    }
     copy.to.connection.close().await?;
     copy.from.connection.close().await
 }
