@@ -5,6 +5,7 @@
 #   docker compose -f deploy/compose.yaml exec quorate-1 quoratectl --endpoints=quorate-1:2379 endpoint status --cluster
 #
 # Clients connect to the ports 2379, 22379 and 32379 of this machine. The data are in volumes.
+# compose-apis.yaml adds the Redis, ZooKeeper and DynamoDB APIs.
 name: quorate
 
 x-member: &member

@@ -10,6 +10,9 @@
 #      kubectl create secret generic quorate-client --from-file=certs/quorate-client
 #
 # Clients use https://quorate-client:2379. Members notice renewed certificates by themselves.
+#
+# To serve Redis, ZooKeeper or DynamoDB clients too, uncomment the port of that API in the service quorate-client, and
+# its flag in the StatefulSet. These ports also use TLS and require a client certificate.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,6 +36,9 @@ spec:
   selector: {app.kubernetes.io/name: quorate}
   ports:
     - {name: client, port: 2379}
+    # - {name: redis, port: 6379}
+    # - {name: zookeeper, port: 2281}
+    # - {name: dynamodb, port: 8000}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -100,6 +106,9 @@ spec:
             - --peer-trusted-ca-file=/etc/quorate/tls/ca.crt
             - --peer-client-cert-auth=true
             - --auto-compaction-retention=1h
+            # - --quorate-redis-urls=rediss://0.0.0.0:6379
+            # - --quorate-zookeeper-urls=zookeepers://0.0.0.0:2281
+            # - --quorate-dynamodb-urls=https://0.0.0.0:8000
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

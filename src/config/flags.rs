@@ -135,7 +135,6 @@ impl Values {
         let env: BTreeMap<String, OsString> = env
             .into_iter()
             .filter_map(|(key, value)| Some((key.into_string().ok()?, value)))
-            .filter(|(key, _)| key.starts_with("ETCD_"))
             .collect();
         let flags: BTreeMap<String, &Flag> = table::all().map(|f| (env_name(f.name), f)).collect();
         if let Some(key) =
@@ -160,7 +159,7 @@ impl Values {
                 }
                 // As in etcd, an empty variable counts as missing.
                 Some(_) => {}
-                None => self.warnings.push(format!("unrecognized environment variable {key}")),
+                None => self.warnings.extend(unknown_variable_warning(&key)),
             }
         }
         Ok(())
@@ -341,6 +340,15 @@ fn env_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
+/// The warning for a variable that sets no flag; `None` if the variable is not meant for the server.
+fn unknown_variable_warning(key: &str) -> Option<String> {
+    let warning = format!("unrecognized environment variable {key}");
+    match suggest::flag_of_variable(key) {
+        Some(flag) => Some(format!("{warning}; did you mean {}?", env_name(flag))),
+        None => key.starts_with("ETCD_").then_some(warning),
+    }
+}
+
 fn known(name: &str) -> &'static Flag {
     table::find(name).expect("the flag is in the table")
 }
@@ -361,6 +369,31 @@ mod tests {
     fn all_defaults_are_valid() {
         for flag in table::all() {
             assert!(values::parse(flag.kind, flag.default).is_ok(), "{flag:?}");
+        }
+    }
+
+    #[test]
+    fn guessed_variable_gets_a_warning_with_the_right_name() {
+        for (guess, right) in [
+            ("QUORATE_REDIS_URLS", "ETCD_QUORATE_REDIS_URLS"),
+            ("QUORATE_ZOOKEEPER_URL", "ETCD_QUORATE_ZOOKEEPER_URLS"),
+            ("ETCD_DYNAMODB_URLS", "ETCD_QUORATE_DYNAMODB_URLS"),
+            ("QUORATE_DATA_DIR", "ETCD_DATA_DIR"),
+            ("ETCD_LISTEN_CLIENT_URL", "ETCD_LISTEN_CLIENT_URLS"),
+            ("etcd_name", "ETCD_NAME"),
+        ] {
+            let mut values = Values::default();
+            values.fill_from_env([(guess.into(), "secret".into())]).unwrap();
+            assert!(values.given.is_empty(), "{guess}");
+            let expected =
+                format!("unrecognized environment variable {guess}; did you mean {right}?");
+            assert_eq!(values.warnings, [expected]);
+        }
+        // Kubernetes sets the first two for a service named `quorate-client`.
+        let others = "QUORATE_CLIENT_PORT QUORATE_CLIENT_SERVICE_HOST QUORATE_DEFAULT_FLAGS QUORATE_DEMO \
+                      QUORATE_VERSION QUORATE_ENDPOINTS QUORATECTL_USER REDIS_URLS NAME";
+        for key in others.split(' ') {
+            assert_eq!(unknown_variable_warning(key), None);
         }
     }
 

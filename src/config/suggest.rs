@@ -1,17 +1,37 @@
-//! Suggests the correct name for a misspelled flag.
+//! Suggests the correct name for a misspelled flag or environment variable.
 
 use super::table;
 
+/// The prefix of Quorate's own flags.
+const OWN_PREFIX: &str = "quorate-";
+
 /// Returns a line that suggests the flag most similar to `name`, or an empty string if no flag is similar.
 pub(super) fn flag(name: &str) -> String {
-    let listed = table::all().filter(|flag| !flag.help.is_empty());
-    let nearest = listed.map(|flag| (distance(name, flag.name), flag.name)).min();
-    match nearest {
+    match nearest(name) {
         Some((typos, known)) if typos <= name.len() / 4 + 1 && typos < known.len() / 2 => {
             format!("\nDid you mean --{known}?")
         }
         _ => String::new(),
     }
+}
+
+/// The flag that the unknown environment variable `key` was probably meant to set. The match is stricter than for
+/// flags, because other programs have variables with the same prefixes.
+pub(super) fn flag_of_variable(key: &str) -> Option<&'static str> {
+    let name = key.to_ascii_lowercase().replace('_', "-");
+    let name = name.strip_prefix("etcd-").or_else(|| name.strip_prefix(OWN_PREFIX))?;
+    let (typos, known) = nearest(name)?;
+    (typos <= (name.len() / 8).min(2) && known != "version").then_some(known)
+}
+
+/// The flag most similar to `name`, and its edit distance. Leaving out [`OWN_PREFIX`] does not count.
+fn nearest(name: &str) -> Option<(usize, &'static str)> {
+    let typos = |known: &str| {
+        let short = known.strip_prefix(OWN_PREFIX).unwrap_or(known);
+        distance(name, known).min(distance(name, short))
+    };
+    let listed = table::all().filter(|flag| !flag.help.is_empty());
+    listed.map(|flag| (typos(flag.name), flag.name)).min()
 }
 
 /// The edit distance: the number of insertions, deletions, substitutions and swaps of adjacent characters.
@@ -50,6 +70,7 @@ mod tests {
     fn a_typo_leads_to_the_flag() {
         assert_eq!(flag("data-dri"), "\nDid you mean --data-dir?");
         assert_eq!(flag("listen-client-url"), "\nDid you mean --listen-client-urls?");
+        assert_eq!(flag("redis-urls"), "\nDid you mean --quorate-redis-urls?");
         assert_eq!(flag("nosuch"), "");
         assert_eq!(flag("x"), "");
     }

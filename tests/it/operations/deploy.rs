@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate::clock;
+use quorate::config::Config;
 use quorate::pb::etcdserverpb::alarm_request::AlarmAction;
 use quorate::pb::etcdserverpb::{AlarmRequest, AlarmType, StatusRequest};
 use serde_json::Value;
@@ -175,6 +176,50 @@ fn manifests_are_valid_and_use_existing_flags() {
         let kinds = String::from_utf8(built).unwrap().matches("\nkind: ").count();
         assert_eq!(kinds, 14, "all objects are there");
     }
+}
+
+/// The lines that enable the other APIs are comments, so the previous test does not check them.
+#[test]
+fn optional_lines_of_the_manifest_enable_all_apis() {
+    let manifest = text("kubernetes/quorate.yaml").replace(" # - ", " - ");
+    let manifest = manifest.replace("$(POD_NAME)", "quorate-0");
+    let config = parse(&list(&manifest, "args:"), &[]);
+    for (api, urls) in [
+        ("redis", config.redis.listen_urls),
+        ("zookeeper", config.zookeeper.listen_urls),
+        ("dynamodb", config.dynamodb.listen_urls),
+    ] {
+        assert!(urls[0].is_secure(), "{api}");
+        assert!(
+            manifest.contains(&format!("- {{name: {api}, port: {}}}", urls[0].port())),
+            "{api}"
+        );
+    }
+}
+
+#[test]
+fn second_compose_file_enables_all_apis_and_publishes_their_ports() {
+    let apis = text("compose-apis.yaml");
+    // Compose merges the variables of both files. `variables` treats those before the first service as shared.
+    let shared = apis.split("\nservices:").next().unwrap().replace('"', "");
+    let services = variables(&(shared + &text("compose.yaml")));
+    let config = parse(&[], &services["quorate-1"]);
+    assert!(!config.redis.is_protected && !config.dynamodb.is_protected);
+    assert_eq!(apis.matches("environment: *apis\n").count(), 3);
+    for urls in
+        [config.redis.listen_urls, config.zookeeper.listen_urls, config.dynamodb.listen_urls]
+    {
+        assert_eq!(apis.matches(&format!(":{}\"", urls[0].port())).count(), 3, "{urls:?}");
+    }
+}
+
+/// The configuration that results from flags and environment variables, all of which must be known.
+fn parse(flags: &[&str], variables: &[(String, String)]) -> Config {
+    let no_file = |_: &Path| Err(std::io::ErrorKind::NotFound.into());
+    let parsed =
+        Config::from_env(flags.iter().copied(), variables.iter().cloned(), no_file).unwrap();
+    assert!(!parsed.warnings.concat().contains("unrecognized"), "{:?}", parsed.warnings);
+    parsed.config
 }
 
 /// Regression: the CORRUPT alarm made all pods unready, so the service had no endpoints, although members still serve

@@ -6,6 +6,7 @@ mod console;
 mod continuous;
 mod ctl;
 mod debug;
+mod demo;
 mod deploy;
 mod history;
 mod migrate;

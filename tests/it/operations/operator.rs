@@ -1,15 +1,13 @@
-//! The first commands an operator uses: `quorate demo`, certificates, and the quoratectl commands that etcdctl lacks.
+//! The first commands an operator uses: help, certificates, and the quoratectl commands that etcdctl lacks.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate::{clock, tls};
-use rustix::process::{Pid, Signal, kill_process};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
@@ -23,52 +21,11 @@ use crate::support::server::{Launch, MemberAddresses, Server, program_under_test
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Held while a demo runs, because two demos that start at the same time can choose the same ports.
-static DEMO: Mutex<()> = Mutex::new(());
-
 /// The standard output and standard error of a quoratectl command, which may fail.
 fn ctl(endpoints: &str, arguments: &[&str]) -> (String, String) {
     let mut command = Command::new(quoratectl());
     let output = command.args(["--endpoints", endpoints]).args(arguments).output().unwrap();
     (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
-}
-
-#[test]
-fn demo_has_three_members_and_cleans_up() {
-    let _alone = DEMO.lock();
-    let folder = tempfile::tempdir().unwrap();
-    let mut demo = Command::new(program_under_test());
-    demo.arg("demo").env("TMPDIR", folder.path()).stdout(Stdio::piped());
-    let mut demo = demo.spawn().unwrap();
-    let mut text = String::new();
-    let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
-    while !text.contains("Ctrl-C") {
-        text += &(lines.next().expect("the demo introduces itself").unwrap() + "\n");
-    }
-    let members = text.lines().filter_map(|line| line.split_once("  http://")?.1.split(' ').next());
-    let endpoints = members.collect::<Vec<_>>().join(",");
-    assert_eq!(endpoints.split(',').count(), 3, "{text}");
-    let (keys, _) = ctl(&endpoints, &["get", "demo/greeting"]);
-    assert_eq!(keys, "demo/greeting\nHello from Quorate\n");
-    kill_process(Pid::from_child(&demo), Signal::INT).unwrap();
-    assert!(demo.wait().unwrap().success());
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "the data are deleted");
-}
-
-/// Regression: if the demo was stopped during its start, it reported that a member did not start.
-#[test]
-fn demo_can_be_stopped_while_it_starts() {
-    let _alone = DEMO.lock();
-    let folder = tempfile::tempdir().unwrap();
-    let mut demo = Command::new(program_under_test());
-    demo.arg("demo").env("TMPDIR", folder.path()).stdout(Stdio::piped());
-    let mut demo = demo.spawn().unwrap();
-    let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
-    assert_eq!(lines.next().unwrap().unwrap(), "Starting three members ...");
-    kill_process(Pid::from_child(&demo), Signal::INT).unwrap();
-    assert_eq!(lines.last().unwrap().unwrap(), "Stopping the members ...");
-    assert!(demo.wait().unwrap().success());
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "the data are deleted");
 }
 
 /// Regression: `quorate demo --help` started the members.

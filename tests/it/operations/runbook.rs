@@ -306,6 +306,12 @@ fn users_and_roles() {
 
 #[test]
 #[ignore = "slow: .ci/run runs it"]
+fn serving_other_apis() {
+    run("Serve Redis, ZooKeeper and DynamoDB clients");
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
 fn looking_after_a_cluster() {
     run("Look after a cluster");
 }

@@ -4,9 +4,11 @@
 //! respond within a second is listed with the reason.
 //!
 //! - [`reading`]: polls one member: its status, its metrics, and the latency of a linearizable read
+//! - [`apis`]: which members serve which APIs
 //! - [`writers`]: write rates by API and user
 //! - [`screen`]: prints the result
 
+mod apis;
 mod reading;
 mod screen;
 mod writers;
@@ -38,7 +40,8 @@ Shows load, latency and problems of all members, until you press q.
 LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. \
 Without a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, \
 watchers, memory and data directory come from /metrics; a dash means that the member does not serve that page to \
-clients. A terminal and -w json also show who writes, by API and user; APPLY TIME is the share of the time that the \
+clients. If members serve Redis, ZooKeeper or DynamoDB clients, a table shows which of them do. \
+A terminal and -w json also show who writes, by API and user; APPLY TIME is the share of the time that the \
 members spend on those writes.";
 
 /// A member that does not respond within this time is shown as down.

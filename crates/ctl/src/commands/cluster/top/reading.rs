@@ -6,6 +6,7 @@ use futures_util::future::join;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
 
+use super::apis;
 use super::writers::{Totals, Writer};
 use crate::client::metrics::{self, INFO, MetricsPage};
 use crate::client::range::range;
@@ -39,8 +40,10 @@ impl Answer {
 /// Values from a metrics page. A field is `None` if the page lacks that metric.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Metrics {
-    /// Requests of etcd and Redis clients since the member started.
+    /// Requests to all APIs since the member started.
     pub(super) calls: Option<f64>,
+    /// The APIs that the member serves; `None` for an etcd member.
+    pub(super) apis: Option<Vec<&'static str>>,
     pub(super) watchers: Option<u64>,
     pub(super) memory_bytes: Option<u64>,
     /// Quorate's release; `None` for an etcd member.
@@ -53,9 +56,8 @@ pub(super) struct Metrics {
 impl Metrics {
     fn of(page: &MetricsPage) -> Metrics {
         Metrics {
-            calls: page
-                .sum("grpc_server_handled_total")
-                .map(|calls| calls + page.sum("quorate_redis_commands_total").unwrap_or_default()),
+            calls: page.sum("grpc_server_handled_total").map(|calls| calls + apis::requests(page)),
+            apis: page.sum(INFO).map(|_| apis::served(page)),
             watchers: page.sum("etcd_debugging_mvcc_watcher_total").map(|count| count as u64),
             memory_bytes: page.sum("process_resident_memory_bytes").map(|bytes| bytes as u64),
             release: page.label(INFO, "release"),
@@ -145,11 +147,13 @@ mod tests {
 grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\"} 5
 grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
 grpc_server_handled_total_of_others 100
+quorate_zookeeper_requests_total 3
 process_resident_memory_bytes 3.5942400e+07
 quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
 ";
         let expected = Metrics {
-            calls: Some(20.0),
+            calls: Some(23.0),
+            apis: Some(vec!["etcd", "zookeeper"]),
             watchers: None,
             memory_bytes: Some(35_942_400),
             release: Some("0.3.0".to_owned()),

@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb::Member;
 use rustix::termios::tcgetwinsize;
 use serde_json::{Value, json};
 
+use super::apis;
 use super::reading::{Answer, Reading};
 use super::writers::{self, Writer};
 use crate::go;
@@ -53,6 +54,8 @@ pub(super) struct Row {
     /// Quorate's release; empty for an etcd member.
     release: String,
     data_dir: String,
+    /// The APIs that the member serves; `None` if they are unknown.
+    apis: Option<Vec<&'static str>>,
     calls_per_second: Option<f64>,
     latency_ms: Option<f64>,
     entries_behind: Option<u64>,
@@ -96,6 +99,7 @@ impl Row {
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
             release: metrics.and_then(|metrics| metrics.release.clone()).unwrap_or_default(),
             data_dir: metrics.and_then(|metrics| metrics.data_dir.clone()).unwrap_or_default(),
+            apis: metrics.and_then(|metrics| metrics.apis.clone()),
             calls_per_second: rate,
             latency_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),
             entries_behind: status.map(|status| newest.saturating_sub(status.raft_applied_index)),
@@ -150,6 +154,7 @@ impl Row {
             "version": self.version,
             "release": self.release,
             "data_dir": self.data_dir,
+            "apis": self.apis,
             "calls_per_second": self.calls_per_second.map(rounded),
             "latency_ms": self.latency_ms.map(rounded),
             "entries_behind": self.entries_behind,
@@ -221,14 +226,15 @@ impl ClusterState {
             let text = format!("{} does not answer: {}", row.endpoint, row.error);
             lines.push((Some(Paint::Bad), text));
         }
+        let members =
+            self.rows.iter().filter_map(|row| Some((&row.name[..], row.apis.as_deref()?)));
+        add_plain_table(apis::table(&members.collect::<Vec<_>>()), &mut lines);
         if is_screen {
             let places: Vec<_> = self.rows.iter().map(Row::place_cells).collect();
             self.add_table(aligned(&PLACE_COLUMNS, &places, &[0, 1, 2, 3]), &mut lines);
         }
         if is_screen && !self.writers.is_empty() {
-            lines.push((None, String::new()));
-            let paints = [Some(Paint::Faint)].into_iter().chain(std::iter::repeat(None));
-            lines.extend(paints.zip(writers::table(&self.writers)));
+            add_plain_table(writers::table(&self.writers), &mut lines);
         }
         lines
     }
@@ -238,6 +244,15 @@ impl ClusterState {
         lines.push((None, String::new()));
         let paints = self.rows.iter().map(|row| (!row.error.is_empty()).then_some(Paint::Bad));
         lines.extend([Some(Paint::Faint)].into_iter().chain(paints).zip(table));
+    }
+}
+
+/// Adds an empty line and `table`, whose first line has the headings. Adds nothing if the table is empty.
+fn add_plain_table(table: Vec<String>, lines: &mut Vec<(Option<Paint>, String)>) {
+    if !table.is_empty() {
+        lines.push((None, String::new()));
+        let paints = [Some(Paint::Faint)].into_iter().chain(std::iter::repeat(None));
+        lines.extend(paints.zip(table));
     }
 }
 

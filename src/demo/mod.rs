@@ -3,12 +3,19 @@
 //! Each member is a separate process, so that the user can kill a member and watch the failover. A killed member is
 //! restarted after a few seconds. Ctrl-C stops all members and deletes the data. If the demo itself is killed, the
 //! kernel terminates its members.
+//!
+//! - `ports`: the ports of the members
+//! - `samples`: data for each API that keeps changing
+//! - `http`: a minimal HTTP client
+
+mod http;
+mod ports;
+mod samples;
 
 use std::env;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -18,16 +25,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::Duration;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+
+use self::ports::{MEMBERS, Ports};
 
 /// The environment variable that contains the demo's process id. Set for its members.
 const PARENT: &str = "QUORATE_DEMO";
-
-const MEMBERS: usize = 3;
-
-/// Each member's client, peer and Redis ports. If any of these ports is taken, the demo uses free ports instead.
-const PORTS: [[u16; 3]; MEMBERS] = [[2379, 2380, 6379], [22379, 22380, 6380], [32379, 32380, 6381]];
 
 /// The interval at which signals and processes are checked.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -38,17 +41,6 @@ const PAUSES_MAX: usize = 300;
 
 /// The number of [`PAUSE`] intervals before a member that has exited is restarted.
 const PAUSES_DOWN: usize = 100;
-
-/// The timeout for the demo's own requests, which usually take a few milliseconds.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Keys that the demo writes.
-const KEYS: [(&str, &str); 4] = [
-    ("demo/greeting", "Hello from Quorate"),
-    ("demo/config/color", "blue"),
-    ("demo/config/size", "42"),
-    ("demo/users/ann", "{\"name\": \"Ann\", \"admin\": true}"),
-];
 
 /// If this process is a member of a demo, asks the kernel to terminate it when the demo exits.
 pub(crate) fn end_with_parent() {
@@ -65,8 +57,9 @@ const HELP: &str = "\
 Usage:
 
   quorate demo
-    Start three members with temporary data in this terminal, to try things out. Each can be killed, and starts again
-    after a few seconds. Ctrl-C stops them and deletes their data.
+    Start three members with temporary data in this terminal, to try things out. They serve etcd, Redis, ZooKeeper and
+    DynamoDB clients, with sample data that keeps changing. Each member can be killed, and starts again after a few
+    seconds. Ctrl-C stops them and deletes their data.
 ";
 
 /// Runs `quorate demo` with the `arguments` after that word.
@@ -93,8 +86,7 @@ pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
 
 struct Member {
     name: String,
-    /// Ports for clients, members and Redis clients.
-    ports: [u16; 3],
+    ports: Ports,
     process: Option<Child>,
     /// The number of [`PAUSE`] intervals since the member exited.
     down: usize,
@@ -116,7 +108,8 @@ impl Demo {
         // Use a random name, not the pid: pids repeat in containers, and a killed demo leaves its directory behind.
         let folder = env::temp_dir().join(format!("quorate-demo-{:016x}", fastrand::u64(..)));
         DirBuilder::new().mode(0o700).create(&folder)?;
-        let named = (1..).zip(ports()?);
+        let ports = ports::choose()?;
+        let named = (1..).zip(ports);
         let member =
             |(number, ports)| Member { name: format!("n{number}"), ports, process: None, down: 0 };
         let mut demo = Demo { folder, members: named.map(member).collect(), is_stopping };
@@ -127,25 +120,19 @@ impl Demo {
         for at in 0..MEMBERS {
             demo.wait_until_ready(at)?;
         }
-        if demo.is_stopping.load(Relaxed) {
-            return Ok(demo);
+        samples::start(ports, &demo.is_stopping)?;
+        if !demo.is_stopping.load(Relaxed) {
+            demo.introduce(out)?;
         }
-        for (key, value) in KEYS {
-            let key = STANDARD.encode(key);
-            let value = STANDARD.encode(value);
-            let body = format!("{{\"key\": \"{key}\", \"value\": \"{value}\"}}");
-            http(demo.members[0].ports[0], "POST /v3/kv/put", &body)?;
-        }
-        demo.introduce(out)?;
         Ok(demo)
     }
 
     fn launch(&mut self, at: usize) -> io::Result<()> {
         let urls =
-            |member: &Member| format!("{}=http://127.0.0.1:{}", member.name, member.ports[1]);
+            |member: &Member| format!("{}=http://127.0.0.1:{}", member.name, member.ports.peer);
         let cluster = self.members.iter().map(urls).collect::<Vec<_>>().join(",");
         let member = &mut self.members[at];
-        let [client, peer, redis] = member.ports;
+        let Ports { client, peer, redis, zookeeper, dynamodb } = member.ports;
         let log =
             File::options().create(true).append(true).open(log_of(&self.folder, &member.name))?;
         let mut command = Command::new(env::current_exe()?);
@@ -158,6 +145,10 @@ impl Demo {
         command.arg(format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"));
         command.arg(format!("--initial-cluster={cluster}"));
         command.arg(format!("--quorate-redis-urls=redis://127.0.0.1:{redis}"));
+        command.arg(format!("--quorate-zookeeper-urls=zookeeper://127.0.0.1:{zookeeper}"));
+        command.arg(format!("--quorate-dynamodb-urls=http://127.0.0.1:{dynamodb}"));
+        // The samples write every second, so the history needs a limit.
+        command.arg("--auto-compaction-retention=1h");
         // Use a separate process group, so that only the demo receives Ctrl-C. The demo then stops its members.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         member.process = Some(command.spawn()?);
@@ -169,7 +160,7 @@ impl Demo {
     fn wait_until_ready(&mut self, at: usize) -> io::Result<()> {
         let Member { name, ports, process, .. } = &mut self.members[at];
         for _ in 0..PAUSES_MAX {
-            if self.is_stopping.load(Relaxed) || http(ports[0], "GET /readyz", "").is_ok() {
+            if self.is_stopping.load(Relaxed) || http::get(ports.client, "/readyz").is_ok() {
                 return Ok(());
             }
             if process.as_mut().map(Child::try_wait).transpose()?.flatten().is_some() {
@@ -185,29 +176,30 @@ impl Demo {
     /// Prints where the members are, and what to try.
     fn introduce(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "\nThree members are running. Their data is temporary.\n")?;
-        for Member { name, ports: [client, _, redis], process, .. } in &self.members {
+        for Member { name, ports, process, .. } in &self.members {
             let pid = process.as_ref().map(Child::id).unwrap_or_default();
+            let Ports { client, redis, .. } = ports;
             writeln!(
                 out,
                 "  {name}  http://127.0.0.1:{client}  redis://127.0.0.1:{redis}  process {pid}"
             )?;
         }
-        let [client, _, redis] = self.members[0].ports;
-        let program = quoratectl();
-        // If another process has taken the default ports, the suggested commands must name the actual ports.
-        let ctl = match client {
-            2379 => program,
-            _ => format!("{program} --endpoints=127.0.0.1:{client}"),
-        };
-        let redis = if redis == 6379 { String::new() } else { format!(" -p {redis}") };
+        let zookeeper = self.members.iter().map(|it| format!("127.0.0.1:{}", it.ports.zookeeper));
+        writeln!(out, "\n  ZooKeeper: {}", zookeeper.collect::<Vec<_>>().join(","))?;
+        let dynamodb =
+            self.members.iter().map(|it| format!("http://127.0.0.1:{}", it.ports.dynamodb));
+        writeln!(out, "  DynamoDB: {}", dynamodb.collect::<Vec<_>>().join(", "))?;
+        writeln!(
+            out,
+            "\nEach API has sample data that keeps changing. Try in another terminal:\n"
+        )?;
+        for command in suggestions(self.members[0].ports) {
+            writeln!(out, "  {command}")?;
+        }
         let victim = self.members[1].process.as_ref().map(Child::id).unwrap_or_default();
-        writeln!(out, "\nTry in another terminal:\n")?;
-        writeln!(out, "  {ctl} get --prefix demo/")?;
-        writeln!(out, "  {ctl} watch --prefix demo/")?;
-        writeln!(out, "  {ctl} top")?;
-        writeln!(out, "  redis-cli{redis} set greeting hello")?;
         writeln!(out, "  kill -9 {victim}    # n2 fails, the others continue")?;
-        if http(client, "GET /console/", "").is_ok() {
+        let client = self.members[0].ports.client;
+        if http::get(client, "/console/").is_ok() {
             writeln!(out, "\nOr open http://127.0.0.1:{client}/console/ in a browser.")?;
         }
         writeln!(out, "\nCtrl-C stops the members and deletes their data.")?;
@@ -275,17 +267,26 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.log"))
 }
 
-/// Returns the default ports, or free ports if another program is using any of the defaults.
-fn ports() -> io::Result<Vec<[u16; 3]>> {
-    let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    if PORTS.iter().flatten().all(|port| bind(*port).is_ok()) {
-        return Ok(PORTS.to_vec());
-    }
-    // All sockets stay open until the last port is found, so that the ports differ.
-    let held = (0..3 * MEMBERS).map(|_| bind(0)).collect::<io::Result<Vec<_>>>()?;
-    let ports = held.iter().map(|held| Ok(held.local_addr()?.port()));
-    let ports = ports.collect::<io::Result<Vec<u16>>>()?;
-    Ok(ports.chunks_exact(3).map(|ports| [ports[0], ports[1], ports[2]]).collect())
+/// Commands that show the sample data on the member with these ports. They name only ports that differ from the
+/// defaults.
+fn suggestions(Ports { client, redis, zookeeper, .. }: Ports) -> Vec<String> {
+    let default = ports::DEFAULTS[0];
+    let flag = |port: u16, default: u16, flag: &str| {
+        if port == default { String::new() } else { format!(" {flag}{port}") }
+    };
+    let ctl = quoratectl() + &flag(client, default.client, "--endpoints=127.0.0.1:");
+    let redis = flag(redis, default.redis, "-p ");
+    let server = flag(zookeeper, default.zookeeper, "--server=zookeeper://127.0.0.1:");
+    vec![
+        format!("{ctl} get --prefix demo/"),
+        format!("{ctl} watch --prefix demo/"),
+        format!("{ctl} history demo/config/limits"),
+        format!("{ctl} elect --listen demo/scheduler"),
+        format!("{ctl} top"),
+        format!("redis-cli{redis} zrange demo:scores 0 -1 withscores"),
+        format!("{ctl} zookeeper ls -l /demo/workers{server}"),
+        format!("{ctl} dynamodb scan orders"),
+    ]
 }
 
 /// The command that the user can type to start quoratectl. This is its full path if it is next to this executable but
@@ -301,20 +302,5 @@ fn quoratectl() -> String {
             beside.display().to_string()
         }
         _ => name.to_owned(),
-    }
-}
-
-/// Sends a request such as `GET /readyz` to a member. Only the status 200 is a success.
-fn http(port: u16, request: &str, body: &str) -> io::Result<()> {
-    let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
-    let length = body.len();
-    let head = format!("{request} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n");
-    socket.write_all([head.as_bytes(), body.as_bytes()].concat().as_slice())?;
-    let mut response = String::new();
-    socket.read_to_string(&mut response)?;
-    match response.split(' ').nth(1) {
-        Some("200") => Ok(()),
-        _ => Err(io::Error::other(response.lines().next().unwrap_or("no response").to_owned())),
     }
 }
