@@ -8,6 +8,7 @@ const common = {
   format: "esm",
   jsx: "automatic",
   jsxImportSource: "preact",
+  loader: { ".txt": "text" },
   logLevel: "warning",
 };
 const bundled = ["preact", "@preact/signals", "@preact/signals-core", "diff"];
@@ -31,6 +32,7 @@ async function buildPage() {
   });
   await build({
     entryPoints: { console: "src/style.css" },
+    bundle: true,
     outdir: "dist",
     minify: true,
     logLevel: "warning",

@@ -18,6 +18,7 @@ mod peer;
 mod process;
 mod redis;
 mod text;
+mod timeline;
 mod times;
 mod writes;
 mod zookeeper;
@@ -44,6 +45,7 @@ pub use self::peer::PeerMetrics;
 pub use self::process::{Process, open_files};
 pub use self::redis::{RedisClients, RedisKeys};
 pub use self::text::Family;
+pub use self::timeline::{SAMPLE_INTERVAL, Sample, Timeline};
 pub use self::writes::Writes;
 pub use self::zookeeper::{ZooKeeperClients, ZooKeeperTree};
 
@@ -94,6 +96,8 @@ pub struct Metrics {
     pub zookeeper: Arc<ZooKeeperClients>,
     /// Requests of DynamoDB clients.
     pub dynamodb: Arc<DynamoDbRequests>,
+    /// The load in the last hour.
+    pub timeline: Timeline,
 }
 
 /// A feature gate, for `etcd_server_feature_enabled`.
@@ -169,11 +173,11 @@ impl Metrics {
                 "Duration of writes to the log in seconds.",
                 doubling_seconds(0.001, 14),
             ),
-
             health_checks: Default::default(),
             leader_changes: AtomicU64::new(0),
             wal_bytes: AtomicU64::new(0),
             wal_fsync,
+            timeline: Timeline::default(),
             backend_commit,
             peers,
             registry,

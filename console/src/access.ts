@@ -1,12 +1,13 @@
-/** Which keys the user may read: the roots of the tree. */
+/** Roles and their permissions, and what they allow the user to read. */
 import { post } from "./api";
-import { type Bytes, EMPTY, fromBase64, OPEN_END } from "./bytes";
+import { type Bytes, EMPTY, fromBase64, OPEN_END, prefixEnd } from "./bytes";
 import { type Folder, folder } from "./tree";
 
-interface Permission {
-  permType?: "READ" | "WRITE" | "READWRITE";
-  key?: string;
-  range_end?: string;
+/** A permission of a role. The range is as in a `Folder`. */
+export interface Grant {
+  type: "READ" | "WRITE" | "READWRITE";
+  start: Bytes;
+  end: Bytes;
 }
 
 /** The path of the folder that `key` is in. */
@@ -14,13 +15,55 @@ export const parentPath = (key: Bytes): Bytes => key.slice(0, key.lastIndexOf("/
 
 export const everything = (): Folder => folder(EMPTY, "\0" as Bytes, OPEN_END);
 
-async function permissions(user: string): Promise<Permission[] | undefined> {
-  const { roles = [] } = await post<{ roles?: string[] }>("v3/auth/user/get", { name: user });
-  if (roles.includes("root")) {
-    return undefined;
+const ROOT_GRANT: Grant = { type: "READWRITE", start: "\0" as Bytes, end: OPEN_END };
+
+export async function rolesOf(name: string): Promise<string[]> {
+  return (await post<{ roles?: string[] }>("v3/auth/user/get", { name })).roles ?? [];
+}
+
+export async function grantsOfRole(role: string): Promise<Grant[]> {
+  if (role === "root") {
+    return [ROOT_GRANT];
   }
-  const found = roles.map((role) => post<{ perm?: Permission[] }>("v3/auth/role/get", { role }));
-  return (await Promise.all(found)).flatMap(({ perm = [] }) => perm);
+  type Permission = { permType?: Grant["type"]; key?: string; range_end?: string };
+  const { perm = [] } = await post<{ perm?: Permission[] }>("v3/auth/role/get", { role });
+  return perm.map(({ permType = "READ", key = "", range_end }) => {
+    const start = fromBase64(key);
+    return { type: permType, start, end: range_end ? fromBase64(range_end) : (`${start}\0` as Bytes) };
+  });
+}
+
+/**
+ * The permissions of `user`, which is null if authentication is disabled. Roles cannot be read without a majority. The
+ * page then asks for everything, and the member refuses what the user may not read.
+ */
+export async function grantsOf(user: string | null): Promise<Grant[]> {
+  try {
+    const roles = user === null || user === "root" ? ["root"] : await rolesOf(user);
+    return roles.includes("root") ? [ROOT_GRANT] : (await Promise.all(roles.map(grantsOfRole))).flat();
+  } catch {
+    return [ROOT_GRANT];
+  }
+}
+
+/**
+ * What `grants` allow reading below `base`, such as `redis/0/`: whole prefixes and single names, without `base`. The
+ * prefix is empty if they allow everything.
+ */
+export function namesBelow(grants: Grant[], base: Bytes): { prefixes: Bytes[]; names: Bytes[] } {
+  const readable = grants.filter((grant) => grant.type !== "WRITE");
+  const covers = (prefix: Bytes) => (it: Grant) =>
+    it.start <= prefix && (it.end === OPEN_END || prefixEnd(prefix) <= it.end);
+  const starts = [...new Set([base, ...readable.map((it) => it.start)])].filter((it) => it.startsWith(base));
+  const whole = starts.filter((start) => readable.some(covers(start)));
+  const isOutermost = (start: Bytes) => !whole.some((it) => it !== start && start.startsWith(it));
+  const single = starts.filter((start) => start !== base && !whole.includes(start));
+  const relative = (all: Bytes[]) =>
+    all
+      .filter(isOutermost)
+      .sort()
+      .map((start) => start.slice(base.length) as Bytes);
+  return { prefixes: relative(whole), names: relative(single) };
 }
 
 /** Whether all keys of `inner` are in `outer`, too. */
@@ -30,17 +73,9 @@ const contains = (outer: Folder, inner: Folder): boolean =>
 
 /** All keys or, for a user without the role root, each range that the user may read. */
 export async function readableRoots(user: string | null): Promise<Folder[]> {
-  const found = user === null ? undefined : await permissions(user);
-  if (found === undefined) {
-    return [everything()];
-  }
-  const ranges = found
-    .filter((permission) => permission.permType !== "WRITE")
-    .map((permission) => {
-      const start = fromBase64(permission.key ?? "");
-      const end = permission.range_end ? fromBase64(permission.range_end) : (`${start}\0` as Bytes);
-      return folder(parentPath(start), start, end);
-    });
+  const ranges = (await grantsOf(user))
+    .filter((grant) => grant.type !== "WRITE")
+    .map(({ start, end }) => folder(parentPath(start), start, end));
   // Drop ranges that others contain, because several roles may permit the same keys. Keep the first duplicate.
   const isLargest = (range: Folder, index: number): boolean =>
     !ranges.some((it, at) => at !== index && contains(it, range) && (at < index || !contains(range, it)));

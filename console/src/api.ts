@@ -1,6 +1,6 @@
 /** Calls to the member that serves this page: the JSON gateway of etcd's API, and the console's own API. */
 import { signal } from "@preact/signals";
-import { type Bytes, fromBase64, toBase64 } from "./bytes";
+import { type Bytes, fromBase64, toBase64, wholeCharacters } from "./bytes";
 
 export class ApiError extends Error {
   constructor(
@@ -11,7 +11,12 @@ export class ApiError extends Error {
   }
 }
 
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+export function messageOf(error: unknown): string {
+  if (error instanceof DOMException && error.name === "TimeoutError") {
+    return "The member did not respond in time.";
+  }
+  return error instanceof Error ? error.message : String(error);
+}
 
 /** Set once a call was refused because no user is logged in. */
 export const needsLogin = signal(false);
@@ -51,6 +56,22 @@ export async function get<T>(path: string): Promise<T> {
 export async function post<T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> {
   const init = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) };
   return (await (await request(path, init)).json()) as T;
+}
+
+/** The beginning of a value that has `length` bytes. */
+export interface Excerpt {
+  bytes: Bytes;
+  length: number;
+}
+
+export interface RawExcerpt {
+  base64: string;
+  length: number;
+}
+
+export function excerpt({ base64, length }: RawExcerpt): Excerpt {
+  const bytes = fromBase64(base64);
+  return { bytes: bytes.length < length ? wholeCharacters(bytes) : bytes, length };
 }
 
 /** A key-value pair in JSON: bytes in base64, numbers as text, and no fields with default values. */

@@ -20,6 +20,10 @@ export function toArray(bytes: Bytes): Uint8Array {
   return Uint8Array.from(bytes, (character) => character.charCodeAt(0));
 }
 
+/** The beginning of a longer value, without the first bytes of a UTF-8 character that it may end in. */
+export const wholeCharacters = (bytes: Bytes): Bytes =>
+  bytes.replace(/([\xc2-\xf4]|[\xe0-\xf4][\x80-\xbf]|[\xf0-\xf4][\x80-\xbf]{2})$/, "") as Bytes;
+
 /** The bytes as text; undefined if they are not UTF-8. */
 export function toText(bytes: Bytes): string | undefined {
   try {
@@ -56,6 +60,8 @@ export function readable(bytes: Bytes): string {
     return code < 0x80 ? `\\x${hex(code)}` : `\\u{${code.toString(16)}}`;
   });
 }
+
+export const readableText = (text: string): string => readable(fromText(text));
 
 /** The first key after all keys that begin with `prefix`. */
 export function prefixEnd(prefix: Bytes): Bytes {

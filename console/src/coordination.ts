@@ -1,6 +1,6 @@
 /** Leases and locks, polled every few seconds. */
 import { effect, signal } from "@preact/signals";
-import { get, needsLogin, ranges } from "./api";
+import { get, ranges } from "./api";
 import { type Bytes, fromBase64 } from "./bytes";
 import { overview } from "./cluster";
 
@@ -71,14 +71,11 @@ async function locks(found: RawLock[]): Promise<Lock[]> {
   }));
 }
 
-async function poll(): Promise<void> {
+async function poll(): Promise<Coordination> {
   const found = await get<Listed>("leases");
   const now = performance.now();
   const read = await locks(found.locks);
-  if (needsLogin.value) {
-    return;
-  }
-  coordination.value = {
+  return {
     leaseCount: found.lease_count,
     leases: found.leases.map((lease) => ({
       id: lease.id,
@@ -92,23 +89,26 @@ async function poll(): Promise<void> {
   };
 }
 
-/** Polls after each poll of the cluster, unless the previous request is still pending. */
-export function watchCoordination(): void {
-  let isAsking = false;
-  effect(() => {
-    if (needsLogin.value) {
-      // Clear the data, because the next user may have other permissions.
-      coordination.value = undefined;
-    }
-    if (overview.value === undefined || needsLogin.value || isAsking) {
+/** Polls after each poll of the cluster, unless the previous request is still pending. Returns a function that stops. */
+export function watchCoordination(): () => void {
+  let [isAsking, isStopped] = [false, false];
+  const stop = effect(() => {
+    if (overview.value === undefined || isAsking) {
       return;
     }
     isAsking = true;
     // After a failure, the page keeps the old data.
     poll()
+      .then((found) => (coordination.value = isStopped ? coordination.peek() : found))
       .catch(() => undefined)
       .finally(() => {
         isAsking = false;
       });
   });
+  return () => {
+    stop();
+    isStopped = true;
+    // Clear the data, because the next user may have other permissions.
+    coordination.value = undefined;
+  };
 }

@@ -24,6 +24,11 @@ export function short(value: number): string {
   return value < 0.1 ? value.toFixed(2) : value.toFixed(1);
 }
 
+export const perSecond = (value: number): string => `${short(value)}/s`;
+
+/** A number in few characters, such as "1.2M". */
+export const compact = new Intl.NumberFormat("en-US", { notation: "compact" }).format;
+
 export function milliseconds(value: number): string {
   return value < 0.05 ? "< 0.1 ms" : `${short(value)} ms`;
 }

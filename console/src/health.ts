@@ -54,10 +54,10 @@ export function leaderOf(overview: Overview): Member | undefined {
   return found ?? (hasLeader(overview) && silent.length === 1 ? silent[0] : undefined);
 }
 
-const names = (members: Member[]): string => {
-  const all = members.map(nameOf);
-  return all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
-};
+const listed = (all: string[]): string =>
+  all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
+
+const names = (members: Member[]): string => listed(members.map(nameOf));
 
 /** The command that replaces `member` with a new machine. The user fills in its name in place of `NEW`. */
 function replacement(member: Member): string {
@@ -220,4 +220,26 @@ export function healthOf(overview: Overview): Health {
     sentence: `All is well: ${total} of ${total} members respond, and ${rest}.`,
     steps: [],
   };
+}
+
+/** What a member tells a browser that has not logged in. It lists the voters only while it has no leader. */
+export interface LoginStatus {
+  cluster_id: string;
+  name: string;
+  voters: { name: string; responds: boolean }[] | null;
+}
+
+/** Why a login is impossible; undefined if it is possible. */
+export function outageOf({ voters }: LoginStatus): string | undefined {
+  if (voters === null) {
+    return undefined;
+  }
+  const those = (responds: boolean) =>
+    voters.filter((it) => it.responds === responds).map((it) => it.name || "a new member");
+  const present = those(true);
+  if (2 * present.length > voters.length) {
+    return "The members are electing a leader. You can log in as soon as they have one.";
+  }
+  const only = `only ${listed(present)} ${present.length === 1 ? "responds" : "respond"}`;
+  return `The majority is lost: of ${plural(voters.length, "member")}, ${only}. A login needs a majority, so start ${listed(those(false))} again.`;
 }

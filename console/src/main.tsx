@@ -1,94 +1,71 @@
 /** The console of a Quorate cluster. Everything on the page comes from the member that serves it. */
-import { render } from "preact";
+import { type ComponentChildren, render } from "preact";
+import { useEffect } from "preact/hooks";
 import { needsLogin } from "./api";
-import { figure, isEditing, overview, watchCluster } from "./cluster";
-import { watchCoordination } from "./coordination";
+import { APIS } from "./apis";
+import { overview, user, watchCluster } from "./cluster";
 import { followCluster } from "./failover";
-import { LeasesView, LocksView } from "./views/coordination";
-import { RatesView, RedisView } from "./views/figures";
+import { view } from "./route";
+import { ApiPage } from "./views/api";
+import { CoordinationPage } from "./views/coordination";
+import { DynamoDbPage } from "./views/dynamodb";
 import { HealthView } from "./views/health";
-import { KeysView } from "./views/keys";
-import { LoginView, logOut } from "./views/login";
-import { MembersView } from "./views/members";
+import { KeysPage } from "./views/keys";
+import { LoginView } from "./views/login";
+import { Navigation } from "./views/navigation";
+import { OverviewPage } from "./views/overview";
+import { RedisPage } from "./views/redis";
+import { UsersPage } from "./views/users";
+import { ZooKeeperPage } from "./views/zookeeper";
 
-const PARTS: [string, string][] = [
-  ["members", "Members"],
-  ["keys", "Keys"],
-  ["locks", "Locks"],
-  ["leases", "Leases"],
-  ["redis", "Redis"],
-  ["rates", "Rates"],
-];
+const PAGES = new Map<string, () => ComponentChildren>([
+  ["keys", KeysPage],
+  ["redis", RedisPage],
+  ["zookeeper", ZooKeeperPage],
+  ["dynamodb", DynamoDbPage],
+  ["leases", CoordinationPage],
+  ["users", UsersPage],
+]);
 
-/** Scrolls to a part of the page. The page's address stays that of the selected key. */
-function goTo(event: MouseEvent, id: string): void {
-  event.preventDefault();
-  const part = document.getElementById(id);
-  part?.scrollIntoView();
-  part?.querySelector("h2")?.setAttribute("tabindex", "-1");
-  part?.querySelector("h2")?.focus({ preventScroll: true });
-}
-
-function Top() {
-  const found = overview.value;
-  const hasRedis = found?.members.some((member) => figure(member, "quorate_redis_keys") !== undefined);
-  return (
-    <header class="top">
-      <a class="brand" href="./">
-        <img src="icon.svg" alt="" width="24" height="24" /> Quorate
-      </a>
-      <nav aria-label="Parts of the page">
-        {PARTS.filter(([id]) => id !== "redis" || hasRedis).map(([id, name]) => (
-          <a key={id} href={`#${id}`} onClick={(event) => goTo(event, id)}>
-            {name}
-          </a>
-        ))}
-      </nav>
-      <label class="switch">
-        <input
-          type="checkbox"
-          checked={isEditing.value}
-          onChange={(event) => (isEditing.value = event.currentTarget.checked)}
-        />
-        Editing
-      </label>
-      {found?.user && (
-        <button type="button" class="quiet" onClick={logOut}>
-          Log out {found.user}
-        </button>
-      )}
-    </header>
-  );
+/** The page of the current address. Unknown addresses show the overview. */
+function currentPage(): string {
+  const name = ["key", "prefix"].includes(view.value) ? "keys" : view.value;
+  return PAGES.has(name) ? name : "";
 }
 
 function App() {
+  const name = currentPage();
+  useEffect(() => scrollTo({ top: 0 }), [name]);
   if (needsLogin.value) {
     return (
-      <main>
+      <main class="alone">
         <LoginView />
       </main>
     );
   }
+  const Page = PAGES.get(name) ?? OverviewPage;
+  const api = APIS.find((it) => it.view === name);
   return (
-    <>
-      <Top />
-      <main>
-        <HealthView />
-        <MembersView />
-        <KeysView />
-        <LocksView />
-        <LeasesView />
-        <RedisView />
-        <RatesView />
+    <div class="frame">
+      <Navigation current={name} />
+      {/* The key discards what the previous user has read. */}
+      <main key={user.value ?? ""}>
+        <HealthView isTitle={name === ""} />
+        {api ? (
+          <ApiPage api={api}>
+            <Page />
+          </ApiPage>
+        ) : (
+          <Page />
+        )}
+        <footer class="faint">
+          Cluster {overview.value?.cluster_id} · <a href="licenses.txt">Licenses</a>
+        </footer>
       </main>
-      <footer class="faint">
-        Cluster {overview.value?.cluster_id} · <a href="licenses.txt">Licenses</a>
-      </footer>
-    </>
+    </div>
   );
 }
 
 render(<App />, document.getElementById("app") as HTMLElement);
 watchCluster();
-watchCoordination();
 followCluster();

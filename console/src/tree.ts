@@ -55,6 +55,8 @@ const PAGE_KEYS_MAX = 5000;
 /** The number of entries per page of a folder, unless that takes too many round trips. */
 const PAGE_ENTRIES = 200;
 const PAGE_REQUESTS = 30;
+/** The number of pages that are loaded to show the key of a link: about 100,000 entries. */
+const REVEALED_PAGES_MAX = 30;
 
 export const isBefore = (key: Bytes, end: Bytes): boolean => end === OPEN_END || key < end;
 
@@ -129,6 +131,22 @@ export class KeyTree {
     if (only?.kind === "folder" && others.length === 0 && target.next === undefined && !only.isOpen) {
       await this.open(only);
     }
+  }
+
+  /** Opens the folders on the way to `path`. Gives up if that takes too many pages. */
+  async reveal(path: Bytes): Promise<void> {
+    let target = this.roots.find((it) => path >= it.start && isBefore(path, it.end));
+    let pagesLeft = REVEALED_PAGES_MAX;
+    while (target) {
+      target.isOpen = true;
+      const child = childPath(target, path);
+      for (; target.next !== undefined && target.next <= child && pagesLeft > 0; pagesLeft -= 1) {
+        await this.loadMore(target);
+      }
+      const entry: Entry | undefined = target.entries?.[placeOf(target.entries, child)];
+      target = entry?.kind === "folder" && entry.path === child ? entry : undefined;
+    }
+    this.touch();
   }
 
   close(target: Folder): void {
@@ -322,7 +340,7 @@ export class KeyTree {
     }
   }
 
-  /** The visible rows, from top to bottom. A single root has no row. */
+  /** The visible rows, from top to bottom. The root of all keys has no row. */
   rows(): Row[] {
     const rows: Row[] = [];
     const add = (target: Folder, level: number): void => {
@@ -338,7 +356,7 @@ export class KeyTree {
       }
     };
     const [first, ...others] = this.roots;
-    if (first && others.length === 0) {
+    if (first && others.length === 0 && first.start === "\0") {
       add(first, 0);
       return rows;
     }

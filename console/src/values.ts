@@ -1,6 +1,9 @@
 /** Values for display, and the difference between two of them. */
 import { type Change, diffLines } from "diff";
 import { type Bytes, hexDump, toText } from "./bytes";
+import { type Syntax, syntaxOf } from "./highlight";
+import { kubernetesObject } from "./kubernetes/decode";
+import { toYaml } from "./yaml";
 
 /** The number of bytes that are shown of a long value. */
 export const SHOWN_MAX = 64 * 1024;
@@ -42,23 +45,34 @@ export function indented(json: string): string | undefined {
 
 export interface Shown {
   text: string;
-  format: "text" | "JSON" | "binary";
+  format: "text" | "JSON" | "Kubernetes object" | "binary";
+  syntax: Syntax | undefined;
   isCut: boolean;
 }
 
-/** A value for display: JSON is indented, and binary data is a hex dump. */
+/** A value for display: JSON is indented, a Kubernetes object is YAML, and other binary data is a hex dump. */
 export function shown(value: Bytes): Shown {
+  const object = kubernetesObject(value);
+  if (object) {
+    const yaml = toYaml(object);
+    const isCut = yaml.length > SHOWN_MAX;
+    return { text: yaml.slice(0, SHOWN_MAX), format: "Kubernetes object", syntax: "YAML", isCut };
+  }
   const isCut = value.length > SHOWN_MAX;
   const text = toText(value);
   if (text === undefined || /(?![\t\n\r])\p{Cc}/u.test(text)) {
     return {
       text: hexDump(value.slice(0, SHOWN_MAX / 4) as Bytes),
       format: "binary",
+      syntax: undefined,
       isCut: value.length > SHOWN_MAX / 4,
     };
   }
   const json = isCut ? undefined : indented(text);
-  return { text: json ?? text.slice(0, SHOWN_MAX), format: json === undefined ? "text" : "JSON", isCut };
+  if (json !== undefined) {
+    return { text: json, format: "JSON", syntax: "JSON", isCut };
+  }
+  return { text: text.slice(0, SHOWN_MAX), format: "text", syntax: syntaxOf(text), isCut };
 }
 
 /** Lines that were added and removed; undefined if the values differ too much to compare. */

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { readableRoots } from "../src/access";
+import { type Grant, namesBelow, readableRoots } from "../src/access";
+import type { Bytes } from "../src/bytes";
 
 // Regression test: such keys were in the tree twice, and the number of keys was wrong after changes.
 test("keys that several roles permit are listed once", async () => {
@@ -25,5 +26,25 @@ test("keys that several roles permit are listed once", async () => {
       ["a/", "a0"],
       ["c", "\0"],
     ],
+  );
+});
+
+test("permissions become the prefixes and names of an API", () => {
+  const below = (...ranges: [string, string, Grant["type"]?][]) =>
+    namesBelow(
+      ranges.map(([start, end, type = "READ"]) => ({ type, start, end }) as Grant),
+      "redis/0/" as Bytes,
+    );
+  assert.deepEqual(below(["\0", "\0"]), { prefixes: [""], names: [] });
+  assert.deepEqual(below(["redis/", "redis0"], ["redis/0/a", "redis/0/b"]), { prefixes: [""], names: [] });
+  assert.deepEqual(
+    below(
+      ["redis/0/app:", "redis/0/app;"],
+      ["redis/0/app:x", "redis/0/app:x\0"],
+      ["redis/0/motd", "redis/0/motd\0"],
+      ["redis/0/log:", "redis/0/log;", "WRITE"],
+      ["redis/1/", "redis/10"],
+    ),
+    { prefixes: ["app:"], names: ["motd"] },
   );
 });

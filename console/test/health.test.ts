@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { callsOf, type Member, type Overview, quantile } from "../src/cluster";
-import { freeDiskBytes, healthOf, leaderOf } from "../src/health";
+import type { Member, Overview } from "../src/cluster";
+import { freeDiskBytes, healthOf, leaderOf, outageOf } from "../src/health";
 
 function member(id: number, metrics: Record<string, number> = {}): Member {
   const healthy = {
@@ -116,29 +116,20 @@ test("the first problem decides", () => {
   }
 });
 
-test("commands of Redis clients are calls", () => {
-  const calls = { grpc_server_handled_total: 5 };
-  const members = [member(1, calls), member(2, { ...calls, quorate_redis_commands_total: 2 }), silent(3)];
-  const overview = { cluster_id: "1", member_id: "1", user: null, alarms: [], members };
-  assert.deepEqual(
-    members.map(({ id }) => callsOf(overview, id)),
-    [5, 7, undefined],
-  );
-});
-
 test("free space is that of the fullest disk", () => {
   const disks = { 'quorate_disk_free_bytes{dir="/data"}': 5e9, 'quorate_disk_free_bytes{dir="/wal"}': 2e9 };
   assert.equal(freeDiskBytes(member(1, disks)), 2e9);
   assert.equal(freeDiskBytes(member(1)), undefined);
 });
 
-test("quantiles are those of Prometheus", () => {
-  const counts = [
-    { bound: 0.001, more: 90 },
-    { bound: 0.002, more: 100 },
-    { bound: Infinity, more: 100 },
-  ];
-  assert.equal(quantile(counts, 0.5)?.toFixed(5), "0.00056");
-  assert.equal(quantile(counts, 0.99)?.toFixed(5), "0.00190");
-  assert.equal(quantile([{ bound: Infinity, more: 0 }], 0.99), undefined);
+test("the login form explains an outage", () => {
+  const outage = (...responses: boolean[]) =>
+    outageOf({
+      cluster_id: "1",
+      name: "n0",
+      voters: responses.map((responds, at) => ({ name: `n${at}`, responds })),
+    });
+  assert.equal(outageOf({ cluster_id: "1", name: "n0", voters: null }), undefined);
+  assert.match(outage(true, true, false) ?? "", /electing a leader/);
+  assert.match(outage(true, false, false) ?? "", /only n0 responds\. .* start n1 and n2 again/);
 });

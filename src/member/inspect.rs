@@ -1,8 +1,10 @@
-//! Information about a member for the console: the latency of a read, the leases that expire next, and the holders and
-//! waiters of locks.
+//! Information about a member for the console: the latency of a read, znodes, the leases that expire next, and the
+//! holders and waiters of locks.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use quorate_zookeeper::Tree;
 
 use super::coordination::{Contender, Coordination, LeaseOverview, SharedResult};
 use super::{Client, Error, Member};
@@ -32,6 +34,11 @@ impl Member {
         let read = self.read_rounds.wait_current(&self.node, 0);
         tokio::time::timeout(timeout, read).await.ok()?.ok()?;
         Some(clock::now().saturating_duration_since(begun))
+    }
+
+    /// Reads this member's tree of znodes, which may be stale. `read` must be short, because the state is locked.
+    pub async fn read_znodes<T>(&self, read: impl FnOnce(&Tree) -> T) -> T {
+        read(self.read_state().await.zookeeper())
     }
 
     /// The leases and locks whose keys `client` may read. The result is at most two seconds old.

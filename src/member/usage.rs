@@ -62,6 +62,13 @@ impl Usage {
         }
     }
 
+    /// The number of writes of all clients, without the members' own commands.
+    pub fn client_writes(&self) -> u64 {
+        let by_api = self.0.lock();
+        let clients = by_api.values().flatten().filter(|(user, _)| *user != MEMBERS);
+        clients.map(|(_, totals)| totals.requests).sum()
+    }
+
     /// The totals of each API and user.
     pub fn writes(&self) -> Vec<Writes> {
         let mut all = Vec::new();

@@ -131,6 +131,12 @@ impl Calls {
         &methods[method.0.min(methods.len() - 1)]
     }
 
+    /// The number of calls of all methods that have started.
+    pub(super) fn started(&self) -> u64 {
+        let methods = self.sets.iter().flat_map(|calls| &calls.methods);
+        methods.map(|method| method.started.load(Relaxed)).sum()
+    }
+
     fn sum(&self, counter: impl Fn(&ThreadCalls) -> &AtomicU64) -> u64 {
         self.sets.iter().map(|calls| counter(calls).load(Relaxed)).sum()
     }

@@ -42,6 +42,10 @@ impl DynamoDbRequests {
         }
     }
 
+    pub(super) fn total(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+
     pub(super) fn render(&self, tables: DynamoDbTables, text: &mut String) {
         if !self.is_enabled.load(Relaxed) {
             return;

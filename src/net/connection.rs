@@ -29,7 +29,8 @@ use crate::api::etcd::Api;
 use crate::api::etcd::gateway::Gateway;
 use crate::api::grpc::{Body, STREAM_WINDOW_BYTES};
 use crate::api::http::access::AccessControl;
-use crate::api::http::{self as plain, Pages, Port, console, path};
+use crate::api::http::console::{self, Console, PortRules};
+use crate::api::http::{self as plain, Pages, Port, path};
 use crate::api::redis::{self, ClientRegistry, RedisApi};
 use crate::api::shutdown::Shutdown;
 use crate::api::zookeeper::{self, ZooKeeperApi};
@@ -67,7 +68,8 @@ pub(crate) struct Services {
     /// Each connection gets a copy, which charges its calls to that connection.
     api: Api,
     has_gateway: bool,
-    has_console: bool,
+    /// `None` if the console is disabled.
+    console: Option<Console>,
     pages: Pages,
     access: AccessControl,
     redis: Arc<RedisApi>,
@@ -92,17 +94,24 @@ impl Services {
             metrics: Arc::clone(metrics),
             worker: Arc::clone(worker),
         };
+        let zookeeper = Arc::new(ZooKeeperApi::new(config, member, worker, metrics));
+        let console = (config.has_console && config.enable_grpc_gateway).then(|| {
+            let api = Arc::clone(&zookeeper);
+            let rules =
+                PortRules::new(config, Box::new(move |from, login| api.caller(from, login)));
+            Console { pages: pages.clone(), rules }
+        });
         Services {
             has_gateway: config.enable_grpc_gateway,
             api,
-            has_console: config.has_console,
+            console,
             pages,
             access: AccessControl {
                 origins: config.cors.as_deref().map(Arc::from),
                 hosts: config.host_whitelist.as_deref().map(Arc::from),
             },
             redis: Arc::new(redis),
-            zookeeper: Arc::new(ZooKeeperApi::new(config, member, worker, metrics)),
+            zookeeper,
             dynamodb: Arc::new(DynamoDbApi::new(config, member, worker, metrics)),
             builder: builder(config),
         }
@@ -121,7 +130,7 @@ impl Services {
         // As in etcd, HTTP/2 requests are gRPC calls. The exception is that all pages are available over HTTP/2 too.
         let is_grpc = match port {
             Port::Clients if request.version() == Version::HTTP_2 => {
-                let is_page = plain::serves(path) || console::serves(path);
+                let is_page = plain::serves(path) || console::serves(&request);
                 !is_for_gateway && !is_page && path::canonical(path).is_none()
             }
             Port::Grpc => true,
@@ -174,15 +183,16 @@ impl Services {
             Ok(cors) => cors,
             Err(response) => return *response,
         };
-        let gateway = self.has_gateway.then(|| Gateway::new(api));
-        let mut response = match (redirect, &gateway) {
-            (Some(response), _) => response,
-            (None, Some(gateway)) if Gateway::serves(request.uri().path()) => {
+        let gateway = self.has_gateway.then(|| Gateway::new(Arc::clone(&api)));
+        let mut response = match (redirect, &gateway, &self.console) {
+            (Some(response), ..) => response,
+            (None, Some(gateway), _) if Gateway::serves(request.uri().path()) => {
                 gateway.handle(request).await
             }
-            (None, Some(gateway)) if self.has_console && console::serves(request.uri().path()) => {
+            (None, Some(gateway), Some(console)) if console::serves(&request) => {
+                let memory = Charge::new(api.memory());
                 // Web pages from other origins may not use the console, regardless of --cors.
-                return match console::handle(&self.pages, request, is_secure).await {
+                return match console::handle(console, request, is_secure, memory).await {
                     ControlFlow::Break(response) => response,
                     ControlFlow::Continue(call) => gateway.handle(call).await,
                 };
@@ -352,7 +362,7 @@ async fn serve(
         // Attach the client's address, which access rules and limits need. gRPC calls without authentication do not
         // need it, and skip the cost.
         let is_plain = port == Port::DynamoDb || request.version() != Version::HTTP_2;
-        if is_plain || services.pages.member.is_auth_enabled() {
+        if is_plain || services.pages.member.is_auth_enabled() || console::serves(&request) {
             request.extensions_mut().insert(from);
         }
         services.handle(Arc::clone(&api), port, is_secure, request)

@@ -69,12 +69,10 @@ async fn serve_peer(
     }
     let rpcs = TowerToHyperService::new(service);
     let service = service_fn(move |request: Request<Incoming>| {
-        if request.uri().path() == report::PATH {
+        if report::serves(request.uri().path()) {
             let cell = Arc::clone(&cell);
             let report = async move {
-                Ok(report::handle(cell.get(), request.into_parts().0.headers)
-                    .await
-                    .map(Either::Right))
+                Ok(report::handle(cell.get(), request.into_parts().0).await.map(Either::Right))
             };
             return report.boxed().left_future().right_future();
         }

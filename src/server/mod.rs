@@ -20,6 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::api::etcd::METHODS;
 use crate::api::http::Port;
+use crate::api::http::console::timeline;
 use crate::api::redis::{ClientRegistry, disconnect_when_out_of_service};
 use crate::api::zookeeper::check_mechanism;
 use crate::bootstrap::import::DataImport;
@@ -452,6 +453,9 @@ impl WorkerThreads<'_> {
             Arc::clone(&self.metrics.client_memory),
         );
         tasks::spawn("check-readers", Arc::clone(&account).check_readers());
+        if self.config.has_console {
+            tasks::spawn("timeline", timeline::record(Arc::clone(self.member)));
+        }
         let is_enabled = !self.config.redis.listen_urls.is_empty();
         self.metrics.redis.is_enabled.store(is_enabled, Relaxed);
         let is_enabled = !self.config.zookeeper.listen_urls.is_empty();

@@ -69,6 +69,7 @@ const SKIPPED: &[&str] = &[
     "Cargo.lock",
     "console/dist/",
     "console/package-lock.json",
+    "console/src/kubernetes/schema.txt",
     "proto/etcd/",
     "crates/proto/src/generated/",
     "tests/corpus/",

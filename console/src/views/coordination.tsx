@@ -1,13 +1,15 @@
 /** Locks and elections with their waiting clients, and the leases that expire next. */
 import { useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
 import { post } from "../api";
 import { readable, shellWord } from "../bytes";
-import { isEditing } from "../cluster";
-import { type Claim, coordination, type Lease, type Lock } from "../coordination";
+import { isEditing, user } from "../cluster";
+import { type Claim, coordination, type Lease, type Lock, watchCoordination } from "../coordination";
 import * as format from "../format";
+import { address } from "../route";
 import { Careful } from "./edit";
-import { addressOf } from "./keys";
-import { Section } from "./parts";
+
+import { PageHeader, Section } from "./parts";
 
 const SHOWN = 10;
 
@@ -20,7 +22,7 @@ const revoke = (id: string) =>
 function Claimant({ claim }: { claim: Claim }) {
   return (
     <>
-      <a href={addressOf(claim.key)}>
+      <a href={address("key", claim.key)}>
         {claim.value === "" ? `lease ${claim.leaseId}` : readable(claim.value)}
       </a>
       {claim.value !== "" && <span class="faint"> lease {claim.leaseId}</span>}
@@ -75,7 +77,10 @@ function useShort<T>(all: T[]) {
   return { shown: isLong.value ? all : all.slice(0, SHOWN), button };
 }
 
-export function LocksView() {
+/** A user without a permission for all keys cannot know whether there are other locks and leases. */
+const qualifier = (): string => (user.value && user.value !== "root" ? " that you may read" : "");
+
+function LocksView() {
   const { locks = [], isComplete = true } = coordination.value ?? {};
   const { shown, button } = useShort(locks);
   const [first] = locks;
@@ -84,7 +89,7 @@ export function LocksView() {
     <Section id="locks" title="Locks and elections" {...(command ? { command } : {})}>
       {locks.length === 0 && (
         <p class="faint">
-          {coordination.value ? "No lock is held, and no election has a leader." : NOT_READ}
+          {coordination.value ? `There are no locks or elections${qualifier()}.` : NOT_READ}
         </p>
       )}
       <ul class="locks">
@@ -108,13 +113,13 @@ function LeaseRow({ lease }: { lease: Lease }) {
       <span class="path">
         {lease.keys.length === 0 && <span class="faint">no keys</span>}
         {lease.keys.map((key) => (
-          <a key={key} href={addressOf(key)}>
+          <a key={key} href={address("key", key)}>
             {readable(key)}
           </a>
         ))}
         {others > 0 && <span class="faint">and {format.count(others)} more</span>}
       </span>
-      <span class="faint">lease {lease.id}</span>
+      <span class="faint left">lease {lease.id}</span>
       <span class="left">
         {format.duration(left)} of {format.duration(lease.ttlSeconds)}
       </span>
@@ -128,7 +133,7 @@ function LeaseRow({ lease }: { lease: Lease }) {
   );
 }
 
-export function LeasesView() {
+function LeasesView() {
   const { leases = [], leaseCount = 0, isComplete = true } = coordination.value ?? {};
   const { shown, button } = useShort(leases);
   return (
@@ -137,8 +142,8 @@ export function LeasesView() {
         {!coordination.value
           ? NOT_READ
           : leaseCount === 0
-            ? "There are no leases."
-            : `${isComplete ? "" : "At least "}${format.plural(leaseCount, "lease")}, the next to expire first`}
+            ? `There are no leases${qualifier()}.`
+            : `${isComplete ? "" : "At least "}${format.plural(leaseCount, "lease")}${qualifier()}, the next to expire first`}
       </p>
       <ul class="leases">
         {shown.map((lease) => (
@@ -147,5 +152,16 @@ export function LeasesView() {
       </ul>
       {button}
     </Section>
+  );
+}
+
+export function CoordinationPage() {
+  useEffect(watchCoordination, []);
+  return (
+    <>
+      <PageHeader title="Locks and leases" />
+      <LocksView />
+      <LeasesView />
+    </>
   );
 }

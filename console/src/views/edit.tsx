@@ -170,7 +170,10 @@ export function NewKey({ created }: { created: (key: Bytes) => void }) {
     event.preventDefault();
     const form = event.target as HTMLFormElement;
     const fields = new FormData(form);
-    const [key, value] = [fromText(String(fields.get("key"))), fromText(String(fields.get("value")))];
+    const [key, value] = [
+      fromText(String(fields.get("key"))),
+      fromText(String(fields.get("value")).replaceAll("\r\n", "\n")),
+    ];
     try {
       const isSaved = key !== EMPTY && (await change({ key, value, seen: 0, keepsLease: false }));
       message.value = isSaved ? "Created." : "The key already exists.";
@@ -183,15 +186,18 @@ export function NewKey({ created }: { created: (key: Bytes) => void }) {
     }
   };
   return (
-    <form class="new" onSubmit={submit}>
-      <label>
-        New key <input name="key" required autocomplete="off" spellcheck={false} />
-      </label>
-      <label>
-        Value <input name="value" autocomplete="off" spellcheck={false} />
-      </label>
-      <button type="submit">Create</button>
-      <span role="status">{message.value}</span>
-    </form>
+    <details class="new">
+      <summary>Create a key</summary>
+      <form onSubmit={submit}>
+        <label>
+          New key <input name="key" required autocomplete="off" spellcheck={false} />
+        </label>
+        <label>
+          Value <textarea name="value" rows={3} spellcheck={false} />
+        </label>
+        <button type="submit">Create</button>
+        <span role="status">{message.value}</span>
+      </form>
+    </details>
   );
 }

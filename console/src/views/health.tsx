@@ -9,7 +9,9 @@ const SIGNS = { good: "✓", warning: "!", bad: "✕" };
 /** The number of consecutive failures before the page reports them. An election takes a second or two. */
 const FAILURES_SHOWN = 2;
 
-export function HealthView() {
+/** On the overview, the sentence is the title. Other pages show it only if there is a problem. */
+export function HealthView({ isTitle }: { isTitle: boolean }) {
+  const Heading = isTitle ? "h1" : "h2";
   const found = overview.value;
   if (failures.value >= FAILURES_SHOWN || found === undefined) {
     const own = found?.members.find((member) => member.id === found.member_id);
@@ -21,24 +23,27 @@ export function HealthView() {
     return (
       <section class={`health ${failures.value === 0 ? "" : "bad"}`} aria-label="Health">
         <div role="status">
-          <h1>{text}</h1>
+          <Heading>{text}</Heading>
         </div>
         {found && <Others />}
       </section>
     );
   }
   const { level, sentence, steps } = healthOf(found);
+  if (level === "good" && !isTitle) {
+    return null;
+  }
   return (
     <section class={`health ${level}`} aria-label="Health">
       <div role="status">
-        <h1>
+        <Heading>
           <span class="sign" aria-hidden="true">
             {SIGNS[level]}
           </span>
           {sentence}
-        </h1>
+        </Heading>
       </div>
-      {steps.length > 0 && (
+      {isTitle && steps.length > 0 && (
         <ol class="steps">
           {steps.map(({ text, command }) => (
             <li key={text}>

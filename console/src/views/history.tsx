@@ -51,7 +51,7 @@ export function HistoryView({ history }: { history: History }) {
   const isFirst = history.starts.value.length === 0;
   return (
     <div class="history">
-      <h4>History</h4>
+      <h3>History</h3>
       {isEditing.value && <TimeForm review={review} />}
       {open.value && (
         <Review key={open.value.id} scope={history.scope} target={open.value.target} close={close} />

@@ -7,7 +7,7 @@ import * as format from "../format";
 import type { Revision } from "../history";
 import { EditKey } from "./edit";
 import { HistoryView, stamp, useHistory } from "./history";
-import { Command } from "./parts";
+import { Command, Facts } from "./parts";
 import { Value } from "./value";
 
 interface State {
@@ -48,14 +48,14 @@ export function KeyView({ name }: { name: Bytes }) {
   const last = deletion ?? (newest?.number === pair?.modRevision ? newest : undefined);
   return (
     <article aria-label={`Key ${readable(name)}`}>
-      <h3 class="path">{readable(name)}</h3>
+      <h2 class="path">{readable(name)}</h2>
       {error && <p class="error">{error}</p>}
       {isGone && (
         <p class="error">{pair ? "The key was deleted. Its last version:" : "The key does not exist."}</p>
       )}
       {pair && (
         <>
-          <Facts pair={pair} last={last} />
+          <KeyFacts pair={pair} last={last} />
           <Value value={pair.value} />
           <p class="same">
             <Command
@@ -74,7 +74,7 @@ export function KeyView({ name }: { name: Bytes }) {
 }
 
 /** `last` is the revision that wrote or deleted `pair`, if that is known. */
-function Facts({ pair, last }: { pair: Pair; last: Revision | undefined }) {
+function KeyFacts({ pair, last }: { pair: Pair; last: Revision | undefined }) {
   const facts: [string, string][] = [
     ["Changed", `revision ${format.count(pair.modRevision)}`],
     ["Created", `revision ${format.count(pair.createRevision)}`],
@@ -85,14 +85,5 @@ function Facts({ pair, last }: { pair: Pair; last: Revision | undefined }) {
   if (last) {
     facts.unshift([last.number === pair.modRevision ? "Last change" : "Deleted", stamp(last)]);
   }
-  return (
-    <dl class="facts">
-      {facts.map(([name, value]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd>{value}</dd>
-        </div>
-      ))}
-    </dl>
-  );
+  return <Facts facts={facts} />;
 }

@@ -1,55 +1,38 @@
-/** The tree of keys, and the selected key or folder. */
-import { signal, useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
-import { everything, parentPath, readableRoots } from "../access";
-import { needsLogin } from "../api";
-import { type Bytes, fromText, fromUrl, prefixEnd, shellWord, toUrl } from "../bytes";
-import { figure, isEditing, overview } from "../cluster";
+/** The tree of etcd's keys, the search, and the selected key or folder. */
+import { useSignal } from "@preact/signals";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { everything, readableRoots } from "../access";
+import { post } from "../api";
+import { type Bytes, fromBase64, prefixEnd, readable, toBase64 } from "../bytes";
+import { figure, isEditing, ownMember, user } from "../cluster";
 import type { Scope } from "../history";
 import { keepCurrent, liveness } from "../live";
-import { type Folder, folder, KeyTree } from "../tree";
+import { chained } from "../pager";
+import { address, replaceAddress, rest, view } from "../route";
+import { type Folder, KeyTree } from "../tree";
 import { NewKey } from "./edit";
 import { KeyView } from "./key";
-import { Section } from "./parts";
+import { usePager } from "./loading";
+import { Detail } from "./parts";
 import { prefixOf, RangeView, rangeName } from "./range";
+import { PagedTable, SearchForm } from "./table";
 import { TreeView } from "./tree";
 
-/** The address of a key is `#/key/PATH`, and that of a folder `#/prefix/PATH`, percent-encoded. */
-const KEY_ADDRESS = "#/key/";
-const PREFIX_ADDRESS = "#/prefix/";
-
+/** The address of a key is `#/key/PATH`, and that of a folder `#/prefix/PATH`. */
 function scopeOfAddress(): Scope | undefined {
-  const { hash } = location;
-  if (hash.startsWith(PREFIX_ADDRESS)) {
-    const prefix = fromUrl(hash.slice(PREFIX_ADDRESS.length));
-    return { key: prefix || everything().start, end: prefixEnd(prefix) };
+  if (view.value === "prefix") {
+    return { key: rest.value || everything().start, end: prefixEnd(rest.value) };
   }
-  return hash.startsWith(KEY_ADDRESS) ? { key: fromUrl(hash.slice(KEY_ADDRESS.length)) } : undefined;
+  return view.value === "key" ? { key: rest.value } : undefined;
 }
 
-const selected = signal<Scope | undefined>(scopeOfAddress());
-const showKey = () => document.getElementById("key")?.scrollIntoView({ block: "nearest" });
-addEventListener("hashchange", () => {
-  selected.value = scopeOfAddress() ?? selected.value;
-  showKey();
-});
-/** Whether the selected key is shown below the tree instead of beside it. */
-const isNarrow = matchMedia("(max-width: 899px)");
-
-export const addressOf = (key: Bytes): string => KEY_ADDRESS + toUrl(key);
-
-function select(scope: Scope): void {
-  selected.value = scope;
-  if (scope.end === undefined) {
-    history.replaceState(null, "", addressOf(scope.key));
-    // A folder does not scroll the tree out of sight, because the user is probably on the way to a key.
-    if (isNarrow.matches) {
-      requestAnimationFrame(showKey);
-    }
-    return;
-  }
-  const prefix = prefixOf(scope.key, scope.end);
-  history.replaceState(null, "", prefix === undefined ? "#" : PREFIX_ADDRESS + toUrl(prefix));
+function addressOf({ key, end }: Scope): string {
+  const prefix = end && prefixOf(key, end);
+  return end === undefined
+    ? address("key", key)
+    : prefix === undefined
+      ? "#/keys"
+      : address("prefix", prefix);
 }
 
 const LIVENESS = {
@@ -60,21 +43,13 @@ const LIVENESS = {
 
 const NO_LEADER = "this member has no leader, so newer changes may be missing";
 
-/** The root of the tree for a search by prefix. */
-const found = (prefix: Bytes): Folder[] => [folder(parentPath(prefix), prefix, prefixEnd(prefix))];
-
-/** A tree that is kept current while it is shown. */
-function useTree(prefix: string, user: string | null | undefined) {
+/** The tree of the keys that the user may read. It is kept current while it is shown. */
+function useTree(): KeyTree | undefined {
   const tree = useSignal<KeyTree | undefined>(undefined);
-  const isLoggedIn = !needsLogin.value;
   useEffect(() => {
-    if (user === undefined || !isLoggedIn) {
-      return;
-    }
     const stop = new AbortController();
     const begin = async () => {
-      const roots =
-        prefix === "" ? await readableRoots(user).catch(() => [everything()]) : found(fromText(prefix));
+      const roots = await readableRoots(user.value ?? null);
       const fresh = new KeyTree(roots);
       const [first, ...others] = roots;
       if (first && others.length === 0) {
@@ -87,67 +62,97 @@ function useTree(prefix: string, user: string | null | undefined) {
     };
     begin();
     return () => stop.abort();
-  }, [prefix, user, isLoggedIn]);
+  }, []);
   return tree.value;
 }
 
-function Selection() {
-  if (selected.value === undefined) {
-    return <p class="faint">Choose a key or a folder to see who changed what, and when.</p>;
-  }
-  const { key, end } = selected.value;
-  if (end === undefined) {
-    return <KeyView key={key} name={key} />;
-  }
-  return <RangeView key={JSON.stringify([key, end])} start={key} end={end} />;
+function Matches({
+  roots,
+  search,
+  selected,
+}: {
+  roots: Folder[];
+  search: string;
+  selected: Scope | undefined;
+}) {
+  const source = chained<Folder, Bytes, string>(roots, async ({ start, end }, key = toBase64(start)) => {
+    const request = { key, range_end: toBase64(end), search };
+    const found = await post<{ keys: string[]; next: string | null }>("etcd/keys", request);
+    return { rows: found.keys.map(fromBase64), next: found.next ?? undefined };
+  });
+  const link = (key: Bytes) => <a href={address("key", key)}>{readable(key)}</a>;
+  return (
+    <PagedTable
+      label="Matching keys"
+      pager={usePager(source, [search])}
+      columns={[{ title: "Key", class: "main code", cell: link }]}
+      empty="No keys match."
+      isSelected={(key) => key === selected?.key}
+    />
+  );
 }
 
-export function KeysView() {
-  const prefix = useSignal("");
-  const tree = useTree(prefix.value, overview.value?.user);
-  const search = (event: SubmitEvent) => {
-    event.preventDefault();
-    prefix.value = String(new FormData(event.target as HTMLFormElement).get("prefix"));
-  };
-  const own = overview.value?.members.find((member) => member.id === overview.value?.member_id);
-  const isAlone = own !== undefined && figure(own, "etcd_server_has_leader") === 0;
+function Summary({ tree, select }: { tree: KeyTree; select: (scope: Scope) => void }) {
+  const isAlone = ownMember.value !== undefined && figure(ownMember.value, "etcd_server_has_leader") === 0;
   const state = isAlone ? "off" : liveness.value;
-  const version = tree?.version.value;
-  // A single root has no row in the tree, so a button selects it.
-  const root = tree?.roots.length === 1 ? tree.roots[0] : undefined;
-  const total = version === undefined ? undefined : root?.keys;
-  const form = (
-    <form class="search" onSubmit={search}>
-      <label for="prefix">Begins with</label>
-      <input id="prefix" name="prefix" autocomplete="off" spellcheck={false} placeholder="/app/" />
-      <button type="submit">Find</button>
-    </form>
-  );
-  const command = `quoratectl tree ${prefix.value ? shellWord(fromText(prefix.value)) : ""}`.trim();
+  const root = tree.roots.length === 1 ? tree.roots[0] : undefined;
   return (
-    <Section id="keys" title="Keys" side={form} command={command}>
-      <div class="summary">
-        <p class="faint" role="status">
-          {total !== undefined && `${total.toLocaleString("en-US")} keys · `}
-          <span class={`live ${state}`}>{isAlone ? NO_LEADER : LIVENESS[state]}</span>
-        </p>
-        {root && (
-          <button type="button" class="quiet" onClick={() => select({ key: root.start, end: root.end })}>
-            History of {rangeName(root.start, root.end)}
-          </button>
+    <div class="summary">
+      <p role="status" class={`faint live ${state}`}>
+        {isAlone ? NO_LEADER : LIVENESS[state]}
+      </p>
+      {root && (
+        <button type="button" class="quiet" onClick={() => select({ key: root.start, end: root.end })}>
+          History of {rangeName(root.start, root.end)}
+        </button>
+      )}
+    </div>
+  );
+}
+
+export function KeysPage() {
+  const [search, setSearch] = useState("");
+  const tree = useTree();
+  // A range that is no prefix has no address, so the selection is kept here, too.
+  const [chosen, setChosen] = useState<Scope | undefined>(undefined);
+  const selected = scopeOfAddress() ?? chosen;
+  const chosenAddress = useRef("");
+  const select = (scope: Scope) => {
+    setChosen(scope);
+    chosenAddress.current = addressOf(scope);
+    replaceAddress(chosenAddress.current);
+  };
+  useEffect(() => {
+    // Follow links, but leave the folders alone that the user opens and closes.
+    if (selected && search === "" && addressOf(selected) !== chosenAddress.current) {
+      tree?.reveal(selected.key);
+    }
+  }, [tree, search, selected?.key, selected?.end]);
+  const isKey = selected !== undefined && selected.end === undefined;
+  return (
+    <div class="panes">
+      <div class="panel">
+        <SearchForm label="Search keys" search={setSearch} />
+        {isEditing.value && <NewKey created={(key) => location.assign(address("key", key))} />}
+        {tree?.roots.length === 0 && <p class="empty">There are no keys that you may read.</p>}
+        {tree && tree.roots.length > 0 && (
+          <>
+            {search ? (
+              <Matches {...{ search, selected }} roots={tree.roots} />
+            ) : (
+              <TreeView {...{ tree, selected, select }} />
+            )}
+            <Summary tree={tree} select={select} />
+          </>
         )}
       </div>
-      {isEditing.value && <NewKey created={(key) => select({ key })} />}
-      <div class="panes">
-        {tree ? (
-          <TreeView key={prefix.value} tree={tree} selected={selected.value} select={select} />
-        ) : (
-          <div class="tree" />
+      <Detail of={isKey ? selected.key : undefined}>
+        {isKey && <KeyView key={selected.key} name={selected.key} />}
+        {selected?.end !== undefined && (
+          <RangeView key={JSON.stringify(selected)} start={selected.key} end={selected.end} />
         )}
-        <div class="pane" id="key">
-          <Selection />
-        </div>
-      </div>
-    </Section>
+        {!selected && <p class="empty">Choose a key or a folder to see who changed what, and when.</p>}
+      </Detail>
+    </div>
   );
 }

@@ -1,9 +1,11 @@
 /** A card for each member. */
 import { post } from "../api";
-import { callsOf, figure, history, isEditing, type Member, type Overview, overview, rates } from "../cluster";
+import { APIS, serves } from "../apis";
+import { figure, isEditing, type Member, type Overview, overview } from "../cluster";
 import * as format from "../format";
 import { certificateSeconds, entriesBehind, freeDiskBytes, isSilent, leaderOf, nameOf } from "../health";
-import { Chart, Section } from "./parts";
+import { sum, timeline } from "../timeline";
+import { Command, Facts, Section } from "./parts";
 
 function roleOf(member: Member, found: Overview): string {
   if (member.error !== null) {
@@ -57,9 +59,10 @@ function MakeLeader({ member, found }: { member: Member; found: Overview }) {
 
 function Card({ member, found }: { member: Member; found: Overview }) {
   const role = roleOf(member, found);
-  const calls = rates((it) => callsOf(it, member.id)).at(-1);
+  const requests = timeline.value.get(member.id)?.[0]?.requests;
   const facts: [string, string][] = [
-    ["Release", member.report?.release ?? (member.error === null ? "older" : "–")],
+    ["Release", member.report?.release ?? "older"],
+    ["Requests", optional(requests && sum(requests), format.perSecond)],
     ["Read latency", optional(member.report?.read_ms, format.milliseconds)],
     [
       "Behind",
@@ -69,36 +72,30 @@ function Card({ member, found }: { member: Member; found: Overview }) {
     ["Free disk", optional(freeDiskBytes(member), format.bytes)],
     ["Memory", optional(figure(member, "process_resident_memory_bytes"), format.bytes)],
     ["Certificate", certificate(member)],
-    ["Calls", optional(calls, (it) => `${format.short(it)}/s`)],
   ];
-  const latency = history(
-    (it) => it.members.find(({ id }) => id === member.id)?.report?.read_ms ?? undefined,
-  );
   return (
     <li class={`card ${role === "down" ? "down" : ""}`}>
-      <h3>
-        {nameOf(member)} <span class={`role ${role.replace(" ", "-")}`}>{role}</span>
-      </h3>
+      <header>
+        <h3>
+          {nameOf(member)} <span class={`pill ${role.replace(" ", "-")}`}>{role}</span>
+        </h3>
+        <span class="served">
+          {APIS.filter((api) => serves(member, api)).map((api) => (
+            <span
+              key={api.id}
+              class={`dot ${api.id}`}
+              role="img"
+              aria-label={`Serves ${api.name}`}
+              title={`Serves ${api.name}`}
+            />
+          ))}
+        </span>
+      </header>
       <p class="faint">
         {member.client_urls.join(", ") || member.peer_urls.join(", ")}
         {member.id === found.member_id && " · serves this page"}
       </p>
-      {member.error !== null && <p class="error">{member.error}</p>}
-      <dl>
-        {facts.map(([name, value]) => (
-          <div key={name}>
-            <dt>{name}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
-      </dl>
-      <Chart
-        title={`Read latency of ${nameOf(member)}`}
-        series={latency}
-        format={format.milliseconds}
-        height={28}
-        isSmall
-      />
+      {member.error === null ? <Facts facts={facts} class="grid" /> : <p class="error">{member.error}</p>}
       <MakeLeader member={member} found={found} />
     </li>
   );
@@ -107,7 +104,7 @@ function Card({ member, found }: { member: Member; found: Overview }) {
 export function MembersView() {
   const found = overview.value;
   return (
-    <Section id="members" title="Members" command="quoratectl top">
+    <Section id="members" title="Members" side={<Command text="quoratectl top" />}>
       <ul class="cards">
         {found?.members.map((member) => (
           <Card key={member.id} member={member} found={found} />

@@ -1,7 +1,7 @@
 /** Small parts that several views share. */
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
-import type { Series } from "../cluster";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "../api";
 
 /** A command for a terminal, with a button that copies it where browsers allow that. */
 export function Command({ text }: { text: string }) {
@@ -13,7 +13,11 @@ export function Command({ text }: { text: string }) {
   };
   return (
     <span class="command">
-      <code>{text}</code>
+      <code>
+        {text.split(/(?<= )/).map((word, at) => (
+          <span key={at}>{word}</span>
+        ))}
+      </code>
       {navigator.clipboard && (
         <button type="button" class="quiet" onClick={copy} aria-label={`Copy the command ${text}`}>
           {isCopied ? "Copied" : "Copy"}
@@ -34,7 +38,7 @@ interface SectionProps {
 
 export function Section({ id, title, command, side, children }: SectionProps) {
   return (
-    <section id={id} aria-labelledby={`${id}-title`}>
+    <section class="panel" id={id} aria-labelledby={`${id}-title`}>
       <header>
         <h2 id={`${id}-title`}>{title}</h2>
         {side}
@@ -42,64 +46,63 @@ export function Section({ id, title, command, side, children }: SectionProps) {
       {children}
       {command && (
         <p class="same">
-          The same in a terminal: <Command text={command} />
+          <Command text={command} />
         </p>
       )}
     </section>
   );
 }
 
-const WIDTH = 300;
-
-/** The SVG path of a line, which is interrupted at gaps. */
-export function linePath(series: Series, height: number, length: number, max: number): string {
-  const step = WIDTH / (length - 1);
-  const begin = length - series.length;
-  let isDrawn = false;
-  return series
-    .map((value, index) => {
-      if (value === undefined) {
-        isDrawn = false;
-        return "";
-      }
-      const point = `${((begin + index) * step).toFixed(1)} ${(height - 2 - (value / max) * (height - 4)).toFixed(1)}`;
-      const command = isDrawn ? "L" : "M";
-      isDrawn = true;
-      return command + point;
-    })
-    .join("");
-}
-
-interface ChartProps {
-  title: string;
-  series: Series;
-  format: (value: number) => string;
-  height?: number;
-  isSmall?: boolean;
-}
-
-/** The minimum number of samples on the time axis: one minute. */
-const LENGTH_MIN = 30;
-
-/** Up to five minutes of one metric. */
-export function Chart({ title, series, format, height = 56, isSmall = false }: ChartProps) {
-  const known = series.filter((value) => value !== undefined);
-  const [now, max] = [series.at(-1), Math.max(0, ...known)];
-  const text = now === undefined ? "no data" : format(now);
-  const label = `${title}: now ${text}, at most ${format(max)} in the last five minutes`;
+export function PageHeader({ title, children }: { title: string; children?: ComponentChildren }) {
   return (
-    <figure class={isSmall ? "chart small" : "chart"}>
-      {!isSmall && (
-        <figcaption>
-          <span>{title}</span>
-          <strong>{text}</strong>
-        </figcaption>
-      )}
-      <svg viewBox={`0 0 ${WIDTH} ${height}`} preserveAspectRatio="none" role="img" aria-label={label}>
-        <path class="ground" d={`M0 ${height - 2}H${WIDTH}`} />
-        <path class="line" d={linePath(series, height, Math.max(LENGTH_MIN, series.length), max || 1)} />
-      </svg>
-      {!isSmall && <p class="faint">at most {format(max)}</p>}
-    </figure>
+    <header class="title">
+      <h1>{title}</h1>
+      {children}
+    </header>
+  );
+}
+
+/** Pairs of a name and a text. `class` selects the layout. */
+export function Facts({ facts, class: layout = "" }: { facts: [string, string][]; class?: string }) {
+  return (
+    <dl class={`facts ${layout}`}>
+      {facts.map(([name, text]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{text}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function Problem({ error }: { error: unknown }) {
+  return error === undefined ? null : (
+    <p class="problem" role="alert">
+      {messageOf(error)}
+    </p>
+  );
+}
+
+interface DetailProps {
+  /** What is selected. On a narrow screen the panel is below the list, so it scrolls into view when this changes. */
+  of: string | undefined;
+  /** Shown in place of missing children. */
+  hint?: string;
+  children: ComponentChildren;
+}
+
+/** The panel with the selected entry of a list. */
+export function Detail({ of, hint, children }: DetailProps) {
+  const panel = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    if (of !== undefined && matchMedia("(max-width: 1099px)").matches) {
+      panel.current?.scrollIntoView();
+    }
+  }, [of]);
+  return (
+    <div class="panel detail" ref={panel}>
+      {children || <p class="empty">{hint}</p>}
+    </div>
   );
 }

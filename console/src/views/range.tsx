@@ -21,7 +21,7 @@ export function RangeView({ start, end }: { start: Bytes; end: Bytes }) {
   const [name, prefix] = [rangeName(start, end), prefixOf(start, end)];
   return (
     <article aria-label={`Range ${name}`}>
-      <h3 class="path">{name}</h3>
+      <h2 class="path">{name}</h2>
       <HistoryView history={history} />
       {prefix !== undefined && (
         <p class="same">

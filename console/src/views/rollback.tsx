@@ -14,7 +14,7 @@ export function TimeForm({ review }: { review: (target: Target) => void }) {
     review({ timeMs: endOfSecond(field) });
   };
   return (
-    <form class="new" onSubmit={submit}>
+    <form class="when" onSubmit={submit}>
       <label>
         Local time{" "}
         <input

@@ -22,6 +22,11 @@ interface TreeProps {
 const scopeOf = (entry: Entry): Scope =>
   entry.kind === "key" ? { key: entry.path } : { key: entry.start, end: entry.end };
 
+function isRowOf(row: Row, scope: Scope | undefined): boolean {
+  const { key, end } = scopeOf(row.entry);
+  return row.note === undefined && key === scope?.key && end === scope.end;
+}
+
 /** The range of visible rows, which changes when the box is scrolled. */
 function useWindow(rowCount: number) {
   const box = useRef<HTMLDivElement>(null);
@@ -119,6 +124,17 @@ export function TreeView({ tree, selected, select }: TreeProps) {
   const [active, setActive] = useActive(rows);
   const { box, first, last, show, page } = useWindow(rows.length);
   const inSight = rows.slice(first, last);
+  // Scroll to the selection of a link once the tree has loaded it.
+  const selectedAt = useMemo(
+    () => rows.findIndex((row) => isRowOf(row, selected)),
+    [rows, selected?.key, selected?.end],
+  );
+  useEffect(() => {
+    if (selectedAt >= 0) {
+      setActive(selectedAt);
+      show(selectedAt);
+    }
+  }, [selectedAt >= 0, selected?.key, selected?.end]);
   useEffect(() => {
     for (const row of inSight) {
       if (row.note === "more") {
@@ -157,8 +173,7 @@ export function TreeView({ tree, selected, select }: TreeProps) {
       <div role="none" style={{ height: `${rows.length * ROW_PIXELS}px` }}>
         {inSight.map((row, offset) => {
           const index = first + offset;
-          const { key, end } = scopeOf(row.entry);
-          const isSelected = row.note === undefined && key === selected?.key && end === selected.end;
+          const isSelected = index === selectedAt;
           const choose = () => {
             setActive(index);
             use(row);

@@ -3,6 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import type { Bytes } from "../bytes";
 import * as format from "../format";
+import { tokens } from "../highlight";
 import { difference, SHOWN_MAX, shown } from "../values";
 
 interface ScrolledProps {
@@ -21,18 +22,30 @@ function Scrolled({ label, isDifference = false, children }: ScrolledProps) {
   );
 }
 
-export function Value({ value }: { value: Bytes }) {
-  const { text, format: kind, isCut } = shown(value);
+/** `length` is the length of the whole value, if `value` is only its beginning. */
+export function Value({ value, length = value.length }: { value: Bytes; length?: number }) {
+  const { content, kind, isCut } = useMemo(() => {
+    const { text, format: kind, syntax, isCut } = shown(value);
+    const content =
+      syntax &&
+      tokens(text, syntax).map((it, at) =>
+        it.kind ? (
+          <span key={at} class={`token ${it.kind}`}>
+            {it.text}
+          </span>
+        ) : (
+          it.text
+        ),
+      );
+    return { content: content ?? text, kind, isCut };
+  }, [value]);
+  const part = `only the first ${format.bytes(kind === "binary" ? SHOWN_MAX / 4 : SHOWN_MAX)}`;
+  const notes = [kind !== "text" && kind, (isCut || value.length < length) && part].filter(Boolean);
   return (
-    <>
-      <Scrolled label="Value">{value === "" ? <span class="faint">empty</span> : text}</Scrolled>
-      {(kind !== "text" || isCut) && (
-        <p class="faint">
-          {kind}
-          {isCut && `, the first ${format.bytes(kind === "binary" ? SHOWN_MAX / 4 : SHOWN_MAX)}`}
-        </p>
-      )}
-    </>
+    <div class="value">
+      <Scrolled label="Value">{value === "" ? <span class="faint">empty</span> : content}</Scrolled>
+      {notes.length > 0 && <p class="format">{notes.join(", ")}</p>}
+    </div>
   );
 }
 

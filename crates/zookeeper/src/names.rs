@@ -172,6 +172,13 @@ impl Children {
         self.len == 0
     }
 
+    /// The first name that sorts after `name`, in logarithmic time.
+    pub fn first_after(&self, name: &str) -> Option<&str> {
+        let after = self.pages.partition_point(|page| first_name(page) <= name.as_bytes());
+        let mut rest = self.pages[after.saturating_sub(1)..].iter().flat_map(|page| entries(page));
+        rest.find(|entry| entry.name > name.as_bytes()).map(|entry| text(entry.name))
+    }
+
     /// The names in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.pages.iter().flat_map(|page| entries(page)).map(|entry| text(entry.name))

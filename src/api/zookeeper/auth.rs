@@ -34,7 +34,7 @@ impl ServerConfig {
     }
 
     /// Whether a client with the identities `ids` may send requests other than those that authenticate it.
-    fn admits(&self, ids: &[Id]) -> bool {
+    pub(super) fn admits(&self, ids: &[Id]) -> bool {
         let has_one_of = |schemes: &[&str]| ids.iter().any(|id| schemes.contains(&&*id.scheme));
         self.settings.required_schemes().is_none_or(has_one_of)
             && (!self.is_protected || ids.iter().any(is_trusted))

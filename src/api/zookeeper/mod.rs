@@ -12,7 +12,7 @@
 //!
 //! - `connection`: buffered socket. `establish`: the first message, which opens a session. `session`: its requests.
 //! - `requests`: requests other than writes and plain reads. `auth`, `sasl`, `jaas`: identities of clients.
-//! - `server`: the state that connections share.
+//! - `server`: the state that connections share. `sessionless`: the identities with which the console reads.
 //! - `status`: the state of the member for monitoring. `words`: the four-letter words (ZooKeeper's monitoring
 //!   commands). `admin`: the same information over HTTP.
 
@@ -25,6 +25,7 @@ mod requests;
 mod sasl;
 mod server;
 mod session;
+mod sessionless;
 mod status;
 mod words;
 

@@ -1,105 +1,40 @@
-// Tests the console in a headless Chromium, with clicks and keystrokes like those of a user:
-//
-//   node browser.js ENDPOINT,… PID,…
+// Tests the console in a headless Chromium, with clicks and keystrokes like those of a user. This file has the tests of
+// etcd's keys and of failures, and runs those of pages.js. test.sh describes the members in environment variables.
 //
 // The members must be new and without users. Two of them are killed at the end.
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
+import { base64, call, endpoints, put } from "./clients.js";
+import { addUsers, fill, HOSTILE, SCRIPT } from "./data.js";
+import { allPages, overview, pageLooks } from "./pages.js";
+import { button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
 
-const endpoints = process.argv[2].split(",");
-const processes = process.argv[3].split(",").map(Number);
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+const processes = process.env.MEMBER_PIDS.split(" ").map(Number);
 
-const MANY = 100_000;
-const HOSTILE = "<img src=x onerror=document.title='hacked'>";
-
-async function call(path, body, endpoint = endpoints[0]) {
-  const response = await fetch(`${endpoint}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
-  assert.equal(response.status, 200, `${path}: ${await response.clone().text()}`);
-  return response.json();
-}
-
-const base64 = (text) => Buffer.from(text).toString("base64");
-const put = (key, value, more = {}) => call("kv/put", { key: base64(key), value: base64(value), ...more });
-
-async function fill() {
-  for (let first = 0; first < MANY; first += 100) {
-    const name = (number) => base64(`/many/${String(first + number).padStart(6, "0")}`);
-    const success = Array.from({ length: 100 }, (_, number) => ({
-      request_put: { key: name(number), value: base64("x") },
-    }));
-    await call("kv/txn", { success });
-  }
-  for (const workers of [4, 5, 6]) {
-    await put("/app/web.json", `{"listen":":80","workers":${workers}}`);
-  }
-  await put(`/app/${HOSTILE}`, `<script>document.title = "hacked"</script>${HOSTILE}`);
-  for (const value of ["", ""]) {
-    const { ID } = await call("lease/grant", { TTL: 600 });
-    await put(`jobs/${BigInt(ID).toString(16)}`, value, { lease: ID });
-  }
-}
-
-/** Opens a page whose errors fail the test, except network errors, which are expected when a member is killed. */
-async function open(browser, url, options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ...options });
-  const page = await context.newPage();
-  page.setDefaultTimeout(20_000);
-  page.problems = [];
-  page.on("pageerror", (error) => page.problems.push(error.message));
-  page.on("console", (message) => {
-    if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) {
-      page.problems.push(message.text());
-    }
-  });
-  await page.goto(`${url}/console/`);
-  return page;
-}
-
-const row = (page, name) => page.getByRole("treeitem").filter({ has: page.getByText(name, { exact: true }) });
-
-const button = (within, name) => within.getByRole("button", { name, exact: true });
+const KEYS = { address: "keys" };
 
 /** The entry of a revision in the history that is shown. */
 const revisionRow = (page, revision) =>
   page.getByRole("listitem", { name: `Revision ${Number(revision).toLocaleString("en-US")}`, exact: true });
 
-/** No content is cut off, and contrast and accessible names conform to WCAG 2.2 AA. */
-async function checkLooks(page, name) {
-  if (process.env.CONSOLE_PICTURES) {
-    await page.screenshot({ path: `${process.env.CONSOLE_PICTURES}/${name}.png`, fullPage: true });
-  }
-  const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  assert.ok(wide <= 0, `the page is ${wide} pixels too wide: ${name}`);
-  await page.evaluate(axe);
-  const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"];
-  const { violations } = await page.evaluate((values) => globalThis.axe.run({ runOnly: values }), tags);
-  const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
-  assert.deepEqual(found, [], name);
-}
-
 /** A key, and a folder with the review of a rollback, at two widths and in both colour schemes. */
 async function looks(browser) {
   for (const width of [390, 1440]) {
     for (const colorScheme of ["light", "dark"]) {
-      const options = { viewport: { width, height: 900 }, colorScheme, bypassCSP: true };
+      const options = { ...KEYS, viewport: { width, height: 900 }, colorScheme, bypassCSP: true };
       const page = await open(browser, endpoints[0], options);
       await row(page, "/").click();
       await row(page, "app/").click();
       await row(page, "web.json").click();
       await page.getByText("Last change", { exact: true }).waitFor();
       await page.getByLabel("Editing").check();
-      await page.getByText("1 waiting").waitFor();
       await checkLooks(page, `${width}-${colorScheme}`);
       await row(page, "app/").click();
       await page.getByRole("heading", { name: "/app/…" }).waitFor();
       await button(page, "Roll back to here").last().click();
       await button(page, "Roll back 2 keys").waitFor();
       await checkLooks(page, `${width}-${colorScheme}-rollback`);
-      assert.deepEqual(page.problems, []);
-      await page.context().close();
+      await close(page);
     }
   }
 }
@@ -108,6 +43,7 @@ async function looks(browser) {
 async function keyboard(browser) {
   const page = await open(browser, endpoints[0]);
   await page.getByText("All is well: 3 of 3 members respond, and one may fail.").waitFor();
+  await link(page.getByRole("navigation"), "etcd").press("Enter");
   await row(page, "/").waitFor();
   const press = async (...keys) => {
     for (const key of keys) {
@@ -142,26 +78,21 @@ async function keyboard(browser) {
   await press("Escape");
   await page.getByRole("dialog").waitFor({ state: "detached" });
   assert.ok(await oldest.evaluate((it) => it === document.activeElement), "the focus returns");
-  assert.deepEqual(page.problems, []);
-  await page.context().close();
+  await close(page);
 }
 
 /** Keys and values are never interpreted as HTML. Concurrent edits appear at once and are not silently overwritten. */
 async function keys(browser) {
-  const page = await open(browser, endpoints[1]);
-  assert.equal(await page.getByRole("button", { name: "Create", exact: true }).count(), 0, "read-only at first");
+  const page = await open(browser, endpoints[1], KEYS);
   await row(page, "/").click();
+  assert.equal(await page.getByText("Create a key").count(), 0, "read-only at first");
   await row(page, "app/").click();
   await row(page, HOSTILE).click();
-  const script = `<script>document.title = "hacked"</script>${HOSTILE}`;
-  await page.getByLabel("Value", { exact: true }).getByText(script).waitFor();
-  assert.equal(await page.title(), "Quorate");
-  await page.getByLabel("Begins with").fill("/app/w");
-  await page.getByLabel("Begins with").press("Enter");
+  await page.getByLabel("Value", { exact: true }).getByText(SCRIPT).waitFor();
+  await search(page, "Search keys", "/app/w");
   await row(page, HOSTILE).waitFor({ state: "detached" });
-  await row(page, "web.json").waitFor();
-  await page.getByLabel("Begins with").fill("/app/");
-  await page.getByLabel("Begins with").press("Enter");
+  await link(page, "/app/web.json").waitFor();
+  await search(page, "Search keys", "");
   await row(page, HOSTILE).waitFor();
   await put("/app/new", "1");
   await row(page, "new").click();
@@ -178,9 +109,14 @@ async function keys(browser) {
   await page.getByRole("button", { name: "Delete", exact: true }).click();
   await page.getByRole("alertdialog").getByRole("button", { name: "Delete", exact: true }).click();
   await page.getByText("The key was deleted.").waitFor();
-  assert.equal(await row(page, "new").count(), 0);
-  assert.deepEqual(page.problems, []);
-  await page.context().close();
+  await row(page, "new").waitFor({ state: "detached" });
+  await page.getByText("Create a key").click();
+  await page.getByLabel("New key").fill("/lines");
+  await page.getByRole("textbox", { name: "Value" }).fill("one\ntwo");
+  await button(page, "Create").click();
+  await row(page, "lines").waitFor();
+  assert.equal((await call("kv/range", { key: base64("/lines") })).kvs[0].value, base64("one\ntwo"));
+  await close(page);
 }
 
 /** A key's history has its deletions and earlier lives, in pages, with times in the browser's zone. */
@@ -213,8 +149,7 @@ async function keyHistory(browser) {
   await page.getByLabel("Local time").fill(local(changes[0]).replace(/:00$/, ""));
   await button(page, "Roll back to this time").click();
   await page.getByText("1 key will be created.").waitFor();
-  assert.deepEqual(page.problems, []);
-  await page.context().close();
+  await close(page);
 }
 
 /** A folder's history follows changes. A rollback skips leased keys, and applies only what was reviewed. */
@@ -248,9 +183,7 @@ async function rollback(browser) {
   const { kvs } = await call("kv/range", { key: base64("/conf/"), range_end: base64("/conf0") });
   assert.deepEqual(kvs.map(({ value }) => value), [base64("good"), base64("x")]);
   await call("lease/revoke", { ID });
-  assert.equal(await page.title(), "Quorate");
-  assert.deepEqual(page.problems, []);
-  await page.context().close();
+  await close(page);
 }
 
 /** Only some of 10,000 changed keys are in the page. Rollbacks that are too large or compacted are explained. */
@@ -291,32 +224,20 @@ async function rollbackLimits(browser) {
   await page.getByText("1 key will be changed.").waitFor();
   await revisionRow(page, small).waitFor();
   assert.equal(await button(revisionRow(page, small), "Roll back to here").count(), 0);
-  assert.deepEqual(page.problems, []);
-  await page.context().close();
+  await close(page);
 }
 
 /** With authentication enabled, the page has a login form and shows only the keys that the user may read. */
 async function users(browser) {
-  for (const name of ["root", "app"]) {
-    await call("auth/user/add", { name, password: "secret" });
-    await call("auth/role/add", { name });
-    await call("auth/user/grant", { user: name, role: name });
-  }
-  const perm = { permType: "READ", key: base64("/app/"), range_end: base64("/app0") };
-  await call("auth/role/grant", { name: "app", perm });
+  await addUsers();
   const before = (await put("/app/web.json", "before")).header.revision;
   await put("/app/web.json", "after");
   await call("auth/enable", {});
-  const page = await open(browser, endpoints[0]);
-  const logIn = async (name, password) => {
-    await page.getByLabel("User name").fill(name);
-    await page.getByLabel("Password").fill(password);
-    await page.getByRole("button", { name: "Log in" }).click();
-  };
-  await logIn("app", "guess");
+  const page = await open(browser, endpoints[0], KEYS);
+  await logIn(page, "app", "guess");
   await page.getByText("authentication failed").waitFor();
-  await logIn("app", "secret");
-  await row(page, "web.json").waitFor();
+  await logIn(page, "app");
+  await row(page, "/app/…").click();
   assert.equal(await row(page, "/").count(), 0, "other keys are not shown");
   await row(page, "web.json").click();
   await page.getByLabel("Editing").check();
@@ -324,15 +245,12 @@ async function users(browser) {
   await review();
   await page.getByText("Permission denied:").waitFor();
   await page.getByRole("button", { name: "Log out app" }).click();
-  await logIn("root", "secret");
+  await logIn(page, "root");
   await row(page, "/").waitFor();
   await review();
   await button(page, "Roll back 1 key").click();
   await page.getByRole("definition").getByText("by root").waitFor();
-  // The page does not move to another member while editing is enabled.
-  await page.getByLabel("Editing").uncheck();
-  assert.deepEqual(page.problems, []);
-  return page;
+  await close(page);
 }
 
 /** The page keeps working when the leader is killed, even if that member served the page. */
@@ -341,7 +259,7 @@ async function failover(page) {
   const name = (await leader.getByRole("heading").textContent()).split(" ")[0];
   const killed = Number(name.slice(1));
   await page.goto(`${endpoints[killed]}/console/#/key/app`);
-  await page.getByText("All is well").waitFor();
+  await row(page, "/").waitFor();
   process.kill(processes[killed], "SIGKILL");
   await page.getByText(`${name} does not respond; the next failure stops writes.`).waitFor({ timeout: 40_000 });
   assert.ok(!page.url().startsWith(endpoints[killed]), "another member serves the page");
@@ -356,10 +274,23 @@ async function lostMajority(page, killed) {
   await page.getByText("The majority is lost: 1 of 3 members responds").waitFor({ timeout: 40_000 });
   await page.reload();
   await row(page, "/").waitFor();
+  await page.getByText("newer changes may be missing").waitFor();
+  await goTo(page, "Locks and leases");
   await page.getByText("1 waiting").waitFor();
   await page.getByText("2 leases, the next to expire first").waitFor();
-  await page.getByText("newer changes may be missing").waitFor();
+  await goTo(page, "Redis");
+  await page.getByText("1–100 of 100,005").waitFor();
+  await goTo(page, "Overview");
+  await page.getByText("Connection refused").first().waitFor();
   assert.equal(await page.getByText("leader", { exact: true }).count(), 0);
+  await page.context().clearCookies();
+  await page.getByText(`The majority is lost: of 3 members, only m${last} responds.`).waitFor();
+}
+
+async function failures(browser) {
+  const page = await open(browser, endpoints[0]);
+  await logIn(page, "root");
+  await lostMajority(page, await failover(page));
 }
 
 const browser = await chromium.launch({
@@ -367,14 +298,12 @@ const browser = await chromium.launch({
   args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
 });
 try {
-  await fill();
-  for (const part of [looks, keyboard, keys, keyHistory, rollback, rollbackLimits]) {
+  const parts = [fill, overview, looks, keyboard, keys, keyHistory, rollback, rollbackLimits];
+  for (const part of [...parts, users, allPages, pageLooks, failures]) {
+    const begun = Date.now();
     await part(browser);
-    console.log(`console: ${part.name}: ok`);
+    console.log(`console: ${part.name}: ok, ${Math.round((Date.now() - begun) / 1000)} s`);
   }
-  const page = await users(browser);
-  await lostMajority(page, await failover(page));
-  console.log("console: users, failover, lost majority: ok");
 } finally {
   await browser.close();
 }

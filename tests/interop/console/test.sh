@@ -31,11 +31,12 @@ if ! cmp -s "$here/package-lock.json" "$cache/package-lock.json" || [ ! -d "$cac
         exit
     fi
 fi
-cp "$here/browser.js" "$cache"
+cp "$here"/*.js "$cache"
 
 scratch=$(mktemp -d)
 trap 'stop_members; rm -rf "$scratch"' EXIT
-redis=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4
-node "$cache/browser.js" "$endpoints" "$(IFS=,; echo "${member_pids[*]}")"
+redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4
+ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
+    ZOOKEEPER_ADDRESSES=${zookeeper_addresses[*]} DYNAMODB_URLS=${dynamodb_urls[*]} node "$cache/browser.js"
 echo 'interop console: passed'
 "$here/../../report.sh" ran 1

@@ -1,6 +1,8 @@
 //! The web console over HTTP: headers, access control, and the flag that turns it off. `tests/interop/console` tests
 //! the page itself in a browser.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -19,7 +21,12 @@ const HISTORY_CALLS: [(&str, &str); 3] = [
 ];
 
 /// The response to a POST of `body` with the header lines `fields`: its status, headers and body.
-async fn post(endpoint: &str, path: &str, fields: &str, body: &str) -> (u16, String, String) {
+pub(super) async fn post(
+    endpoint: &str,
+    path: &str,
+    fields: &str,
+    body: &str,
+) -> (u16, String, String) {
     let address = endpoint.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len();
@@ -65,6 +72,8 @@ async fn page_has_a_strict_policy_and_is_cached() {
 
     let (head, _) = http_request(at, "GET", "/console", "").await;
     assert_eq!(field(&head, "location"), "/console/");
+    let (head, _) = http_request(at, "GET", "/", "accept: text/html,*/*\r\n").await;
+    assert_eq!(field(&head, "location"), "/console/", "browsers are redirected");
     // The text of a 404 must not change, because some clients match it.
     assert_eq!(http_get(at, "/").await, "404 page not found\n");
     assert_eq!(http_get(at, "/console/other").await, "404 page not found\n");
@@ -99,20 +108,24 @@ async fn other_origins_cannot_use_the_console() {
 async fn console_shows_reports_of_all_members() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let at = cluster.endpoints()[0].clone();
-    let members = async || {
+    let list_members = async || {
         let overview = http_get(&at, "/console/api/cluster").await;
         let overview: Value = serde_json::from_str(&overview).expect("it is JSON");
         overview["members"].as_array().expect("a list").clone()
     };
-    for member in members().await {
+    for member in list_members().await {
         let report = &member["report"];
         assert_eq!(report["release"], quorate::release::QUORATE_VERSION, "{member}");
         assert!(report["read_ms"].is_number(), "{member}");
         assert_eq!(report["metrics"]["etcd_server_has_leader"], 1.0, "{member}");
     }
     cluster.members[2].kill().await;
-    let members = members().await;
+    let members = list_members().await;
     assert!(members[1]["error"].is_null() && members[2]["error"].is_string(), "{members:?}");
+    // The first request may still find the old connection, and fail in another way.
+    let is_refused = |error: &Value| error.as_str().unwrap().contains("Connection refused");
+    let refused = async { while !is_refused(&list_members().await[2]["error"]) {} };
+    tokio::time::timeout(Duration::from_secs(60), refused).await.expect("the cause is named");
 }
 
 #[tokio::test]
@@ -138,7 +151,7 @@ async fn locks_are_found_by_the_leases_of_their_keys() {
 }
 
 /// Enables authentication. The password of `root` and `ann` is `secret`; `ann` may read keys that begin with `jobs/`.
-async fn enable_auth(at: &str) {
+pub(super) async fn enable_auth(at: &str) {
     for (path, body) in [
         ("user/add", r#"{"name":"root","password":"secret"}"#),
         ("role/add", r#"{"name":"root"}"#),
@@ -154,7 +167,7 @@ async fn enable_auth(at: &str) {
 }
 
 /// Logs in, and returns the header line with the session's cookie.
-async fn log_in(at: &str, name: &str) -> String {
+pub(super) async fn log_in(at: &str, name: &str) -> String {
     let login = json!({ "name": name, "password": "secret" }).to_string();
     let (status, head, _) = post(at, "/console/api/login", "", &login).await;
     let cookie = field(&head, "set-cookie");

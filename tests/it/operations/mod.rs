@@ -3,6 +3,7 @@
 mod audit;
 pub(crate) mod backup;
 mod console;
+mod console_data;
 mod continuous;
 mod ctl;
 mod debug;

@@ -1,10 +1,13 @@
 //! The whole cluster as one member sees it: the list of members, each with its own report.
 
+use std::error::Error;
+
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::Value;
+use tokio::time::error::Elapsed;
 
-use super::report;
+use super::{report, timeline};
 use crate::api::http::Pages;
 use crate::member::Client;
 use crate::pb::etcdserverpb::{self, AlarmMember, AlarmType};
@@ -39,6 +42,53 @@ struct MemberOverview {
     report: Option<Value>,
     /// Why the member did not respond.
     error: Option<String>,
+}
+
+/// What the login form shows. It needs no session, so it names other members only if a login is impossible.
+#[derive(Serialize)]
+pub(super) struct Status {
+    cluster_id: String,
+    /// The name of the member that responds.
+    name: String,
+    /// The voting members while there is no leader; `None` while there is one.
+    voters: Option<Vec<Voter>>,
+}
+
+#[derive(Serialize)]
+struct Voter {
+    name: String,
+    responds: bool,
+}
+
+/// The status for the login form.
+pub(super) async fn status(pages: &Pages) -> Status {
+    let own = &pages.member;
+    let voters = if own.node().has_leader() {
+        None
+    } else {
+        let mut voters = own.members();
+        voters.retain(|member| !member.is_learner);
+        voters.sort_by(|one, other| one.name.cmp(&other.name));
+        Some(join_all(voters.into_iter().map(|member| voter(pages, member))).await)
+    };
+    let cluster_id = own.identity().cluster_id.to_string();
+    Status { cluster_id, name: own.options().name.clone(), voters }
+}
+
+async fn voter(pages: &Pages, member: etcdserverpb::Member) -> Voter {
+    let own = &pages.member;
+    // Ask for the timeline, because the report takes a second while there is no leader.
+    let responds = member.id == own.identity().member_id.0
+        || own.node().peers().page(member.id, timeline::PATH, report::READ_TIMEOUT).await.is_ok();
+    Voter { name: member.name, responds }
+}
+
+/// The innermost cause of a failed request, such as "Connection refused". The outer errors only name their layer.
+fn cause(mut error: &(dyn Error + 'static)) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    if error.is::<Elapsed>() { "No response in time".to_owned() } else { error.to_string() }
 }
 
 /// The cluster as the console shows it to `client`.
@@ -77,7 +127,7 @@ async fn member_overview(pages: &Pages, member: etcdserverpb::Member) -> MemberO
     };
     let (report, error) = match report {
         Ok(report) => (report, None),
-        Err(error) => (None, Some(error.to_string())),
+        Err(error) => (None, Some(cause(&*error))),
     };
     MemberOverview {
         id: format!("{:x}", member.id),

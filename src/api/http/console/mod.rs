@@ -1,53 +1,89 @@
 //! The console: a web page for operators below `/console/`, and the data behind it.
 //!
 //! ```text
-//!   /console/              the page (assets)
-//!   /console/api/login     sets the session cookie, /console/api/logout removes it (session)
-//!   /console/api/cluster   every member's figures (members, report)
-//!   /console/api/leases    leases and locks (leases)
-//!   /console/api/v3/…      the JSON gateway, on behalf of the user of the cookie
+//!   /console/                  the page (assets)
+//!   /console/api/login         sets the session cookie, /console/api/logout removes it (session)
+//!   /console/api/status        what the login form shows (members)
+//!   /console/api/cluster       every member's figures (members, report)
+//!   /console/api/timeline      every member's last hour (timeline)
+//!   /console/api/leases        leases and locks (leases)
+//!   /console/api/v3/…          the JSON gateway, on behalf of the user of the cookie
+//!   /console/api/etcd/…        the search for keys (keys)      ┐ routed by `browse`,
+//!   /console/api/redis/…       keys and values (redis)         │ admitted by `ports`,
+//!   /console/api/zookeeper/…   znodes (zookeeper)              │ bounded by `search`
+//!   /console/api/dynamodb/…    tables and items (dynamodb)     ┘
 //! ```
 //!
-//! **Invariant:** the console lets a user see and do only what the same user could see and do through etcd's API. The
+//! `browser`, `refusal` and `json` have the types and responses that these requests share.
+//!
+//! **Invariant:** the console lets a user see and do only what the same user could see and do through the APIs. The
 //! session cookie is accepted only for requests that come from the console's own page.
 
 use std::ops::ControlFlow;
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use serde::Serialize;
 
-use super::{Pages, error, forbid_sniffing, not_allowed, not_found, path, with};
+use super::{Pages, error, not_allowed, not_found, path};
 use crate::api::grpc::Body;
+use crate::member::Error;
+use crate::memory::Charge;
 use crate::tasks;
 
 mod assets;
+mod browse;
+mod browser;
+mod dynamodb;
+mod json;
+mod keys;
 mod leases;
 mod members;
+mod ports;
+mod redis;
+mod refusal;
 pub(crate) mod report;
+mod search;
 mod session;
+pub(crate) mod timeline;
+mod zookeeper;
 
+pub(crate) use browse::Console;
+use json::{json, text};
 use leases::LeasesAndLocks;
+pub(crate) use ports::PortRules;
 
 const ROOT: &str = "/console/";
 const API: &str = "/console/api/";
 const GATEWAY: &str = "/console/api/v3/";
 
-/// Whether `path` belongs to the console, even if it matches no page.
-pub(crate) fn serves(path: &str) -> bool {
-    path == "/console" || path.starts_with(ROOT)
+/// Whether `request` is for the console, even if it matches no page. That includes a browser's request for `/`. Other
+/// clients get etcd's 404 there.
+pub(crate) fn serves<B>(request: &Request<B>) -> bool {
+    let accepted = || request.headers().get(header::ACCEPT).and_then(|types| types.to_str().ok());
+    match request.uri().path() {
+        "/" => {
+            request.method() == Method::GET
+                && accepted().is_some_and(|types| types.contains("text/html"))
+        }
+        path => path == "/console" || path.starts_with(ROOT),
+    }
 }
 
-/// Handles a request to a path that the console [`serves`]. Returns its response, or a request to pass on to the JSON
-/// gateway.
+/// Handles a request that the console [`serves`]. Returns its response, or a request to pass on to the JSON gateway.
 pub(crate) async fn handle(
-    pages: &Pages,
+    console: &Console,
     request: Request<Incoming>,
     is_secure: bool,
+    memory: Charge,
 ) -> ControlFlow<Response<Body>, Request<Incoming>> {
-    let path = request.uri().path();
-    if path == "/console" {
-        return ControlFlow::Break(path::redirect(ROOT, request.uri()));
+    let pages = &console.pages;
+    let uri = request.uri().clone();
+    let path = uri.path();
+    if !path.starts_with(ROOT) {
+        let mut response = path::redirect(ROOT, &uri);
+        // Browsers must not cache the redirect: another program may use the port later.
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        return ControlFlow::Break(response);
     }
     let Some(name) = path.strip_prefix(API) else {
         let response = match assets::find(path.strip_prefix(ROOT).unwrap_or_default()) {
@@ -70,36 +106,33 @@ pub(crate) async fn handle(
     let mut response = match (request.method(), name) {
         (&Method::POST, "login") => session::log_in(pages, request, is_secure).await,
         (&Method::POST, "logout") => session::log_out(pages, request.headers()).await,
-        (&Method::GET, "cluster" | "leases") => {
-            match session::client(pages, request.headers()).await {
-                Err(refusal) => session::refuse(&refusal),
-                Ok(client) if name == "cluster" => {
-                    json(text(&members::overview(pages, &client).await))
-                }
-                Ok(client) => match pages.member.coordination(&client).await {
-                    Ok(found) => {
-                        // Encode on a blocking thread: thousands of locks take milliseconds.
-                        let text =
-                            tasks::spawn_blocking(move || text(&LeasesAndLocks::from(&*found)));
-                        json(text.await.expect("a panic ends the process"))
-                    }
-                    Err(refusal) => session::refuse(&refusal),
-                },
-            }
+        (&Method::GET, "status") => json(text(&members::status(pages).await)),
+        (&Method::GET, "cluster" | "leases" | "timeline") => {
+            let page = poll(pages, name, request.headers()).await;
+            page.map_or_else(|refusal| session::refuse(&refusal), json)
         }
-        (_, "login" | "logout" | "cluster" | "leases") => not_allowed(),
+        // Boxed to keep the future of every HTTP request small.
+        (&Method::POST, _) if browse::serves(name) => {
+            Box::pin(browse::handle(console, name, request, is_secure, memory)).await
+        }
+        (_, "login" | "logout" | "status" | "cluster" | "leases" | "timeline") => not_allowed(),
         _ => not_found(),
     };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     ControlFlow::Break(response)
 }
 
-fn text(content: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(content).expect("numbers and texts are JSON")
-}
-
-fn json(text: Vec<u8>) -> Response<Body> {
-    let mut response = with(StatusCode::OK, "application/json", text);
-    forbid_sniffing(&mut response);
-    response
+/// The JSON of one of the resources that the page polls.
+async fn poll(pages: &Pages, name: &str, fields: &HeaderMap) -> Result<Vec<u8>, Error> {
+    let client = session::client(pages, fields).await?;
+    match name {
+        "cluster" => Ok(text(&members::overview(pages, &client).await)),
+        "timeline" => Ok(text(&timeline::of_cluster(&pages.member).await)),
+        _ => {
+            let found = pages.member.coordination(&client).await?;
+            // Encode on a blocking thread: thousands of locks take milliseconds.
+            let text = tasks::spawn_blocking(move || text(&LeasesAndLocks::from(&*found)));
+            Ok(text.await.expect("a panic ends the process"))
+        }
+    }
 }

@@ -104,12 +104,17 @@ pub(super) async fn client(pages: &Pages, fields: &HeaderMap) -> Result<Client, 
 }
 
 /// The response to a failed request. Status 401 makes the page ask for a password.
-pub(super) fn refuse(refusal: &Error) -> Response<Body> {
-    let status = match refusal {
+pub(super) fn refuse(error: &Error) -> Response<Body> {
+    let status = match error {
         Error::Request(_) => StatusCode::UNAUTHORIZED,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    let text = serde_json::to_vec(&Refusal { message: refusal.to_string() });
+    refusal(status, error.to_string())
+}
+
+/// An error response in the form of the JSON gateway.
+pub(super) fn refusal(status: StatusCode, message: String) -> Response<Body> {
+    let text = serde_json::to_vec(&Refusal { message });
     with(status, "application/json", text.expect("a text is JSON"))
 }
 

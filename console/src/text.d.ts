@@ -1,0 +1,5 @@
+/** The build embeds text files as strings. */
+declare module "*.txt" {
+  const text: string;
+  export default text;
+}

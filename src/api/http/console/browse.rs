@@ -1,0 +1,110 @@
+//! Receives the requests with which the page browses the data of each API, and routes them.
+//!
+//! They are POST requests with JSON, so that names and passwords stay out of URLs.
+//!
+//! **Invariant:** no request changes anything, and each does a bounded amount of work. A list that continues returns a
+//! cursor, possibly with an empty page.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use http::uri::Authority;
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+
+use super::browser::Browser;
+use super::json::{json, text};
+use super::ports::{self, Origin, PortRules};
+use super::refusal::Refusal;
+use super::{dynamodb, keys, redis, session, zookeeper};
+use crate::api::grpc::Body;
+use crate::api::http::Pages;
+use crate::member::Error;
+use crate::memory::Charge;
+
+/// The largest body of a request.
+const REQUEST_BYTES_MAX: usize = 64 * 1024;
+
+/// The timeout for receiving a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The memory that is reserved for a page before it is read.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The console, as served by one worker thread.
+pub(crate) struct Console {
+    pub(crate) pages: Pages,
+    pub(crate) rules: PortRules,
+}
+
+/// Whether the path `name` below the console's API belongs to this file.
+pub(super) fn serves(name: &str) -> bool {
+    ["etcd/", "redis/", "zookeeper/", "dynamodb/"].iter().any(|api| name.starts_with(api))
+}
+
+/// Handles a POST request to the path `name`.
+pub(super) async fn handle(
+    console: &Console,
+    name: &str,
+    request: Request<Incoming>,
+    is_secure: bool,
+    mut memory: Charge,
+) -> Response<Body> {
+    let member = &console.pages.member;
+    let client = match session::client(&console.pages, request.headers()).await {
+        Ok(client) => client,
+        Err(error) => return session::refuse(&error),
+    };
+    let address = address(&request);
+    let is_local = address.is_loopback();
+    let origin = Origin { is_local, is_secure, has_user: member.is_auth_enabled() };
+    let browser = Browser { member, rules: &console.rules, client, address, origin };
+    match route(&browser, name, request.into_body(), &mut memory).await {
+        Ok(page) => json(page).map(|body| body.charged(memory)),
+        Err(Refusal { status, message }) => session::refusal(status, message),
+    }
+}
+
+/// The browser's address. A loopback address counts only if the page was opened at a loopback address, too. Otherwise
+/// the request comes through a proxy, or from a page of another site whose name resolves to this machine.
+fn address<B>(request: &Request<B>) -> IpAddr {
+    let field = request.headers().get(header::HOST);
+    let field = field.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host = request.uri().authority().or(field.as_ref());
+    let is_opened_locally = host.is_some_and(|host| ports::is_local(host.host()));
+    let address = request.extensions().get().map(|from: &SocketAddr| from.ip().to_canonical());
+    let address = address.filter(|address| is_opened_locally || !address.is_loopback());
+    address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+}
+
+async fn route(
+    browser: &Browser<'_>,
+    name: &str,
+    body: Incoming,
+    memory: &mut Charge,
+) -> Result<Vec<u8>, Refusal> {
+    let body = Limited::new(body, REQUEST_BYTES_MAX).collect();
+    let body = tokio::time::timeout(REQUEST_TIMEOUT, body).await.ok().and_then(Result::ok);
+    let body =
+        body.ok_or_else(|| Refusal::invalid("the request is incomplete, or exceeds 64 KiB"))?;
+    let body = body.to_bytes();
+    if let Some(operation) = name.strip_prefix("dynamodb/") {
+        return dynamodb::read(browser, operation, &body, memory).await;
+    }
+    memory.reserve(PAGE_BYTES).await.map_err(Error::from)?;
+    Ok(match name {
+        "etcd/keys" => text(&keys::search(browser, parse(&body)?, memory).await?),
+        "redis/keys" => text(&redis::keys(browser, parse(&body)?, memory).await?),
+        "redis/value" => text(&redis::value(browser, parse(&body)?).await?),
+        "zookeeper/children" => text(&zookeeper::children(browser, parse(&body)?).await?),
+        "zookeeper/znode" => text(&zookeeper::znode(browser, parse(&body)?).await?),
+        _ => return Err(Refusal::missing("there is no such request")),
+    })
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body)
+        .map_err(|error| Refusal::invalid(format!("the request is invalid: {error}")))
+}

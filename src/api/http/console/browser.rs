@@ -1,0 +1,17 @@
+//! Who has sent a request for the data of an API.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::ports::{Origin, PortRules};
+use crate::member::{Client, Member};
+
+/// The browser that has sent a request, and the member that it reads from.
+pub(super) struct Browser<'a> {
+    pub(super) member: &'a Arc<Member>,
+    pub(super) rules: &'a PortRules,
+    pub(super) client: Client,
+    /// Unspecified if the browser's real address is not known.
+    pub(super) address: IpAddr,
+    pub(super) origin: Origin,
+}

@@ -1,0 +1,48 @@
+//! DynamoDB's tables and items. The page sends the API's own requests, with the session instead of a signature.
+//!
+//! **Invariant:** only requests that read are executed, with the permissions and the page limits of the API.
+
+use quorate_dynamodb::{Call, Error, ErrorKind, Request};
+
+use super::browser::Browser;
+use super::refusal::Refusal;
+use crate::clock;
+use crate::member::DynamoDbError;
+use crate::memory::Charge;
+
+/// The operations that the page may use. None of them writes.
+const OPERATIONS: [&str; 5] =
+    ["ListTables", "DescribeTable", "DescribeTimeToLive", "Scan", "Query"];
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        match error.kind {
+            ErrorKind::AccessDenied => Refusal::denied(error.message),
+            ErrorKind::ResourceNotFound => Refusal::missing("The table does not exist."),
+            _ => Refusal::invalid(error.message),
+        }
+    }
+}
+
+/// Executes `operation` with the parameters in `body`, and returns the body of the response.
+pub(super) async fn read(
+    browser: &Browser<'_>,
+    operation: &str,
+    body: &[u8],
+    memory: &mut Charge,
+) -> Result<Vec<u8>, Refusal> {
+    browser.rules.dynamodb.check(browser.origin)?;
+    if !OPERATIONS.contains(&operation) {
+        return Err(Refusal::invalid(format!(
+            "the console supports only {}",
+            OPERATIONS.join(", ")
+        )));
+    }
+    let unix_ms = clock::unix_ms();
+    let call = Call { operation, body, region: "us-east-1", unix_ms, ..Call::default() };
+    let request = Request::parse(&call)?;
+    browser.member.dynamodb(&browser.client, &request, memory).await.map_err(|error| match error {
+        DynamoDbError::Refused(refusal) => (*refusal).into(),
+        DynamoDbError::Failed(error) => error.into(),
+    })
+}

@@ -1,0 +1,119 @@
+//! What the pages of all APIs share: the search for a part of a name, its limits, and excerpts of long values.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use memchr::memmem::Finder;
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// A page is complete once it has this many entries.
+pub(super) const PAGE_ENTRIES: usize = 100;
+
+/// One request examines about this many names. Then it returns what it has found, and a cursor.
+const EXAMINED_MAX: usize = 10_000;
+
+/// One request examines about this many bytes of names, too.
+const EXAMINED_BYTES_MAX: usize = 1 << 20;
+
+/// The number of bytes that are sent of a value that is shown by itself.
+pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// The number of bytes that are sent of a name, or of an element in a list.
+pub(super) const ELEMENT_BYTES_MAX: usize = 4096;
+
+/// A search for names that contain a text, ignoring the case of ASCII letters. `*` stands for any bytes.
+pub(super) struct Search {
+    parts: Vec<Finder<'static>>,
+    examined: usize,
+    examined_bytes: usize,
+    found: usize,
+}
+
+impl Search {
+    pub(super) fn new(text: &str) -> Search {
+        let text = text.to_ascii_lowercase();
+        let parts = text.split('*').filter(|part| !part.is_empty());
+        let parts = parts.map(|part| Finder::new(part).into_owned()).collect();
+        Search { parts, examined: 0, examined_bytes: 0, found: 0 }
+    }
+
+    /// Whether `name` matches. Counts the name towards the limits of the request.
+    pub(super) fn matches(&mut self, name: &[u8]) -> bool {
+        self.examined += 1;
+        self.examined_bytes += name.len();
+        let name = name.to_ascii_lowercase();
+        let find = |at: usize, part: &Finder<'_>| {
+            part.find(&name[at..]).map(|found| at + found + part.needle().len())
+        };
+        let is_match = self.parts.iter().try_fold(0, find).is_some();
+        self.found += usize::from(is_match);
+        is_match
+    }
+
+    /// Counts other work of the request, as a number of names and of bytes.
+    pub(super) fn count(&mut self, names: usize, bytes: usize) {
+        self.examined += names;
+        self.examined_bytes += bytes;
+    }
+
+    /// Whether the request has to return: its page is full, or it has reached a limit.
+    pub(super) fn is_done(&self) -> bool {
+        self.found >= PAGE_ENTRIES
+            || self.examined >= EXAMINED_MAX
+            || self.examined_bytes >= EXAMINED_BYTES_MAX
+    }
+}
+
+/// The beginning of some bytes.
+#[derive(Serialize)]
+pub(super) struct Excerpt {
+    base64: String,
+    /// The length of all the bytes.
+    length: usize,
+}
+
+impl Excerpt {
+    /// The first `bytes_max` of `bytes`.
+    pub(super) fn new(bytes: &[u8], bytes_max: usize) -> Excerpt {
+        let base64 = STANDARD.encode(&bytes[..bytes.len().min(bytes_max)]);
+        Excerpt { base64, length: bytes.len() }
+    }
+
+    /// For an excerpt that was made from only the beginning of `length` bytes.
+    pub(super) fn with_length(self, length: usize) -> Excerpt {
+        Excerpt { length, ..self }
+    }
+}
+
+/// Deserializes bytes from base64.
+pub(super) fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    STANDARD.decode(String::deserialize(from)?).map_err(serde::de::Error::custom)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_match_in_order_and_in_any_case() {
+        for (text, expected) in [
+            ("", true),
+            ("CONFIG", true),
+            ("app*.json", true),
+            ("json*app", false),
+            ("config*config", false),
+            ("[a-z]", false),
+        ] {
+            assert_eq!(Search::new(text).matches(b"/App/\xff/config.json"), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn requests_end_without_matches() {
+        let examined = |name: &[u8]| {
+            let mut search = Search::new("missing");
+            (1..).find(|_| search.matches(name) || search.is_done())
+        };
+        assert_eq!(examined(b"short"), Some(EXAMINED_MAX));
+        assert_eq!(examined(&vec![0; EXAMINED_BYTES_MAX / 2]), Some(2));
+    }
+}
