@@ -141,6 +141,8 @@ pub struct Config {
     pub pre_vote: bool,
     /// `--strict-reconfig-check`: refuse membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
+    /// `--quorate-preferred-leaders`: names of members.
+    pub preferred_leaders: Vec<String>,
     /// `--max-learners`.
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
@@ -228,6 +230,11 @@ pub struct Parsed {
 /// The names of all flags with their defaults, obsolete ones included.
 pub fn flags() -> impl Iterator<Item = (&'static str, &'static str)> {
     table::all().map(|flag| (flag.name, flag.default))
+}
+
+/// Splits a list of names at its commas.
+fn names(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 impl Config {
@@ -331,6 +338,7 @@ impl Config {
             election_timeout: Duration::from_millis(values.uint("election-timeout")),
             pre_vote: values.bool("pre-vote"),
             strict_reconfig_check: values.bool("strict-reconfig-check"),
+            preferred_leaders: names(&values.text("quorate-preferred-leaders")),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,
@@ -347,15 +355,9 @@ impl Config {
             auth: AuthFlags::of(values)?,
             grpc_keepalive_interval: values.duration("grpc-keepalive-interval"),
             grpc_keepalive_timeout: values.duration("grpc-keepalive-timeout"),
-            warning_unary_request_duration: nonzero(
-                values.duration("warning-unary-request-duration"),
-                WARNING_UNARY_REQUEST_DEFAULT,
-            ),
+            warning_unary_request_duration: warning_unary_request_duration(values),
             warning_apply_duration: values.duration("warning-apply-duration"),
-            watch_progress_notify_interval: nonzero(
-                values.duration("watch-progress-notify-interval"),
-                WATCH_PROGRESS_DEFAULT,
-            ),
+            watch_progress_notify_interval: watch_progress_notify_interval(values),
             compaction_pace: compaction_pace(values),
             // As in etcd, every other value means `basic`.
             extensive_metrics: values.text("metrics") == "extensive",
@@ -369,6 +371,14 @@ impl Config {
             shown_flags: values.shown(),
         })
     }
+}
+
+fn warning_unary_request_duration(values: &Values) -> Duration {
+    nonzero(values.duration("warning-unary-request-duration"), WARNING_UNARY_REQUEST_DEFAULT)
+}
+
+fn watch_progress_notify_interval(values: &Values) -> Duration {
+    nonzero(values.duration("watch-progress-notify-interval"), WATCH_PROGRESS_DEFAULT)
 }
 
 /// Parses `--cors`. As in etcd, `*` means any origin, and every other value must be a URL.

@@ -269,6 +269,7 @@ const QUORATE: &[Flag] = &[
     flag("quorate-dynamodb-protected-mode", Bool, "true", Works, "Refuse DynamoDB clients on other hosts while authentication is disabled."),
     flag("quorate-dynamodb-memory-bytes", Uint, "2147483648", Works, "Memory limit for DynamoDB tables."),
     flag("quorate-dynamodb-stream-bytes", Uint, "0", Works, "Maximum size of DynamoDB streams; 0 means that only the disk limits it."),
+    flag("quorate-preferred-leaders", Text, "", Works, "Names of the members that should lead while they are healthy, as m1,m2."),
     flag("quorate-skip-entry", Text, "", Works, "Skip a command that crashes the members; they log the value to use."),
     flag("quorate-audit-log", Text, "", Works, "File that gets a JSON line for each write through this member."),
     flag("quorate-console", Bool, "true", Works, "Serve the web console under /console/."),

@@ -170,6 +170,7 @@ impl MemberBuilder {
         let client = Client::internal(&self.workers[0]);
         tasks::spawn("periodic-tasks", Arc::clone(&member).run_periodic_tasks(client.clone()));
         tasks::spawn("time-of-day", wall_clock::follow_majority(Arc::clone(&member.node)));
+        tasks::spawn("preferred-leader", Arc::clone(&member).defer_to_preferred_leaders());
         tasks::spawn("quota", Arc::clone(&member).monitor_quota(client.clone()));
         tasks::spawn("corruption", Arc::clone(&member).compare_members(client.clone()));
         tasks::spawn("auto-compaction", Arc::clone(&member).auto_compact(client));

@@ -31,6 +31,7 @@
 //! | `members` | cluster membership |
 //! | `models`, `model_clocks`, `model_maintenance` | what differs between the data models; their clocks and periodic work |
 //! | `peers` | requests from other members |
+//! | `preferred_leader` | returning leadership to a preferred member |
 //! | `propose` | writes: queue, log entries, outcomes |
 //! | `quota`, `quota_alarm` | `--quota-backend-bytes` and its alarm |
 //! | `range` | reads of keys |
@@ -89,6 +90,7 @@ mod model_clocks;
 mod model_maintenance;
 mod models;
 mod peers;
+mod preferred_leader;
 mod propose;
 mod quota;
 mod quota_alarm;
@@ -119,6 +121,7 @@ pub use info::{QueuePosition, Size};
 pub use lessor::{KeepAlive, LeaseCounts};
 pub use login::AuthStatus;
 pub use maintenance::AutoCompaction;
+pub(crate) use preferred_leader::{CAN_LEAD, CANDIDACY_PATH};
 pub use redis::{
     AwaitedKeys, Invalidation, InvalidationQueue, KEYS_AT_ONCE, Message, PubSub,
     REDIS_PUBSUB_BYTES_MAX, RedisAddresses, RedisMember, RedisPort, RedisStats, SWITCH_CHANNEL,
@@ -166,6 +169,8 @@ pub struct MemberOptions {
     pub flags: Vec<String>,
     /// `--advertise-client-urls`.
     pub client_urls: Vec<String>,
+    /// `--quorate-preferred-leaders`: names of members.
+    pub preferred_leaders: Vec<String>,
     /// `--max-request-bytes`.
     pub request_bytes_max: usize,
     /// Maximum size of a response message.

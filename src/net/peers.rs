@@ -19,7 +19,7 @@ use super::header_timer::HeaderTimer;
 use super::listen::Listener;
 use crate::api::http as plain;
 use crate::api::http::console::report;
-use crate::member::Member;
+use crate::member::{CANDIDACY_PATH, Member};
 use crate::pb::quorate::peer::peer_server::PeerServer;
 use crate::raft::peers::Peers;
 use crate::raft::{MeteredService, PeerService};
@@ -30,7 +30,7 @@ use crate::{limits, tasks};
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
 
 /// Serves the peer ports on the current runtime, which runs on the raft thread: RPCs of other members, the pages
-/// `/members` and `/version`, and the report for the consoles of other members.
+/// `/members`, `/version` and `/candidacy`, and the report for the consoles of other members.
 pub(crate) fn serve(
     listeners: Vec<Listener>,
     tls_acceptor: Option<&Arc<TlsAcceptor>>,
@@ -75,6 +75,14 @@ async fn serve_peer(
                 Ok(report::handle(cell.get(), request.into_parts().0).await.map(Either::Right))
             };
             return report.boxed().left_future().right_future();
+        }
+        if request.uri().path() == CANDIDACY_PATH {
+            let member = cell.get().cloned();
+            let headers = request.into_parts().0.headers;
+            let page = async move {
+                Ok(plain::peers::candidacy(member.as_deref(), headers).await.map(Either::Right))
+            };
+            return page.boxed().left_future().right_future();
         }
         if request.version() == Version::HTTP_2 {
             let response = rpcs.call(request);

@@ -366,6 +366,7 @@ fn member_options(config: &Config, metrics: &Metrics) -> Result<MemberOptions, S
         name: config.name.clone(),
         flags: config.shown_flags.clone(),
         client_urls: config.advertise_client_urls.iter().map(|url| url.as_str().into()).collect(),
+        preferred_leaders: config.preferred_leaders.clone(),
         request_bytes_max: config.max_request_bytes,
         response_bytes_max: crate::state::range::RESPONSE_BYTES_MAX,
         warning_unary_request_duration: config.warning_unary_request_duration,

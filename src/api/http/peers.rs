@@ -1,14 +1,16 @@
 //! The pages of the peer port: `/members` and `/version`, as in etcd.
 //!
-//! Tools that know only the URLs of `--initial-cluster` use them to list the members.
+//! Tools that know only the URLs of `--initial-cluster` use them to list the members. The leader also asks preferred
+//! members here whether they can take over.
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use serde::Serialize;
+use tonic::metadata::MetadataMap;
 
-use super::{error, not_allowed, not_found, version, with};
+use super::{TEXT, error, not_allowed, not_found, version, with};
 use crate::api::grpc::Body;
-use crate::member::Member;
+use crate::member::{CAN_LEAD, Member};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -36,6 +38,21 @@ pub(crate) fn handle<B>(member: Option<&Member>, request: &Request<B>) -> Respon
             error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting; ask again in a moment")
         }
         _ => not_found(),
+    }
+}
+
+/// Tells the leader whether this member can take over. `headers` identify the caller's cluster.
+pub(crate) async fn candidacy(member: Option<&Member>, headers: HeaderMap) -> Response<Body> {
+    let Some(member) = member else {
+        return error(StatusCode::SERVICE_UNAVAILABLE, "the member is starting");
+    };
+    if let Err(refusal) = member.node().peers().check(&MetadataMap::from_headers(headers)) {
+        return error(StatusCode::FORBIDDEN, refusal.message());
+    }
+    if member.can_lead().await {
+        with(StatusCode::OK, TEXT, CAN_LEAD)
+    } else {
+        error(StatusCode::SERVICE_UNAVAILABLE, "the member is not preferred, or not healthy")
     }
 }
 

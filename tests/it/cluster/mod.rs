@@ -3,6 +3,7 @@
 mod discovery;
 mod faults;
 pub(crate) mod members;
+mod preferred_leader;
 mod replacement;
 mod replicas;
 mod snapshot;

@@ -774,6 +774,7 @@ fn member_options(plan: &Plan, number: usize) -> MemberOptions {
     MemberOptions {
         audit_log: None,
         flags: Vec::new(),
+        preferred_leaders: Vec::new(),
         name: format!("m{number}"),
         client_urls: vec![format!("http://member-{number}:2379")],
         request_bytes_max: limits::REQUEST_BYTES_MAX_DEFAULT,
