@@ -215,6 +215,9 @@ async fn same_keys_are_invalidated_as_by_redis() {
             let (shapes, is_own) =
                 [(READS, true), (WRITES, true), (WRITES, false)][random.usize(..3)];
             let commands = random_commands(&mut random, shapes);
+            // With BCAST, Redis ignores NOLOOP for the writes of scripts.
+            let is_own =
+                is_own && !(options.starts_with("bcast prefix") && commands.contains("'set'"));
             history += &format!("{}: {commands}\n", if is_own { "own" } else { "other" });
             let expected = observe(&mut sides[0], &commands, is_own).await;
             let found = observe(&mut sides[1], &commands, is_own).await;
