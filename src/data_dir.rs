@@ -4,6 +4,7 @@
 //! <data-dir>/member/LOCK          locked while a process uses the directory; contains its pid
 //!                   IDENTITY      format, feature level, cluster id, member id, incarnation, log location
 //!                   DISCOVERED    the initial cluster, if the member found it by discovery
+//!                   INIT          from `quoratectl member init`: allows forming a cluster with self-repair
 //!                   REPLAYING     the command that is being replayed, or in which the last replay crashed
 //!                   wal/          the log, unless --wal-dir is set
 //!                   state/CURRENT names the current state directory, e.g. `state-3`
@@ -22,6 +23,7 @@
 //! This module does not read the log or the state. It only provides their paths.
 
 mod error;
+mod self_repair;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -31,6 +33,7 @@ use std::sync::Arc;
 
 pub use error::DataDirError;
 use rustix::fs::FlockOperation;
+pub(crate) use self_repair::set_aside;
 
 use crate::identity::Identity;
 use crate::level::{self, ClusterVersion, Level, UnsupportedLevel};
@@ -385,7 +388,7 @@ fn read_identity(
             return Err(elsewhere("the member was created with --wal-dir"));
         }
         (LogLocation::Outside, Some(home)) => match read_identity_file(&home.join(IDENTITY))? {
-            None => return Err(elsewhere("that directory has no log of this member")),
+            None => return Err(elsewhere(error::NO_LOG)),
             Some(log) => check_owner(&home.join(IDENTITY), log.identity, stored.identity)?,
         },
     }

@@ -67,6 +67,11 @@ fn main() -> ExitCode {
     match Server::open(parsed.config).and_then(Server::run) {
         Ok(ExitReason::Code(code)) => code,
         Ok(ExitReason::Signal(signal)) => terminate_by(signal),
+        Ok(ExitReason::Restart) => {
+            let error = execute_again();
+            tracing::error!(%error, "cannot restart; start the member again");
+            ExitCode::FAILURE
+        }
         Err(error) => {
             tracing::error!(%error, "cannot start");
             ExitCode::FAILURE
@@ -130,20 +135,24 @@ fn hide_sync_program() {
     if std::env::var_os("PATH").is_some_and(|path| path == NO_PROGRAMS) {
         return;
     }
-    let (Ok(program), Ok(arguments)) =
-        (std::env::current_exe(), std::fs::read("/proc/self/cmdline"))
-    else {
-        return;
+    // The server works even if this fails, but sled's `sync` can slow it down.
+    drop(execute_again());
+}
+
+/// Replaces the process with a new run of the same command line, with [`NO_PROGRAMS`] as its `PATH`. Returns only on
+/// failure.
+fn execute_again() -> std::io::Error {
+    // Read the arguments from `/proc`, because `args_os` may lack some. If the program was started through the dynamic
+    // loader (`ld.so ./quorate --name=…`), `current_exe` is the loader, which needs the full command line.
+    let (program, arguments) = match (std::env::current_exe(), std::fs::read("/proc/self/cmdline"))
+    {
+        (Ok(program), Ok(arguments)) => (program, arguments),
+        (Err(error), _) | (_, Err(error)) => return error,
     };
-    // Read from `/proc`, because `args_os` may lack arguments. If the program was started through the dynamic loader
-    // (`ld.so ./quorate --name=…`), `current_exe` is the loader, which needs the full command line.
     let arguments = arguments.strip_suffix(&[0]).unwrap_or(&arguments);
     let mut arguments = arguments.split(|byte| *byte == 0).map(OsStr::from_bytes);
     let name = arguments.next().unwrap_or_default();
-    let mut command = Command::new(program);
-    command.arg0(name).args(arguments).env("PATH", NO_PROGRAMS);
-    // Returns only on failure. The server works anyway, but sled's `sync` can slow it down.
-    drop(command.exec());
+    Command::new(program).arg0(name).args(arguments).env("PATH", NO_PROGRAMS).exec()
 }
 
 /// Names the main thread after `argv[0]`, because `exec` has named it after the executable. This matters if Quorate was

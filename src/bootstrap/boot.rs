@@ -19,7 +19,7 @@ use crate::raft::peers::Peers;
 use crate::raft::types::{MemberNode, StoredMembership};
 use crate::raft::{
     BaseSnapshot, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded, Node,
-    NodeOptions, NodeParts, PeerService, StartError, StateDir, Store, bootstrap_plan,
+    NodeOptions, NodeParts, PeerService, SelfRepair, StartError, StateDir, Store, bootstrap_plan,
     check_others_stopped, find_cluster, find_members, find_replacement, force_new_cluster,
     record_force_flag, rejoin_check,
 };
@@ -40,7 +40,7 @@ const FIRST_CALL_ELECTION_TIMEOUTS: u32 = 3;
 const REPLACEMENT_TIMEOUT_DIVISOR: u32 = 5;
 
 /// The files of a member, which may not exist yet.
-pub trait MemberFiles: Send {
+pub trait MemberFiles: Send + Sync {
     /// Why the files cannot be used.
     type Error: std::error::Error + Send + Sync + 'static;
 
@@ -59,6 +59,15 @@ pub trait MemberFiles: Send {
 
     /// The cluster version that the files require.
     fn cluster_version(&self) -> ClusterVersion;
+
+    /// Whether the operator has allowed this member to form a cluster, which it needs with self-repair.
+    fn may_form_cluster(&self) -> bool;
+
+    /// Withdraws that permission.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    fn forbid_forming(&mut self) -> Result<(), Self::Error>;
 
     /// Imported data that a new cluster can start with.
     fn initial_data(&self) -> Option<BaseSnapshot> {
@@ -116,7 +125,7 @@ pub struct InitialMembership {
 
 impl InitialMembership {
     /// The peer URLs of the members, by name.
-    fn peer_urls_by_name(&self) -> BTreeMap<String, Vec<String>> {
+    pub(crate) fn peer_urls_by_name(&self) -> BTreeMap<String, Vec<String>> {
         self.members.values().map(|node| (node.name.clone(), node.peer_urls.clone())).collect()
     }
 
@@ -191,6 +200,8 @@ pub struct Boot<P> {
     pub workers: usize,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
+    /// `--quorate-self-repair`: a member without data replaces its former self, and forms no cluster unless allowed to.
+    pub repairs_itself: bool,
     /// Called on errors that the member cannot recover from. Must exit the process.
     pub on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
@@ -335,11 +346,22 @@ impl<P: MemberFiles> Boot<P> {
         let listed = self.membership.peer_urls_by_name();
         let InitialMembership { identity, members, joins } = &self.membership;
         let election_timeout = self.options.election_timeout;
+        let initial = FoundCluster { identity: *identity, members: members.clone() };
+        let has_import = self.files.initial_data().is_some();
+        if self.repairs_itself && !has_import {
+            let repair = SelfRepair {
+                connector: Arc::clone(&self.connector),
+                known_level: self.known_level,
+                name: name.clone(),
+                listed,
+            };
+            let may_form = || !joins && self.files.may_form_cluster();
+            return Ok(repair.join(may_form).await.unwrap_or(initial));
+        }
         if *joins {
             return Ok(find_cluster(connector, name, &listed, election_timeout).await?);
         }
-        let initial = FoundCluster { identity: *identity, members: members.clone() };
-        if self.files.initial_data().is_some() {
+        if has_import {
             return Ok(initial);
         }
         let replacement = find_replacement(connector, name, &listed, *identity);
@@ -369,6 +391,8 @@ impl<P: MemberFiles> Boot<P> {
             () = peers.removed_members().wait_removed() => return Err(BootError::Removed),
             plan = bootstrap_plan(peers, service.bootstrap_status(), data, &others, election_timeout) => plan,
         };
+        // The permission is used up even if the member turns out not to be new.
+        self.files.forbid_forming().map_err(BootError::Files)?;
         let plan = plan.ok_or(match own {
             Some(_) => BootError::StillRuns(identity.member_id),
             None => BootError::DataLost(identity.member_id),

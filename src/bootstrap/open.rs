@@ -110,6 +110,22 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Whether files of the member are damaged or lost, so that only new data can help. Wrong flags, missing
+    /// permissions, a full disk and data of a newer release are no damage.
+    pub(crate) fn is_damage(&self) -> bool {
+        use wal::WalError::{Damaged, MarkerMissing, Missing, NewestMissing};
+        match self {
+            Self::DataDir(error) => error.is_damage(),
+            Self::Wal(
+                Damaged { .. } | Missing { .. } | NewestMissing { .. } | MarkerMissing { .. },
+            )
+            | Self::State { .. }
+            | Self::StateLost { .. }
+            | Self::LogLost { .. } => true,
+            Self::Wal(_) | Self::Import(_) | Self::StateUnavailable { .. } => false,
+        }
+    }
+
     /// Builds the error for a state in `path` that cannot be opened. The error advises removing the data only if the
     /// state is damaged.
     fn state(path: PathBuf, source: StorageError) -> OpenError {
@@ -158,6 +174,14 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
 
     fn cluster_version(&self) -> ClusterVersion {
         self.data_dir.cluster_version()
+    }
+
+    fn may_form_cluster(&self) -> bool {
+        self.data_dir.may_form_cluster()
+    }
+
+    fn forbid_forming(&mut self) -> Result<(), OpenError> {
+        Ok(self.data_dir.forbid_forming()?)
     }
 
     fn initial_data(&self) -> Option<BaseSnapshot> {

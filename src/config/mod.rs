@@ -143,6 +143,8 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     /// `--quorate-preferred-leaders`: names of members.
     pub preferred_leaders: Vec<String>,
+    /// `--quorate-self-repair`: whether a member without usable data replaces its former self.
+    pub self_repair: bool,
     /// `--max-learners`.
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
@@ -339,6 +341,7 @@ impl Config {
             pre_vote: values.bool("pre-vote"),
             strict_reconfig_check: values.bool("strict-reconfig-check"),
             preferred_leaders: names(&values.text("quorate-preferred-leaders")),
+            self_repair: values.bool("quorate-self-repair"),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,

@@ -8,6 +8,9 @@ use thiserror::Error;
 use crate::identity::Identity;
 use crate::level::UnsupportedLevel;
 
+/// The reason of [`DataDirError::LogMoved`] if `--wal-dir` is empty.
+pub(super) const NO_LOG: &str = "that directory has no log of this member";
+
 /// The reason why a data directory cannot be used. Each text says what the operator can do.
 #[derive(Debug, Error)]
 pub enum DataDirError {
@@ -82,4 +85,11 @@ pub enum DataDirError {
         /// The problem.
         reason: &'static str,
     },
+}
+
+impl DataDirError {
+    /// Whether files of the member are damaged or lost.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::LogMoved { reason: NO_LOG, .. })
+    }
 }

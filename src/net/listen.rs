@@ -198,9 +198,10 @@ impl Listeners {
             dynamodb: bind_all(&config.dynamodb.listen_urls, clients.as_ref(), options)?,
         };
         let Listeners { redis, sentinel, zookeeper, zookeeper_admin, dynamodb, .. } = &listeners;
-        for listener in
-            [redis, sentinel, zookeeper, zookeeper_admin, dynamodb].into_iter().flatten()
-        {
+        // A member that repairs itself may wait for a long time, and the others must not wait for its responses.
+        let peers = Some(&listeners.peers).filter(|_| config.self_repair);
+        let paused = [redis, sentinel, zookeeper, zookeeper_admin, dynamodb];
+        for listener in paused.into_iter().chain(peers).flatten() {
             // Do not pause a port whose number the OS has chosen. Pausing would release such a port, and is not needed
             // because no client knows its number yet.
             if listener.url.port() != 0 {

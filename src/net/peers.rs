@@ -44,6 +44,9 @@ pub(crate) fn serve(
     let service = MeteredService::new(service, Arc::clone(peers));
     let (sender, mut arrivals) = mpsc::unbounded_channel::<DetachedSocket>();
     for listener in listeners {
+        if let Err(error) = listener.listen() {
+            tracing::error!(%error, "other members cannot connect");
+        }
         let tls_acceptor = tls_acceptor.cloned();
         let sender = sender.clone();
         tasks::spawn("peer-accept", accept_all(listener, tls_acceptor, sender));

@@ -109,6 +109,7 @@ pub use membership::join::{
     FoundCluster, MemberNotAdded, find_cluster, find_members, find_replacement,
 };
 pub use membership::member_list::list_members;
+pub use membership::self_repair::SelfRepair;
 pub use node::{AppendedEntry, Health, Leadership, Node, NodeParts};
 pub use options::{NodeOptions, StartError};
 pub use peers::{

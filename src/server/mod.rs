@@ -24,11 +24,12 @@ use crate::api::http::console::timeline;
 use crate::api::redis::{ClientRegistry, disconnect_when_out_of_service};
 use crate::api::zookeeper::check_mechanism;
 use crate::bootstrap::import::DataImport;
+use crate::bootstrap::open::DiskFiles;
 use crate::bootstrap::{
     Boot, BootError, InitialMembership, OpenError, discovery, import, open, resolve,
 };
 use crate::config::{self, ClusterState, Config, Url};
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, DataDirError};
 use crate::identity::{Identity, MemberId};
 use crate::member::{
     AuditLog, AuditLogError, AutoCompaction, Member, MemberOptions, RedisPort, WorkerThread,
@@ -48,6 +49,7 @@ use crate::{level, limits, tasks};
 
 mod auth;
 mod notify;
+mod repair;
 pub mod signals;
 
 pub use auth::AuthSetupError;
@@ -68,7 +70,8 @@ const BLOCKING_THREADS_MAX: usize = 16;
 pub struct Server {
     config: Config,
     membership: InitialMembership,
-    data_dir: DataDir,
+    /// An error only if the directory is damaged and the member repairs itself.
+    data_dir: Result<DataDir, DataDirError>,
     data_import: Option<DataImport>,
     listeners: listen::Listeners,
     metrics: Arc<Metrics>,
@@ -82,6 +85,8 @@ pub enum ExitReason {
     Code(ExitCode),
     /// The server received this signal. The process should be terminated by the same signal.
     Signal(i32),
+    /// The server has set its damaged data aside. The process should start again.
+    Restart,
 }
 
 /// Why a server cannot start.
@@ -146,13 +151,16 @@ impl Server {
         let listeners = listen::Listeners::bind(&config, &tls)?;
         let staging = data_import.as_ref().and_then(DataImport::staging);
         let (data_dir, wal_dir) = staging.unwrap_or((&config.data_dir, config.wal_dir.as_deref()));
-        let data_dir = DataDir::open(data_dir, wal_dir).map_err(OpenError::from)?;
+        let data_dir = match DataDir::open(data_dir, wal_dir) {
+            Err(error) if config.self_repair && error.is_damage() => Err(error),
+            opened => Ok(opened.map_err(OpenError::from)?),
+        };
         open::check_permissions(&config.data_dir);
         let membership = match &data_import {
             Some(data_import) => data_import.membership.clone(),
             None => initial_membership(&config),
         };
-        if data_dir.identity().is_none() && data_import.is_none() {
+        if data_dir.as_ref().is_ok_and(|dir| dir.identity().is_none()) && data_import.is_none() {
             config.check_bootstrap(&resolve::addresses)?;
         }
         Ok(Server { config, membership, data_dir, data_import, listeners, metrics, tls })
@@ -175,24 +183,16 @@ impl Server {
         tls.watch_files();
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
         let (on_fatal, mut failed) = fatal_errors();
-        let boot = Boot {
-            files: open::DiskFiles {
-                config: &config,
-                data_dir,
-                data_import,
-                metrics: Arc::clone(&metrics),
-            },
-            membership,
-            known_level: level::LATEST,
-            connector: Arc::new(TcpConnector { tls: tls.calls }),
-            metrics: Arc::clone(&metrics),
-            options: member_options(&config, &metrics)?,
-            node_options: node_options(&config),
-            workers,
-            forces_new_cluster: config.force_new_cluster,
-            on_fatal: Arc::new(on_fatal),
-        };
+        let connector = Arc::new(TcpConnector { tls: tls.calls });
+        let repair = repair::Repair::new(&config, &membership, Arc::clone(&connector));
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
+        let data_dir = match data_dir {
+            Ok(data_dir) => data_dir,
+            Err(error) => return repair.after(BootError::Files(error.into())).await,
+        };
+        let files =
+            DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
+        let boot = boot(files, membership, connector, workers, Arc::new(on_fatal))?;
         let cell = MemberCell::default();
         let serve = |service: &_, peers: &_| {
             peers::serve(listeners.peers, tls_acceptor.as_ref(), service, peers, &cell);
@@ -202,8 +202,9 @@ impl Server {
             signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
         };
         let prepared = match prepared {
+            Ok(prepared) => prepared,
             Err(BootError::Removed) => return Ok(ExitReason::Code(removed().await)),
-            prepared => prepared?,
+            Err(error) => return repair.after(error).await,
         };
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
@@ -238,6 +239,30 @@ impl Server {
         shut_down(&member, &stop, leader_transfer_timeout(&config)).await;
         Ok(reason)
     }
+}
+
+/// Collects what is needed to start the member that has `files`.
+fn boot(
+    files: DiskFiles<'_>,
+    membership: InitialMembership,
+    connector: Arc<TcpConnector>,
+    workers: usize,
+    on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
+) -> Result<Boot<DiskFiles<'_>>, ServerError> {
+    let config = files.config;
+    Ok(Boot {
+        membership,
+        known_level: level::LATEST,
+        connector,
+        metrics: Arc::clone(&files.metrics),
+        options: member_options(config, &files.metrics)?,
+        node_options: node_options(config),
+        workers,
+        forces_new_cluster: config.force_new_cluster,
+        repairs_itself: config.self_repair,
+        on_fatal,
+        files,
+    })
 }
 
 /// Returns a callback for reporting an unrecoverable error, and a receiver that gets the reported reason.

@@ -92,7 +92,8 @@ impl MembershipView {
     /// Runs etcd's quorum safety checks, in etcd's order. Without `is_strict`, it only checks whether a learner may be
     /// promoted or replaced.
     fn check(&self, change: &Change, me: u64, is_strict: bool) -> Result<(), ChangeRefusal> {
-        if let Change::Promote(id) | Change::Add(AddMember { replaces: id, .. }) = change
+        if let Change::Promote(id) | Change::Add(AddMember { replaces: id, is_replica: false, .. }) =
+            change
             && self.is_replica(*id)
         {
             return Err(ChangeRefusal::IsReplica);
@@ -145,9 +146,10 @@ impl MembershipView {
         Ok(())
     }
 
-    /// Whether a member other than `id` uses one of `urls`.
+    /// Whether a member uses one of `urls`, other than `id` and the member that `id` is about to replace.
     fn is_url_in_use(&self, urls: &[String], id: u64) -> bool {
-        let mut others = self.nodes.iter().filter(|(other, _)| **other != id);
+        let own = [id, self.nodes.get(&id).map_or(0, |node| node.replaces)];
+        let mut others = self.nodes.iter().filter(|(other, _)| !own.contains(other));
         others.any(|(_, node)| node.peer_urls.iter().any(|url| urls.contains(url)))
     }
 
@@ -208,12 +210,13 @@ impl MembershipView {
         if self.is_being_replaced(*replaces) {
             return Err(ChangeRefusal::BeingReplaced);
         }
-        let replicas = self.nodes.values().filter(|node| node.is_replica).count();
-        if *is_replica && replicas >= limits::REPLICAS_MAX {
+        let non_voters = self.nodes.keys().filter(|id| *id != replaces && !self.is_voter(**id));
+        let (replicas, learners): (Vec<u64>, Vec<u64>) =
+            non_voters.partition(|id| self.is_replica(**id));
+        if *is_replica && replicas.len() >= limits::REPLICAS_MAX {
             return Err(ChangeRefusal::TooManyReplicas);
         }
-        let learners = self.nodes.len() - self.voters_and_pending().len() - replicas;
-        if *is_learner && !is_replica && learners >= learners_max {
+        if *is_learner && !is_replica && learners.len() >= learners_max {
             return Err(ChangeRefusal::TooManyLearners);
         }
         let added = new_id(peer_urls);
@@ -708,6 +711,24 @@ mod tests {
         assert_eq!(outcome(&all, &replace(3)), Err(ChangeRefusal::BeingReplaced));
         assert!(outcome(&all, &replace(2)).is_ok());
         assert!(outcome(&all, &replace(4)).is_ok(), "it replaces the pending member");
+    }
+
+    #[test]
+    fn member_is_replaced_in_its_role_at_its_urls() {
+        let mut all = view(&[1, 2, 3], &[4, 5, 6]);
+        all.nodes.get_mut(&5).unwrap().is_replica = true;
+        let pending = MemberNode {
+            peer_urls: url(3),
+            votes_when_ready: true,
+            replaces: 3,
+            ..MemberNode::default()
+        };
+        all.nodes.insert(6, pending);
+        for (replaces, at, is_learner) in [(4, 4, true), (5, 5, true), (6, 3, false)] {
+            let is_replica = replaces == 5;
+            let add = AddMember { peer_urls: url(at), is_learner, replaces, is_replica };
+            assert_eq!(outcome(&all, &Change::Add(add)).err(), None, "{replaces}");
+        }
     }
 
     #[test]

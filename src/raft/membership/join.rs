@@ -124,14 +124,14 @@ async fn newest_members(
 }
 
 /// The peer URLs that are `listed` for members other than `name`.
-fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) -> Vec<&'a str> {
+pub(super) fn others<'a>(name: &str, listed: &'a BTreeMap<String, Vec<String>>) -> Vec<&'a str> {
     let others = listed.iter().filter(|(other, _)| *other != name);
     others.flat_map(|(_, urls)| urls).map(String::as_str).collect()
 }
 
 /// Why no member reports the current membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-enum NoMembership {
+pub(super) enum NoMembership {
     #[error("no member responds at the listed peer URLs")]
     Unreachable,
     #[error(
@@ -143,7 +143,7 @@ enum NoMembership {
 
 /// Returns the newest membership that the members at `urls` know. Asks all of them, because a lagging member may not
 /// know yet that a member was added.
-async fn request_newest(
+pub(super) async fn request_newest(
     connector: &dyn Connector,
     urls: &[&str],
 ) -> Result<(ClusterId, Members), NoMembership> {
@@ -186,7 +186,7 @@ async fn request_members(
 }
 
 /// The members of the running cluster, as known to one of them.
-struct Members {
+pub(super) struct Members {
     membership: StoredMembership,
     /// Members that have run.
     started: BTreeSet<u64>,
@@ -195,36 +195,62 @@ struct Members {
 /// The result of searching for a member by its peer URLs.
 #[derive(Debug, PartialEq, Eq)]
 enum SearchResult {
-    /// A new member has these URLs.
+    /// This candidate has these URLs.
     Found(MemberId),
-    /// No new member has them.
+    /// No candidate has them.
     NotFound,
-    /// No new member has exactly these URLs, and some host name cannot be resolved.
+    /// No candidate has exactly these URLs, and some host name cannot be resolved.
     Unresolved,
 }
 
 impl Members {
-    fn nodes(&self) -> BTreeMap<u64, MemberNode> {
+    pub(super) fn nodes(&self) -> BTreeMap<u64, MemberNode> {
         self.membership.nodes().map(|(id, node)| (*id, node.clone())).collect()
+    }
+
+    /// Whether the member `id` votes, or will once it has caught up.
+    pub(super) fn is_voter(&self, id: u64) -> bool {
+        self.membership.voter_ids().any(|voter| voter == id)
+            || self.membership.get_node(&id).is_some_and(|node| node.votes_when_ready)
     }
 
     /// Searches for the new member with the peer URLs `own`. The other members listed in the flags are not checked.
     /// etcd, in contrast, refuses to start if the listed members do not match the current membership.
-    ///
-    /// As in etcd, a host name and its address are equivalent.
     async fn find_member(&self, connector: &dyn Connector, own: &[String]) -> SearchResult {
+        self.search(connector, own, &self.started).await
+    }
+
+    /// The member with the peer URLs `own`, whether or not it has run.
+    pub(super) async fn member_at(
+        &self,
+        connector: &dyn Connector,
+        own: &[String],
+    ) -> Option<MemberId> {
+        match self.search(connector, own, &BTreeSet::new()).await {
+            SearchResult::Found(id) => Some(id),
+            SearchResult::NotFound | SearchResult::Unresolved => None,
+        }
+    }
+
+    /// Searches for the member with the peer URLs `own`, except among `ignored`. As in etcd, a host name and its
+    /// address are equivalent.
+    async fn search(
+        &self,
+        connector: &dyn Connector,
+        own: &[String],
+        ignored: &BTreeSet<u64>,
+    ) -> SearchResult {
         // Exclude members that are being replaced, because such a member may have the same URLs as its replacement.
         let replaced: Vec<u64> = self.membership.nodes().map(|(_, node)| node.replaces).collect();
-        let is_new = |id: &u64| !self.started.contains(id) && !replaced.contains(id);
-        let nodes = self.membership.nodes().filter(|(id, _)| is_new(id));
-        let new_members: Vec<_> =
-            nodes.map(|(id, node)| (MemberId(*id), &node.peer_urls)).collect();
-        if let Some((id, _)) = new_members.iter().find(|(_, urls)| sorted(urls) == sorted(own)) {
+        let is_candidate = |id: &u64| !ignored.contains(id) && !replaced.contains(id);
+        let nodes = self.membership.nodes().filter(|(id, _)| is_candidate(id));
+        let candidates: Vec<_> = nodes.map(|(id, node)| (MemberId(*id), &node.peer_urls)).collect();
+        if let Some((id, _)) = candidates.iter().find(|(_, urls)| sorted(urls) == sorted(own)) {
             return SearchResult::Found(*id);
         }
         let own = addresses(connector, own).await;
         let mut are_resolved = own.iter().all(|found| !found.is_empty());
-        for (id, urls) in new_members {
+        for (id, urls) in candidates {
             let urls = addresses(connector, urls).await;
             are_resolved &= urls.iter().all(|found| !found.is_empty());
             let matches = |one: &Vec<String>| urls.iter().flatten().any(|url| one.contains(url));

@@ -3,6 +3,7 @@
 //! - `empty_disk`: whether a member without data is new or has lost its data. `bootstrap_plan`: how a new cluster
 //!   starts.
 //! - `join`: finds the running cluster that a new member belongs to.
+//! - `self_repair`: a member that has lost its data replaces its former self.
 //! - `changes`: adds, promotes, replaces, updates and removes members. `announce`: describes changes in log messages.
 //! - `member_list`: the members as clients see them.
 //! - `removal_check`: how a member without a leader finds out that it was removed.
@@ -20,3 +21,4 @@ pub(super) mod join;
 pub(super) mod majority;
 pub(super) mod member_list;
 pub(super) mod removal_check;
+pub(super) mod self_repair;

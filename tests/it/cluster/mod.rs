@@ -6,6 +6,7 @@ pub(crate) mod members;
 mod preferred_leader;
 mod replacement;
 mod replicas;
+mod self_repair;
 mod snapshot;
 mod starting;
 mod tls;

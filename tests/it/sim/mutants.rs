@@ -72,6 +72,8 @@ const MUTANTS: &[(&str, &str)] = &[
     ("mutant_vote_when_added", "A new member counts towards the quorum before it runs."),
     ("mutant_leave_joint", "A membership change that a failed leader started is not completed."),
     ("mutant_trust_the_empty", "A member that lost its data votes as a new one."),
+    ("mutant_repair_keeps_id", "A member that repairs itself returns under its former id."),
+    ("mutant_form_unasked", "Members with self-repair form a cluster without permission."),
     ("mutant_tell_no_removed", "A removed member is not notified."),
     ("mutant_give_ids_again", "A new member gets the id of a removed one."),
     ("mutant_redis_late_clock", "The clock of Redis's keys is set after the first commands."),

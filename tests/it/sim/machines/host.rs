@@ -152,6 +152,7 @@ impl Host {
             known_level: AtomicU32::new(world.plan.release.0),
             joins: AtomicBool::new(false),
             forces_new_cluster: AtomicBool::new(false),
+            repairs_itself: AtomicBool::new(false),
             suspended: Mutex::default(),
             stalled_until: Mutex::new(None),
             allowed_errors: Mutex::default(),
@@ -456,6 +457,11 @@ impl Host {
         self.machine.forces_new_cluster.store(forces_new_cluster, Ordering::Relaxed);
     }
 
+    /// Turns on `--quorate-self-repair` from the next start.
+    pub(crate) fn enable_self_repair(&self) {
+        self.machine.repairs_itself.store(true, Ordering::Relaxed);
+    }
+
     /// The highest feature level that the installed release supports.
     pub(crate) fn installed(&self) -> Level {
         Level(self.machine.known_level.load(Ordering::Relaxed))
@@ -505,6 +511,8 @@ pub(crate) struct Machine {
     joins: AtomicBool,
     /// Whether the member is started with `--force-new-cluster`.
     forces_new_cluster: AtomicBool,
+    /// Whether the member is started with `--quorate-self-repair`.
+    repairs_itself: AtomicBool,
     suspended: Mutex<Duration>,
     stalled_until: Mutex<Option<Instant>>,
     /// Error texts that injected faults may cause.
@@ -622,6 +630,15 @@ impl bootstrap::MemberFiles for MemberFiles {
         self.state_dir.cluster_version().unwrap_or_default()
     }
 
+    /// Simulated clusters turn on self-repair after they have formed.
+    fn may_form_cluster(&self) -> bool {
+        false
+    }
+
+    fn forbid_forming(&mut self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     fn initial_data(&self) -> Option<BaseSnapshot> {
         self.etcd_data.map(|etcd_data| etcd_data.initial_data)
     }
@@ -685,6 +702,7 @@ async fn boot(
         node_options: node_options(plan),
         workers: 1,
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
+        repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),
         on_fatal: Arc::new(move |reason: &str| at_fatal.exit(reason)),
     };
     let mut served = None;

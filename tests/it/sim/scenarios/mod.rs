@@ -8,6 +8,7 @@ mod liveness;
 mod membership;
 mod overload;
 mod request_ids;
+mod self_repair;
 mod stamps;
 pub(crate) mod takeover;
 
@@ -647,7 +648,7 @@ fn suspended_leader_answers_for_no_lease(seed: u64) -> Vec<String> {
 type Scenario = fn(u64) -> Vec<String>;
 
 /// All scenarios.
-pub(crate) const SCENARIOS: [(&str, Scenario); 50] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 53] = [
     ("disk_of_the_leader_hangs", disk_of_the_leader_hangs),
     ("watcher_does_not_read", watcher_does_not_read),
     ("snapshot_comes_below_a_watcher", snapshot_comes_below_a_watcher),
@@ -689,6 +690,9 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 50] = [
     ("an_interrupted_change_is_completed", membership::an_interrupted_change_is_completed),
     ("a_removed_learner_is_notified", membership::a_removed_learner_is_notified),
     ("the_only_member_is_replaced", membership::the_only_member_is_replaced),
+    ("three_disks_are_repaired_in_turn", self_repair::three_disks_are_repaired_in_turn),
+    ("two_of_five_disks_are_repaired_at_once", self_repair::two_of_five_disks_are_repaired_at_once),
+    ("two_wiped_members_form_no_cluster", self_repair::two_wiped_members_form_no_cluster),
     ("keys_set_after_an_outage_keep_their_ttl", redis::keys_set_after_an_outage_keep_their_ttl),
     ("wrong_wall_clocks_move_no_lock", redis::wrong_wall_clocks_move_no_lock),
     ("time_does_not_jump_at_the_first_write", redis::time_does_not_jump_at_the_first_write),

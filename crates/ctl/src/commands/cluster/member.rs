@@ -1,11 +1,12 @@
 //! `member`: lists and changes the members of the cluster.
 //!
-//! All subcommands except `replace` also exist in etcdctl, and print the same messages. `replace` prints the settings
-//! of the new member, and waits until that member is a voter.
+//! All subcommands except `init` and `replace` also exist in etcdctl, and print the same messages. `replace` prints the
+//! settings of the new member, and waits until that member is a voter.
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -99,6 +100,12 @@ enum MemberVerb {
         #[arg(value_name = "MEMBER_ID")]
         arguments: Vec<String>,
     },
+    /// Allow a member with --quorate-self-repair to form a new cluster; run it once on each machine
+    Init {
+        /// Data directory of the member, which has been started
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
 }
 
 /// Runs `member`.
@@ -113,6 +120,9 @@ pub(crate) async fn run(
             let (client, format) = client_and_format(flags)?;
             let response = list(&client, linearizable).await?;
             return printer(format, flags, out).print(&Output::MemberList(&response));
+        }
+        MemberVerb::Init { data_dir } => {
+            return super::init::run(data_dir, flags.command_timeout, out).await;
         }
         MemberVerb::Replace { peer_urls, name, no_wait, arguments } => {
             let id = id(arguments)?;

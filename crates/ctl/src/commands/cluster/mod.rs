@@ -3,7 +3,7 @@
 //! - [`endpoint`]: status, health and checksum of each member
 //! - [`top`]: a live view of all members
 //! - [`debug`]: an archive of diagnostics
-//! - [`member`]: membership changes
+//! - [`member`]: membership changes; `init`: the first start of a member that repairs itself
 //! - [`move_leader`]: leadership transfer
 //! - [`alarm`]: lists and disarms alarms
 //! - [`downgrade`]: prepares the cluster for an older release
@@ -12,6 +12,7 @@ pub(crate) mod alarm;
 pub(crate) mod debug;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
+mod init;
 pub(crate) mod member;
 pub(crate) mod move_leader;
 pub(crate) mod top;

@@ -1,0 +1,189 @@
+//! Self-repair: a member that has lost its data asks the running cluster to replace its former self.
+//!
+//! The member finds its former self by its peer URLs, and requests the same change as `quoratectl member replace`. It
+//! then joins under a new id, as any added member does. It keeps no record of this on its disk: after a crash it finds
+//! the member that it has added, and joins as that one.
+//!
+//! **Invariants:**
+//! - The member takes an id only if an up-to-date member confirms that this id has never run; see `empty_disk`.
+//! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
+//!   so members that were wiped together wait.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+
+use super::join::{FoundCluster, NoMembership, has_leader, others, request_newest};
+use crate::identity::{Identity, MemberId};
+use crate::level::Level;
+use crate::pb::quorate::peer::change_request::Change;
+use crate::pb::quorate::peer::{AddMember, ChangeRefusal, Standing};
+use crate::raft::peers::{Connector, Peers};
+use crate::{clock, limits};
+
+/// A member with `--quorate-self-repair` and without usable data.
+pub struct SelfRepair {
+    /// Connects to other members.
+    pub connector: Arc<dyn Connector>,
+    /// The highest feature level that this release supports.
+    pub known_level: Level,
+    /// This member's name.
+    pub name: String,
+    /// The peer URLs of `--initial-cluster`, by name.
+    pub listed: BTreeMap<String, Vec<String>>,
+}
+
+/// Why the member cannot join yet.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error(
+        "no other member of --initial-cluster is running. If the cluster is new, run `quoratectl member init \
+         --data-dir=DIR` once for every member. If all members have lost their data, restore a backup"
+    )]
+    NoCluster,
+    #[error(
+        "the other members have no majority. If they cannot regain it, start the one with the newest data once with \
+         --force-new-cluster, and add this member again"
+    )]
+    NoMajority,
+    #[error(
+        "the cluster has no member with the peer URLs {0}; add it: quoratectl member add NAME --peer-urls={0}"
+    )]
+    NotListed(String),
+    #[error(
+        "another process serves at this member's peer URL {0}; check --name and --initial-cluster"
+    )]
+    UrlServed(String),
+    #[error("the leader has not replaced member {0}: {1:?}")]
+    NotReplaced(MemberId, ChangeRefusal),
+}
+
+/// The running cluster, and the member that it lists at this member's URLs.
+struct Listing {
+    cluster: FoundCluster,
+    /// The change that replaces that member with one in the same role.
+    replacement: AddMember,
+}
+
+impl SelfRepair {
+    /// Waits until the running cluster has a new member with this member's URLs, and has it added if necessary. Returns
+    /// `None` if no cluster is running and `may_form` returns true.
+    pub async fn join(&self, may_form: impl Fn() -> bool) -> Option<FoundCluster> {
+        let mut log = WaitLog::new("this member has no data, and waits");
+        loop {
+            let joined = match self.listing().await {
+                Ok(listing) => self.take_place(listing).await,
+                Err(Obstacle::NoCluster | Obstacle::NoMajority) if may_form() => return None,
+                Err(obstacle) => Err(obstacle),
+            };
+            match joined {
+                Ok(Some(cluster)) => return Some(cluster),
+                Ok(None) => {}
+                Err(obstacle) => log.report(&obstacle),
+            }
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
+    /// Waits until the other members have a majority and list this member, so that its damaged data is not needed.
+    pub async fn wait_for_majority(&self) {
+        let mut log = WaitLog::new("this member leaves its damaged data in place, and waits");
+        while let Err(obstacle) = self.listing().await {
+            log.report(&obstacle);
+            tokio::time::sleep(limits::JOIN_RETRY).await;
+        }
+    }
+
+    fn own_urls(&self) -> &[String] {
+        self.listed.get(&self.name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Reads the membership. A member reports it only after a majority has confirmed that it is current.
+    async fn listing(&self) -> Result<Listing, Obstacle> {
+        let newest = request_newest(&*self.connector, &others(&self.name, &self.listed)).await;
+        let (cluster_id, members) = newest.map_err(|problem| match problem {
+            NoMembership::Unreachable => Obstacle::NoCluster,
+            NoMembership::NoLeader => Obstacle::NoMajority,
+        })?;
+        let member_id = members.member_at(&*self.connector, self.own_urls()).await;
+        let member_id = member_id.ok_or_else(|| Obstacle::NotListed(self.own_urls().join(",")))?;
+        let nodes = members.nodes();
+        let node = &nodes[&member_id.0];
+        let replacement = AddMember {
+            peer_urls: node.peer_urls.clone(),
+            is_learner: !members.is_voter(member_id.0),
+            replaces: member_id.0,
+            is_replica: node.is_replica,
+        };
+        let cluster = FoundCluster { identity: Identity { cluster_id, member_id }, members: nodes };
+        Ok(Listing { cluster, replacement })
+    }
+
+    /// Returns the cluster if the listed member is new, and replaces that member if it has run. `None` means that the
+    /// membership must be read again.
+    async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
+        let Listing { cluster, replacement } = listing;
+        let FoundCluster { identity, members } = &cluster;
+        // Call in the name of the listed member, because members accept calls only from ids of their cluster.
+        let connector = Arc::clone(&self.connector);
+        let peers = Peers::new(self.known_level, *identity, connector, Arc::default());
+        peers.update(members.iter().map(|(id, node)| (*id, node.peer_urls.as_slice())));
+        let ask = |other| peers.standing(other, None, limits::JOIN_REQUEST_TIMEOUT);
+        let answers = join_all(peers.others().into_iter().map(ask)).await;
+        let is_reported = |standing| answers.iter().flatten().any(|(it, _)| *it == standing);
+        if !is_reported(Standing::Known) {
+            return if is_reported(Standing::New) {
+                Ok(Some(cluster))
+            } else {
+                Err(Obstacle::NoMajority)
+            };
+        }
+        // A second machine with a copy of a member's settings must not push that member out.
+        for url in &replacement.peer_urls {
+            if has_leader(&*self.connector, url, identity.cluster_id.0).await {
+                return Err(Obstacle::UrlServed(url.clone()));
+            }
+        }
+        let former = identity.member_id;
+        let added = request_change(&peers, Change::Add(replacement)).await;
+        let added = added.map_err(|refusal| Obstacle::NotReplaced(former, refusal))?;
+        tracing::warn!(%former, new = %MemberId(added), "this member has lost its data, and replaces its former self");
+        Ok(None)
+    }
+}
+
+/// Sends `change` to all other members, of which only the leader makes it. Returns the id of the added member.
+async fn request_change(peers: &Peers, change: Change) -> Result<u64, ChangeRefusal> {
+    let request = |other| peers.change_members(other, change.clone(), limits::JOIN_REQUEST_TIMEOUT);
+    let mut refusal = ChangeRefusal::NotLeader;
+    for answer in join_all(peers.others().into_iter().map(request)).await {
+        match answer {
+            Ok(reply) => return Ok(reply.added),
+            // Report the most specific refusal. `NotLeader` and `Unknown` are the lowest.
+            Err(other) => refusal = refusal.max(other),
+        }
+    }
+    Err(refusal)
+}
+
+/// Logs why the member waits: at once, and then at intervals.
+struct WaitLog {
+    message: &'static str,
+    due_at: Instant,
+}
+
+impl WaitLog {
+    fn new(message: &'static str) -> WaitLog {
+        WaitLog { message, due_at: clock::now() }
+    }
+
+    fn report(&mut self, obstacle: &Obstacle) {
+        let now = clock::now();
+        if now >= self.due_at {
+            self.due_at = now + limits::JOIN_LOG_INTERVAL;
+            tracing::warn!("{}: {obstacle}", self.message);
+        }
+    }
+}

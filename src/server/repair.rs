@@ -1,0 +1,51 @@
+//! Self-repair of a member whose files are damaged: it sets them aside, and starts again as a member without data.
+//!
+//! The files move only once the other members have shown that they have a majority. Until then, they may be the best
+//! copy of the data that is left.
+
+use std::sync::Arc;
+
+use super::{ExitReason, ServerError};
+use crate::bootstrap::{BootError, InitialMembership, OpenError};
+use crate::config::Config;
+use crate::raft::{SelfRepair, TcpConnector};
+use crate::{data_dir, level};
+
+/// Handles a failed start.
+pub(super) struct Repair<'c> {
+    config: &'c Config,
+    cluster: SelfRepair,
+}
+
+impl<'c> Repair<'c> {
+    pub(super) fn new(
+        config: &'c Config,
+        membership: &InitialMembership,
+        connector: Arc<TcpConnector>,
+    ) -> Repair<'c> {
+        let name = config.name.clone();
+        let listed = membership.peer_urls_by_name();
+        Repair {
+            config,
+            cluster: SelfRepair { connector, known_level: level::LATEST, name, listed },
+        }
+    }
+
+    /// Sets the files aside if `error` reports damage and self-repair is on. Otherwise returns the error.
+    pub(super) async fn after(
+        self,
+        error: BootError<OpenError>,
+    ) -> Result<ExitReason, ServerError> {
+        let Config { self_repair, force_new_cluster, data_dir, wal_dir, .. } = self.config;
+        let is_damage = matches!(&error, BootError::Files(error) if error.is_damage());
+        // `--force-new-cluster` declares that no other member can help.
+        if !is_damage || !self_repair || *force_new_cluster {
+            return Err(error.into());
+        }
+        tracing::error!(%error, "the data is damaged; self-repair replaces this member");
+        self.cluster.wait_for_majority().await;
+        let kept = data_dir::set_aside(data_dir, wal_dir.as_deref()).map_err(OpenError::from)?;
+        tracing::warn!(path = %kept.display(), "the damaged files are kept; delete them when you no longer need them");
+        Ok(ExitReason::Restart)
+    }
+}

@@ -1,0 +1,197 @@
+//! Members with `--quorate-self-repair` replace themselves after their data was lost or damaged, and form a cluster
+//! only when they are told to.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::client::{assert_same_data, channel, get, kv, put};
+use crate::support::cluster::{Cluster, status};
+use crate::support::load::{Clients, Load};
+use crate::support::program::quoratectl;
+use crate::support::server::{Launch, MemberAddresses, Server, program_under_test};
+use crate::support::{BUSY, seed};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const FLAG: &str = "--quorate-self-repair";
+
+fn ctl(arguments: &[&str]) -> String {
+    let mut command = Command::new(quoratectl());
+    let output = command.arg("--command-timeout=60s").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn data_dir(member: &Server) -> PathBuf {
+    member.launched().data_dir.clone()
+}
+
+fn init(member: &Server) -> String {
+    ctl(&["member", "init", "--data-dir", data_dir(member).to_str().unwrap()])
+}
+
+async fn id(member: &Server) -> u64 {
+    let mut client = kv(channel(member.endpoint(), TIMEOUT));
+    client.range(get("key")).await.unwrap().into_inner().header.unwrap().member_id
+}
+
+/// Forms a cluster of three members that has `key`. `flags` returns further flags for the member of that name.
+async fn form(flags: impl Fn(&str) -> Vec<String>) -> Cluster {
+    let all = ["m1", "m2", "m3"].map(MemberAddresses::free);
+    let spawn = |addresses: &MemberAddresses| {
+        let flags = flags(&addresses.name);
+        let flags: Vec<&str> = flags.iter().map(String::as_str).chain([FLAG]).collect();
+        Server::spawn(&program_under_test(), addresses, &all, &flags)
+    };
+    let mut members: Vec<Server> = all.iter().map(spawn).collect();
+    for member in &members {
+        member.until_line("quoratectl member init", TIMEOUT).await;
+    }
+    for member in &members {
+        init(member);
+    }
+    for member in &mut members {
+        member.until_ready().await;
+    }
+    kv(channel(members[0].endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+    Cluster { members }
+}
+
+/// Kills `member`, damages its files with `harm`, and expects it to return under a new id, with the data.
+async fn assert_repairs(member: &mut Server, harm: impl FnOnce(&Path)) {
+    let former = id(member).await;
+    member.kill().await;
+    harm(&data_dir(member));
+    member.restart();
+    member.until_ready().await;
+    assert_ne!(id(member).await, former);
+    let found = kv(channel(member.endpoint(), TIMEOUT)).range(get("key")).await.unwrap();
+    assert_eq!(found.into_inner().kvs[0].value, "value");
+}
+
+fn wipe(dir: &Path) {
+    fs::remove_dir_all(dir).unwrap();
+}
+
+/// The directories of damaged files in `dir`.
+fn kept(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("damaged-"))
+        .collect()
+}
+
+#[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
+async fn all_disks_are_wiped_in_turn_under_load() {
+    let _busy = BUSY.lock().await;
+    let mut cluster = form(|_| Vec::new()).await;
+    let endpoints = cluster.endpoints();
+    let load = Load::new(endpoints.clone(), Clients { putters: 8, counters: 2 }, seed());
+    let wipe_all = async {
+        for member in &mut cluster.members {
+            load.until_more(50, TIMEOUT).await;
+            assert_repairs(member, wipe).await;
+        }
+        load.stop();
+    };
+    futures_util::future::join(wipe_all, load.run()).await;
+    for endpoint in &endpoints {
+        load.check(endpoint).await;
+    }
+    assert_same_data(&endpoints).await;
+    assert_eq!(ctl(&["--endpoints", &endpoints[0], "member", "list"]).lines().count(), 3);
+}
+
+#[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
+async fn damaged_files_are_kept_and_replaced() {
+    let logs = tempfile::tempdir().unwrap();
+    let wal_dir =
+        |name: &str| (name == "m3").then(|| format!("--wal-dir={}/m3", logs.path().display()));
+    let mut cluster = form(|name| wal_dir(name).into_iter().collect()).await;
+    let [m1, m2, m3] = &mut cluster.members[..] else { unreachable!() };
+
+    assert_repairs(m1, |dir| fs::write(dir.join("member/IDENTITY"), "garbage").unwrap()).await;
+    let [damaged] = &kept(&data_dir(m1))[..] else { panic!("{}", m1.recent_log()) };
+    assert_eq!(fs::read_to_string(damaged.join("member/IDENTITY")).unwrap(), "garbage");
+
+    let delete_segments = |dir: &Path| {
+        let paths =
+            fs::read_dir(dir.join("member/wal")).unwrap().map(|entry| entry.unwrap().path());
+        let segments = paths.filter(|path| path.extension().is_some_and(|it| it == "wal"));
+        segments.for_each(|path| fs::remove_file(path).unwrap());
+    };
+    assert_repairs(m2, delete_segments).await;
+    assert_eq!(kept(&data_dir(m2)).len(), 1);
+
+    assert_repairs(m3, |_| wipe(&logs.path().join("m3"))).await;
+    assert_repairs(m3, wipe).await;
+    assert!(kept(&logs.path().join("m3")).iter().any(|dir| dir.join("IDENTITY").exists()));
+    assert_same_data(&cluster.endpoints()).await;
+}
+
+#[tokio::test]
+async fn members_wait_without_a_majority_and_keep_their_files() {
+    let mut cluster = form(|_| Vec::new()).await;
+    let [m1, m2, m3] = &mut cluster.members[..] else { unreachable!() };
+    assert!(init(m1).contains("already belongs to a cluster"));
+    assert!(!data_dir(m1).join("member/INIT").exists());
+    let identity = data_dir(m2).join("member/IDENTITY");
+    let intact = fs::read(&identity).unwrap();
+    m1.kill().await;
+    m2.kill().await;
+    wipe(&data_dir(m1));
+    fs::write(&identity, "garbage").unwrap();
+    m1.restart();
+    m2.restart();
+    m1.until_line("has no data, and waits: the other members have no majority", TIMEOUT).await;
+    m2.until_line("damaged data in place, and waits: the other members have no majority", TIMEOUT)
+        .await;
+    assert_eq!(kept(&data_dir(m2)), [PathBuf::new(); 0]);
+    assert!(status(m1.endpoint()).await.is_none());
+
+    // With m2 restored by hand, there is a majority again.
+    m2.kill().await;
+    fs::write(&identity, intact).unwrap();
+    m2.restart();
+    m1.until_ready().await;
+    m1.until_line("replaces its former self", TIMEOUT).await;
+    let found = kv(channel(m3.endpoint(), TIMEOUT)).range(get("key")).await.unwrap();
+    assert_eq!(found.into_inner().count, 1);
+}
+
+#[tokio::test]
+async fn replica_waits_until_it_is_added_and_stays_a_replica() {
+    let voter = Server::start_alone(&program_under_test());
+    kv(channel(voter.endpoint(), TIMEOUT)).put(put("key", "value")).await.unwrap();
+    let addresses = MemberAddresses::free("replica");
+    let all = [voter.launched().addresses.clone(), addresses.clone()];
+    let mut replica = Server::spawn(&program_under_test(), &addresses, &all, &[FLAG]);
+    replica.until_line("quoratectl member add", TIMEOUT).await;
+    let add = ["member", "add", "replica", "--replica", "--peer-urls", &addresses.peer_url];
+    ctl(&[&["--endpoints", voter.endpoint()], &add[..]].concat());
+    replica.until_ready().await;
+
+    // A second process with the same name and peer URL, but other ports.
+    let scratch = tempfile::tempdir().unwrap();
+    let elsewhere = MemberAddresses::free("replica");
+    let mut extra = vec![format!("--initial-advertise-peer-urls={}", addresses.peer_url)];
+    extra.push(FLAG.to_owned());
+    let data_dir = scratch.path().to_owned();
+    let copy = Server::launch(Launch {
+        addresses: elsewhere,
+        data_dir,
+        extra,
+        ..replica.launched().clone()
+    });
+    copy.until_line("another process serves", TIMEOUT).await;
+    drop(copy);
+
+    assert_repairs(&mut replica, wipe).await;
+    let listed = ctl(&["--endpoints", voter.endpoint(), "member", "list"]);
+    let learners: Vec<bool> = listed.lines().map(|line| line.ends_with("true")).collect();
+    assert!(learners == [true, false] || learners == [false, true], "{listed}");
+}
