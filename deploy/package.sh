@@ -71,7 +71,7 @@ gzip -9nc "$repository/CHANGELOG.md" >"$doc/changelog.gz"
 install -m 644 "$repository"/docs/*.md "$repository/SECURITY.md" "$doc"
 # Rewrites the links, because the package has all pages in one directory.
 sed -i -e 's,](\.\./SECURITY,](SECURITY,g' -e 's,](docs/,](,g' "$doc"/*.md
-cp -r "$deploy"/{alerts.yaml,prometheus.yml,grafana,kubernetes,compose.yaml,compose-apis.yaml} "$doc/examples"
+cp -r "$deploy"/{alerts.yaml,prometheus.yml,grafana,helm,kubernetes,compose.yaml,compose-apis.yaml} "$doc/examples"
 
 # The client API. The other .proto files are internal, or part of every gRPC library.
 install -D -m 644 -t "$root/usr/share/quorate/proto/etcd" "$repository"/proto/etcd/*.proto
