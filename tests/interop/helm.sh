@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Lints and renders the Helm chart, and runs the rendered containers as processes on this machine:
+#
+#   tests/interop/helm.sh DIR      DIR has the programs quorate and quoratectl
+set -euo pipefail
+
+programs=$(cd "${1:?the directory of the programs quorate and quoratectl}" && pwd)
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+# shellcheck source=tests/tools.sh
+. tests/tools.sh
+
+# This package has the schemas of Kubernetes' objects, and depends on PyYAML.
+validator=kubernetes-validate==1.37.0
+if ! { need_conda helm kubernetes-helm=4.2 && need_python kubernetes-validate "$validator"; }; then
+    tests/report.sh skipped 'interop helm: helm or kubernetes-validate cannot be installed'
+    exit
+fi
+tests=(Rendering Lifecycle)
+if need_conda minio minio-server=2025.01; then
+    tests+=(Bucket)
+else
+    tests/report.sh skipped 'interop helm: backups to a bucket, because MinIO cannot be installed'
+fi
+
+PATH=$programs:$PATH "$tools/${validator/==/-}/bin/python" -B tests/interop/helm/test_chart.py --verbose "${tests[@]}"
+tests/report.sh ran 1
