@@ -21,12 +21,15 @@ export function messageOf(error: unknown): string {
 /** Set once a call was refused because no user is logged in. */
 export const needsLogin = signal(false);
 
+/** Counts logins and logouts. The response to a request from an earlier session says nothing about this one. */
+export const sessions = signal(0);
+
 const TIMEOUT_MS = 8000;
 
 /** etcd's messages for a missing or expired login. The gateway returns some of them as a bad request. */
 const LOGIN = /user name is empty|invalid auth token|revision of auth store is old/;
 
-async function refusal(response: Response): Promise<ApiError> {
+async function refusal(response: Response, session: number): Promise<ApiError> {
   const text = await response.text();
   let message = text.trim();
   try {
@@ -34,16 +37,17 @@ async function refusal(response: Response): Promise<ApiError> {
   } catch {
     // The body is not JSON, so use it as the message.
   }
-  if (response.status === 401 || LOGIN.test(message)) {
+  if (session === sessions.peek() && (response.status === 401 || LOGIN.test(message))) {
     needsLogin.value = true;
   }
   return new ApiError(response.status, message.replace(/^etcdserver: /, ""));
 }
 
 async function request(path: string, init: RequestInit): Promise<Response> {
+  const session = sessions.peek();
   const response = await fetch(`api/${path}`, { credentials: "same-origin", ...init });
   if (!response.ok) {
-    throw await refusal(response);
+    throw await refusal(response, session);
   }
   return response;
 }

@@ -1,6 +1,6 @@
 /** The cluster, polled every two seconds from the member that serves this page. */
 import { computed, signal } from "@preact/signals";
-import { ApiError, get, needsLogin } from "./api";
+import { ApiError, get, needsLogin, sessions } from "./api";
 
 export interface Report {
   release: string;
@@ -56,8 +56,12 @@ export const revision = computed(() => {
 });
 
 export async function poll(): Promise<void> {
+  const session = sessions.peek();
   try {
     const found = await get<Overview>("cluster");
+    if (session !== sessions.peek()) {
+      return;
+    }
     overview.value = found;
     failures.value = 0;
     needsLogin.value = false;

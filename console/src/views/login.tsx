@@ -1,7 +1,7 @@
 /** The login form, which is shown if authentication is enabled. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { get, messageOf, needsLogin, post } from "../api";
+import { get, messageOf, needsLogin, post, sessions } from "../api";
 import { overview, POLL_MS, poll } from "../cluster";
 import { type LoginStatus, outageOf } from "../health";
 
@@ -29,6 +29,7 @@ export function LoginView() {
     message.value = "";
     try {
       await post("login", { name: fields.get("name"), password: fields.get("password") });
+      sessions.value += 1;
       // Learn who the user is before any view is shown.
       await poll();
     } catch (error) {
@@ -63,6 +64,7 @@ export function LoginView() {
 /** Ends the session in this browser. */
 export async function logOut(): Promise<void> {
   await post("logout", {});
+  sessions.value += 1;
   // Clear the data, because the next user may have other permissions.
   overview.value = undefined;
   needsLogin.value = true;
