@@ -17,7 +17,8 @@ const OPERATIONS: [&str; 5] =
 impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         match error.kind {
-            ErrorKind::AccessDenied => Refusal::denied(error.message),
+            // The API's message names an access key, which a session does not have.
+            ErrorKind::AccessDenied => Refusal::denied("None of your roles permits the request."),
             ErrorKind::ResourceNotFound => Refusal::missing("The table does not exist."),
             _ => Refusal::invalid(error.message),
         }

@@ -195,7 +195,7 @@ impl Walk<'_> {
 
     /// Moves to the znode at the relative path `after`, or to where it was if it has been deleted.
     async fn resume(&mut self, after: &str, is_recursive: bool) {
-        for name in after.split('/') {
+        for name in after.split('/').filter(|name| !name.is_empty()) {
             let level = self.levels.last_mut().expect("the walk has opened its root");
             name.clone_into(&mut level.last);
             let path = format!("{}{name}", level.prefix);
