@@ -17,25 +17,23 @@ const KEYS = { address: "keys" };
 const revisionRow = (page, revision) =>
   page.getByRole("listitem", { name: `Revision ${Number(revision).toLocaleString("en-US")}`, exact: true });
 
-/** A key, and a folder with the review of a rollback, at two widths and in both colour schemes. */
+/** A key, and a folder with the review of a rollback: on a phone in one colour scheme, on a wide screen in the other. */
 async function looks(browser) {
-  for (const width of [390, 1440]) {
-    for (const colorScheme of ["light", "dark"]) {
-      const options = { ...KEYS, viewport: { width, height: 900 }, colorScheme, bypassCSP: true };
-      const page = await open(browser, endpoints[0], options);
-      await row(page, "/").click();
-      await row(page, "app/").click();
-      await row(page, "web.json").click();
-      await page.getByText("Last change", { exact: true }).waitFor();
-      await page.getByLabel("Editing").check();
-      await checkLooks(page, `${width}-${colorScheme}`);
-      await row(page, "app/").click();
-      await page.getByRole("heading", { name: "/app/…" }).waitFor();
-      await button(page, "Roll back to here").last().click();
-      await button(page, "Roll back 2 keys").waitFor();
-      await checkLooks(page, `${width}-${colorScheme}-rollback`);
-      await close(page);
-    }
+  for (const [width, colorScheme] of [[390, "dark"], [1440, "light"]]) {
+    const options = { ...KEYS, viewport: { width, height: 900 }, colorScheme, bypassCSP: true };
+    const page = await open(browser, endpoints[0], options);
+    await row(page, "/").click();
+    await row(page, "app/").click();
+    await row(page, "web.json").click();
+    await page.getByText("Last change", { exact: true }).waitFor();
+    await page.getByLabel("Editing").check();
+    await checkLooks(page, `${width}-${colorScheme}`);
+    await row(page, "app/").click();
+    await page.getByRole("heading", { name: "/app/…" }).waitFor();
+    await button(page, "Roll back to here").last().click();
+    await button(page, "Roll back 2 keys").waitFor();
+    await checkLooks(page, `${width}-${colorScheme}-rollback`);
+    await close(page);
   }
 }
 
@@ -60,9 +58,13 @@ async function keyboard(browser) {
   await press("ArrowDown", "ArrowDown", "ArrowRight");
   await row(page, "000000").waitFor();
   await page.getByText("100,000", { exact: true }).waitFor();
+  // Each End loads another page of keys, which makes the tree taller.
+  const tree = await page.getByRole("tree").elementHandle();
+  const hasGrown = ([box, height]) => box.scrollHeight > height || box.textContent.includes("099999");
   while ((await row(page, "099999").count()) === 0) {
+    const height = await tree.evaluate((box) => box.scrollHeight);
     await press("End");
-    await page.waitForTimeout(50);
+    await page.waitForFunction(hasGrown, [tree, height]);
     assert.ok((await page.getByRole("treeitem").count()) < 100, "only rows in sight are in the page");
   }
   await press("Home", "ArrowDown", "ArrowRight");

@@ -27,9 +27,8 @@ async function inParallel(items, work) {
 const field = (number, ...parts) => String.fromCharCode(8 * number + 2, parts.join("").length) + parts.join("");
 
 async function fillEtcd() {
-  for (const names of batches(100)) {
-    await call("kv/txn", { success: names.map((name) => ({ request_put: { key: base64(`/many/${name}`), value: base64("x") } })) });
-  }
+  const putMany = (name) => ({ request_put: { key: base64(`/many/${name}`), value: base64("x") } });
+  await inParallel(batches(100), (names) => call("kv/txn", { success: names.map(putMany) }));
   for (const workers of [4, 5, 6]) {
     await put("/app/web.json", `{"listen":":80","workers":${workers}}`);
   }
@@ -97,6 +96,7 @@ export async function addUsers() {
   }
   for (const [name, key, end] of [
     ["app", "/app/", "/app0"],
+    ["app", "/many/", "/many0"],
     ["app", "redis/0/app:", "redis/0/app;"],
     ["app", "redis/0/many:", "redis/0/many;"],
     ["app", "dynamodb/app", ""],

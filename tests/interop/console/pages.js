@@ -28,10 +28,12 @@ async function checkSearch(page, label, wanted, count) {
 
 async function etcd(page, isRoot) {
   await goTo(page, "etcd");
+  await search(page, "Search keys", "many");
+  await checkPaging(page, "Matching keys");
+  await checkSearch(page, "Search keys", "MANY*9999", 19);
+  await link(page, "/many/099999").click();
+  await page.getByRole("heading", { name: "/many/099999" }).waitFor();
   if (isRoot) {
-    await checkSearch(page, "Search keys", "MANY*9999", 19);
-    await link(page, "/many/099999").click();
-    await page.getByRole("heading", { name: "/many/099999" }).waitFor();
     await search(page, "Search keys", "configmap");
     await link(page, "/registry/configmaps/web").click();
     await shownValue(page).getByText("kind: ConfigMap").waitFor();
@@ -67,17 +69,16 @@ async function zookeeper(page, isRoot) {
   await rowsOf(page, "Znodes").filter({ hasText: "private" }).getByText("no access").waitFor();
   await link(page, "many/").click();
   await checkPaging(page, "Znodes");
-  if (isRoot) {
-    await checkSearch(page, "Search this subtree", "9999", 19);
-    await link(page, "099999").waitFor();
-    await search(page, "Search this subtree", "");
-  }
+  await checkSearch(page, "Search this subtree", "9999", 19);
+  await link(page, "099999").waitFor();
+  await search(page, "Search this subtree", "");
   await link(page, "root/").click();
   await link(page, "app/").click();
   await link(page, HOSTILE).click();
   await text(shownValue(page), SCRIPT);
   await link(page, "leader").click();
-  await page.getByText(isRoot ? /^0x\w+ · timeout 40 s · 1 ephemeral znode$/ : /^0x\w+$/).waitFor();
+  const session = page.locator("dt:text-is('Session') + dd");
+  await session.getByText(isRoot ? /^0x\w+ · timeout 40 s · 1 ephemeral znode$/ : /^0x\w+$/).waitFor();
   await text(page.getByRole("list", { name: "ACL" }), "world:anyone");
   await link(page, "root/").click();
   await link(page, "private").click();
@@ -93,10 +94,7 @@ async function dynamodb(page, isRoot) {
   await goTo(page, "DynamoDB");
   await checkPaging(page.getByRole("article"), "Items", " of 100,001");
   assert.deepEqual(await rowsOf(page, "Tables").allTextContents(), isRoot ? ["app", "secrets"] : ["app"]);
-  if (isRoot) {
-    await search(page, "Search items", "9999");
-    await text(page.getByRole("article"), "1–19");
-  }
+  await checkSearch(page, "Search items", "9999", 19);
   await page.getByLabel("Kind of search").selectOption("partition");
   await search(page, "Search items", HOSTILE);
   await page.getByRole("columnheader", { name: HOSTILE }).waitFor();
@@ -121,17 +119,24 @@ async function users(page, isRoot) {
   await link(page, HOSTILE).click();
   await text(page, "1–1 of 1");
   await text(page, SCRIPT);
-  // Adding 100,000 users would take minutes, so the list that the member returns is extended on its way.
-  await page.route("**/auth/user/list", async (route) => {
-    const { users } = await (await route.fetch()).json();
-    const more = Array.from({ length: 100_000 - users.length }, (_, number) => `zz-${number}`);
-    await route.fulfill({ json: { users: [...users, ...more] } });
-  });
+  await link(page, "Show all").click();
+  for (const noun of ["user", "role"]) {
+    // Adding 100,000 of them would take minutes, so the list that the member returns is extended on its way.
+    await page.route(`**/auth/${noun}/list`, async (route) => {
+      const names = (await (await route.fetch()).json())[`${noun}s`];
+      const more = Array.from({ length: 100_000 - names.length }, (_, number) => `zz-${number}`);
+      await route.fulfill({ json: { [`${noun}s`]: [...names, ...more] } });
+    });
+  }
   await button(page, "Refresh").click();
-  await checkPaging(page, "List of users", " of 100,000");
-  await search(page, "Search users", "ZZ-9999");
-  await text(page, "zz-9999");
-  await page.unroute("**/auth/user/list");
+  for (const nouns of ["users", "roles"]) {
+    const label = `List of ${nouns}`;
+    const list = page.locator(".list").filter({ has: page.getByRole("region", { name: label }) });
+    await checkPaging(list, label, " of 100,000");
+    await search(page, `Search ${nouns}`, "ZZ-54321");
+    await text(list, "zz-54321");
+  }
+  await page.unrouteAll();
 }
 
 /** Every page for root, and then in the same tab for a restricted user, who must see nothing that root has left. */
