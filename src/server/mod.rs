@@ -53,6 +53,7 @@ mod repair;
 pub mod signals;
 
 pub use auth::AuthSetupError;
+use repair::Repair;
 use signals::Signals;
 
 /// How long a removed member continues to run, so that its clients get their responses.
@@ -184,11 +185,11 @@ impl Server {
         let tls_acceptor = start_tls_acceptor(&tls, workers, &metrics)?;
         let (on_fatal, mut failed) = fatal_errors();
         let connector = Arc::new(TcpConnector { tls: tls.calls });
-        let repair = repair::Repair::new(&config, &membership, Arc::clone(&connector));
+        let repair = Repair::new(&config, &membership, Arc::clone(&connector));
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref());
         let data_dir = match data_dir {
             Ok(data_dir) => data_dir,
-            Err(error) => return repair.after(BootError::Files(error.into())).await,
+            Err(error) => return restart_after(BootError::Files(error.into()), repair).await,
         };
         let files =
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
@@ -204,7 +205,7 @@ impl Server {
         let prepared = match prepared {
             Ok(prepared) => prepared,
             Err(BootError::Removed) => return Ok(ExitReason::Code(removed().await)),
-            Err(error) => return repair.after(error).await,
+            Err(error) => return restart_after(error, repair).await,
         };
         let is_new = prepared.is_new();
         let (member, worker_threads) = Box::pin(prepared.start()).await?;
@@ -239,6 +240,15 @@ impl Server {
         shut_down(&member, &stop, leader_transfer_timeout(&config)).await;
         Ok(reason)
     }
+}
+
+/// Requests a restart if `repair` can remove the cause of `error`.
+async fn restart_after(
+    error: BootError<OpenError>,
+    repair: Repair<'_>,
+) -> Result<ExitReason, ServerError> {
+    repair.set_aside(error).await?;
+    Ok(ExitReason::Restart)
 }
 
 /// Collects what is needed to start the member that has `files`.

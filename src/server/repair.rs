@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use super::{ExitReason, ServerError};
 use crate::bootstrap::{BootError, InitialMembership, OpenError};
 use crate::config::Config;
 use crate::raft::{SelfRepair, TcpConnector};
@@ -32,20 +31,21 @@ impl<'c> Repair<'c> {
     }
 
     /// Sets the files aside if `error` reports damage and self-repair is on. Otherwise returns the error.
-    pub(super) async fn after(
+    pub(super) async fn set_aside(
         self,
         error: BootError<OpenError>,
-    ) -> Result<ExitReason, ServerError> {
+    ) -> Result<(), BootError<OpenError>> {
         let Config { self_repair, force_new_cluster, data_dir, wal_dir, .. } = self.config;
         let is_damage = matches!(&error, BootError::Files(error) if error.is_damage());
         // `--force-new-cluster` declares that no other member can help.
         if !is_damage || !self_repair || *force_new_cluster {
-            return Err(error.into());
+            return Err(error);
         }
         tracing::error!(%error, "the data is damaged; self-repair replaces this member");
         self.cluster.wait_for_majority().await;
-        let kept = data_dir::set_aside(data_dir, wal_dir.as_deref()).map_err(OpenError::from)?;
+        let kept = data_dir::set_aside(data_dir, wal_dir.as_deref());
+        let kept = kept.map_err(|error| BootError::Files(error.into()))?;
         tracing::warn!(path = %kept.display(), "the damaged files are kept; delete them when you no longer need them");
-        Ok(ExitReason::Restart)
+        Ok(())
     }
 }
