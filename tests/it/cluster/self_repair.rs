@@ -150,7 +150,7 @@ async fn members_wait_without_a_majority_and_keep_their_files() {
     m1.until_line("has no data, and waits: the other members have no majority", TIMEOUT).await;
     m2.until_line("damaged data in place, and waits: the other members have no majority", TIMEOUT)
         .await;
-    assert_eq!(kept(&data_dir(m2)), [PathBuf::new(); 0]);
+    assert_eq!(kept(&data_dir(m2)).len(), 0);
     assert!(status(m1.endpoint()).await.is_none());
 
     // With m2 restored by hand, there is a majority again.
