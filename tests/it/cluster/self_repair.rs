@@ -1,5 +1,5 @@
 //! Members with `--quorate-self-repair` replace themselves after their data was lost or damaged, and form a cluster
-//! only when they are told to.
+//! only after `quoratectl member init`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

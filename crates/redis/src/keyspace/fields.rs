@@ -16,7 +16,7 @@ use super::table::Named as _;
 use super::{Keyspace, View, Work};
 use crate::reply::{Data, Error};
 
-/// In a batch of removals, a field counts once more for every so many bytes that its removal rewrites.
+/// Rewriting this many bytes counts as one additional field towards the limit of a batch of removals.
 const REWRITTEN_BYTES: usize = 4096;
 
 /// The time to look up the deadline of a field.
@@ -91,7 +91,7 @@ impl<'a> Fields<'_, 'a> {
     /// Up to `count` fields that follow a random position.
     ///
     /// # Errors
-    /// If so many expired fields are in the way that the budget for metered work is used up.
+    /// If skipping expired fields exhausts the work budget.
     pub(crate) fn sample(self, count: usize) -> Result<Vec<(&'a Data, &'a Data)>, Error> {
         /// Skipping a field takes as long as hashing this many bytes.
         const SKIP_BYTES: usize = 1000;
