@@ -28,7 +28,7 @@ enum Kind {
 }
 
 /// Each setting with its kind and its default.
-const ALL: [(&str, Kind, &str); 40] = [
+const ALL: [(&str, Kind, &str); 41] = [
     ("activedefrag", YesOrNo, "no"),
     ("appendfsync", Fixed, "always"),
     ("appendonly", YesOrNo, "yes"),
@@ -59,6 +59,7 @@ const ALL: [(&str, Kind, &str); 40] = [
     ("maxmemory-samples", Number, "5"),
     ("notify-keyspace-events", Events, ""),
     ("proto-max-bulk-len", Fixed, "67108864"),
+    (SANITIZE_PAYLOADS, Text, "yes"),
     ("save", Text, ""),
     ("set-max-intset-entries", Number, "512"),
     ("set-max-listpack-entries", Number, "128"),
@@ -76,8 +77,11 @@ const ALL: [(&str, Kind, &str); 40] = [
 ];
 /// A setting that release 0.2.0 does not know.
 const ZIPLIST_VALUE: &str = "zset-max-ziplist-value";
-/// A setting that release 0.3.0 does not know.
 const TRACKING_KEYS: &str = "tracking-table-max-keys";
+/// Has no effect, because RESTORE always checks its payload.
+const SANITIZE_PAYLOADS: &str = "sanitize-dump-payload";
+/// The settings that release 0.3.0 does not know.
+const SINCE_LEVEL_3: [&str; 2] = [TRACKING_KEYS, SANITIZE_PAYLOADS];
 
 /// The alias of a setting. Redis renamed `ziplist` to `listpack`, and accepts both names.
 fn alias(name: &str) -> Option<&'static str> {
@@ -195,7 +199,7 @@ pub(crate) fn set(work: &mut Work<'_>, args: Args<'_>) -> Answer {
         let is_known = |known: &str| {
             known.as_bytes() == lower
                 && (work.space.rules >= Rules::Level2 || known != ZIPLIST_VALUE)
-                && (work.space.rules >= Rules::Level3 || known != TRACKING_KEYS)
+                && (work.space.rules >= Rules::Level3 || !SINCE_LEVEL_3.contains(&known))
         };
         let Some((name, kind, _)) = ALL.iter().find(|(known, ..)| is_known(known)) else {
             let name = name.escape_ascii();
