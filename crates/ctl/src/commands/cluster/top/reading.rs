@@ -44,6 +44,7 @@ pub(super) struct Metrics {
     pub(super) calls: Option<f64>,
     /// The APIs that the member serves; `None` for an etcd member.
     pub(super) apis: Option<Vec<&'static str>>,
+    pub(super) is_replica: bool,
     pub(super) watchers: Option<u64>,
     pub(super) memory_bytes: Option<u64>,
     /// Quorate's release; `None` for an etcd member.
@@ -58,6 +59,7 @@ impl Metrics {
         Metrics {
             calls: page.sum("grpc_server_handled_total").map(|calls| calls + apis::requests(page)),
             apis: page.sum(INFO).map(|_| apis::served(page)),
+            is_replica: page.sum("quorate_is_replica") == Some(1.0),
             watchers: page.sum("etcd_debugging_mvcc_watcher_total").map(|count| count as u64),
             memory_bytes: page.sum("process_resident_memory_bytes").map(|bytes| bytes as u64),
             release: page.label(INFO, "release"),
@@ -148,12 +150,14 @@ grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\"} 5
 grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
 grpc_server_handled_total_of_others 100
 quorate_zookeeper_requests_total 3
+quorate_is_replica 1
 process_resident_memory_bytes 3.5942400e+07
 quorate_member_info{release=\"0.3.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
 ";
         let expected = Metrics {
             calls: Some(23.0),
             apis: Some(vec!["etcd", "zookeeper"]),
+            is_replica: true,
             watchers: None,
             memory_bytes: Some(35_942_400),
             release: Some("0.3.0".to_owned()),

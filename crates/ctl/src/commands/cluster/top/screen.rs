@@ -93,6 +93,7 @@ impl Row {
             role: match status {
                 None => "down",
                 Some(status) if status.leader == member.id => "leader",
+                Some(_) if metrics.is_some_and(|metrics| metrics.is_replica) => "replica",
                 Some(status) if status.is_learner => "learner",
                 Some(_) => "follower",
             },
