@@ -130,6 +130,17 @@ async fn damaged_files_are_kept_and_replaced() {
     assert_repairs(m3, |_| wipe(&logs.path().join("m3"))).await;
     assert_repairs(m3, wipe).await;
     assert!(kept(&logs.path().join("m3")).iter().any(|dir| dir.join("IDENTITY").exists()));
+
+    // A crash while the files are set aside leaves one or both entries of the log's directory moved.
+    for entries in [&["IDENTITY"][..], &["IDENTITY", "wal"]] {
+        let home = logs.path().join("m3");
+        let aside = home.join(format!("damaged-{}", entries.len()));
+        let interrupt = |_: &Path| {
+            fs::create_dir(&aside).unwrap();
+            entries.iter().for_each(|name| fs::rename(home.join(name), aside.join(name)).unwrap());
+        };
+        assert_repairs(m3, interrupt).await;
+    }
     assert_same_data(&cluster.endpoints()).await;
 }
 
