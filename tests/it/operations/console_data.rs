@@ -167,6 +167,88 @@ async fn search_for_znodes_resumes_and_respects_acls() {
     }
 }
 
+/// Follows the cursor of a list to its end, and returns the entries in `list` and the length of the longest cursor.
+async fn all_pages(
+    server: &Server,
+    name: &str,
+    mut request: Value,
+    list: &str,
+    cursor: &str,
+) -> (Vec<Value>, usize) {
+    let (mut found, mut cursor_bytes) = (Vec::new(), 0);
+    loop {
+        let (status, page) = browse(server, "", name, &request).await;
+        assert_eq!(status, 200, "{name}: {page}");
+        found.extend(page[list].as_array().unwrap().iter().cloned());
+        let Some(next) = page["next"].as_str() else { return (found, cursor_bytes) };
+        cursor_bytes = cursor_bytes.max(next.len());
+        request[cursor] = json!(next);
+    }
+}
+
+/// Regression: requests were limited to 64 KiB, so a search could not continue at a longer key.
+#[tokio::test]
+async fn search_for_keys_resumes_at_long_keys() {
+    let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
+    let keys = [("a", 1_100_000), ("b", 1_500_000), ("c", 50_000), ("d", 1)];
+    let keys = keys.map(|(letter, length)| json!(STANDARD.encode(letter.repeat(length))));
+    for key in &keys {
+        let put = json!({ "key": key }).to_string();
+        assert_eq!(http_post(server.endpoint(), "/v3/kv/put", &put).await.0, 200);
+    }
+    let end = STANDARD.encode("z".repeat(1_500_000));
+    let request = json!({ "key": "AA==", "range_end": end, "search": "*" });
+    let (found, cursor_bytes) = all_pages(&server, "etcd/keys", request, "keys", "key").await;
+    assert!(found == keys, "found {} keys", found.len());
+    assert_eq!(cursor_bytes, 2_000_000);
+
+    let request = json!({ "key": "AA==", "range_end": "AA==", "search": "a*".repeat(40_000) });
+    let (status, body) = browse(&server, "", "etcd/keys", &request).await;
+    assert!(status == 400 && body.to_string().contains("search exceeds 64 KiB"), "{body}");
+}
+
+#[tokio::test]
+async fn long_names_of_other_apis_are_listed_and_opened() {
+    let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
+    let mut client = ZooKeeper::open(&zookeeper::address(&server).await).await;
+    client.call(create("/long", 0)).await.unwrap();
+    // JSON doubles each quote.
+    let paths = ["a", "b", "c"].map(|name| format!("/long/{name}{}", "\"".repeat(600_000)));
+    for path in &paths {
+        client.call(create(path, 0)).await.unwrap();
+        assert_eq!(browse(&server, "", "zookeeper/znode", &json!({ "path": path })).await.0, 200);
+    }
+    let request = json!({ "path": "/long", "search": "" });
+    let (found, cursor_bytes) =
+        all_pages(&server, "zookeeper/children", request, "znodes", "after").await;
+    assert_eq!((found.len(), cursor_bytes), (3, 600_001));
+
+    let mut redis = Redis::to(&server).await;
+    // Regression: a key seemed to be missing if reading it was slow enough for SLOWLOG.
+    assert!(redis.call("CONFIG SET slowlog-log-slower-than 0").await.contains("OK"));
+    let names = ["a", "b"].map(|letter| letter.repeat(300_000));
+    for name in &names {
+        let key = STANDARD.encode(name);
+        redis.call_bytes(&[b"SET", name.as_bytes(), b"1"]).await.unwrap();
+        let (status, page) = browse(&server, "", "redis/value", &redis_value(name)).await;
+        assert!(status == 200 && page["key"]["name"]["base64"] == key, "{status}");
+    }
+    let (found, _) = all_pages(&server, "redis/keys", redis_keys(""), "keys", "cursor").await;
+    let sent =
+        |key: &Value| STANDARD.decode(key["name"]["base64"].as_str().unwrap()).unwrap().len();
+    assert_eq!(found.iter().map(sent).collect::<Vec<_>>(), [300_000, 4096]);
+
+    DynamoDb::to(&server).await.call("CreateTable", &table("long")).await.unwrap();
+    let scan = json!({
+        "TableName": "long",
+        "FilterExpression": "contains(#a, :text) OR contains(#b, :text)",
+        "ExpressionAttributeNames": { "#a": "a".repeat(60_000), "#b": "b".repeat(60_000) },
+        "ExpressionAttributeValues": { ":text": { "S": "x" } },
+    });
+    let (status, body) = browse(&server, "", "dynamodb/Scan", &scan).await;
+    assert_eq!(status, 200, "{body:.200}");
+}
+
 #[tokio::test]
 async fn required_zookeeper_login_applies_to_root() {
     let folder = tempfile::tempdir().unwrap();

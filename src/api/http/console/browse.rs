@@ -3,14 +3,14 @@
 //! They are POST requests with JSON, so that names and passwords stay out of URLs.
 //!
 //! **Invariant:** no request changes anything, and each does a bounded amount of work. A list that continues returns a
-//! cursor, possibly with an empty page.
+//! cursor, possibly with an empty page. Every name and cursor that a response has in full fits into a request.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use http::uri::Authority;
-use http::{Request, Response, header};
-use http_body_util::{BodyExt, Limited};
+use http::{Request, Response, StatusCode, header};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
@@ -24,8 +24,12 @@ use crate::api::http::Pages;
 use crate::member::Error;
 use crate::memory::Charge;
 
-/// The largest body of a request.
-const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// A request may be this many times as large as the longest name. It has up to two names in base64, or one path in
+/// which JSON's escapes can double each byte.
+const NAMES_PER_REQUEST: usize = 3;
+
+/// The room in a request for everything but names: the text of a search, and a login.
+const OTHER_BYTES_MAX: usize = 128 * 1024;
 
 /// The timeout for receiving a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,11 +89,11 @@ async fn route(
     body: Incoming,
     memory: &mut Charge,
 ) -> Result<Vec<u8>, Refusal> {
-    let body = Limited::new(body, REQUEST_BYTES_MAX).collect();
-    let body = tokio::time::timeout(REQUEST_TIMEOUT, body).await.ok().and_then(Result::ok);
-    let body =
-        body.ok_or_else(|| Refusal::invalid("the request is incomplete, or exceeds 64 KiB"))?;
-    let body = body.to_bytes();
+    let bytes_max = NAMES_PER_REQUEST * browser.rules.name_bytes_max + OTHER_BYTES_MAX;
+    // The body has its own charge, because the handlers overwrite what `memory` holds.
+    let mut body_memory = Charge::new(memory.consumer());
+    let body = tokio::time::timeout(REQUEST_TIMEOUT, receive(body, bytes_max, &mut body_memory));
+    let body = body.await.map_err(|_| Refusal::invalid("the request did not arrive in time"))??;
     if let Some(operation) = name.strip_prefix("dynamodb/") {
         return dynamodb::read(browser, operation, &body, memory).await;
     }
@@ -102,6 +106,28 @@ async fn route(
         "zookeeper/znode" => text(&zookeeper::znode(browser, parse(&body)?).await?),
         _ => return Err(Refusal::missing("there is no such request")),
     })
+}
+
+/// Reads a body of up to `bytes_max`, and counts it in `memory` as it arrives.
+async fn receive(
+    mut body: Incoming,
+    bytes_max: usize,
+    memory: &mut Charge,
+) -> Result<Vec<u8>, Refusal> {
+    let mut received = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| Refusal::invalid("the request is incomplete"))?;
+        let Ok(data) = frame.into_data() else { continue };
+        if received.len() + data.len() > bytes_max {
+            return Err(Refusal::invalid(format!("the request exceeds {bytes_max} bytes")));
+        }
+        if !memory.try_hold_more(data.len()) {
+            let message = "this member is short of memory; try again later".to_owned();
+            return Err(Refusal { status: StatusCode::SERVICE_UNAVAILABLE, message });
+        }
+        received.extend_from_slice(&data);
+    }
+    Ok(received)
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
 use super::refusal::Refusal;
-use super::search::{Search, from_base64};
+use super::search::{Search, from_base64, search_text};
 use crate::memory::Charge;
 use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::state::SizeLimit;
@@ -23,6 +23,7 @@ pub(super) struct KeysRequest {
     key: Vec<u8>,
     #[serde(deserialize_with = "from_base64")]
     range_end: Vec<u8>,
+    #[serde(deserialize_with = "search_text")]
     search: String,
 }
 

@@ -11,6 +11,10 @@ use quorate_zookeeper::Caller;
 use super::refusal::Refusal;
 use crate::config::{Config, Scheme, Url};
 
+/// Names of this length are accepted whatever the flags say. That covers the Redis keys that are listed in full, and
+/// the attribute names in a search of DynamoDB.
+const NAME_BYTES_MIN: usize = 1 << 20;
+
 /// Returns the identities of a ZooKeeper client at an address that has logged in with a user name and a password;
 /// `None` if that client would be refused.
 type ZooKeeperCaller = dyn Fn(IpAddr, Option<(&str, &str)>) -> Option<Caller> + Send + Sync;
@@ -21,6 +25,8 @@ pub(crate) struct PortRules {
     pub(super) zookeeper: ApiPort,
     pub(super) dynamodb: ApiPort,
     pub(super) zookeeper_caller: Box<ZooKeeperCaller>,
+    /// The length of the longest key or path that a page can list, and therefore has to accept.
+    pub(super) name_bytes_max: usize,
 }
 
 impl PortRules {
@@ -44,6 +50,9 @@ impl PortRules {
             zookeeper: port("ZooKeeper", &zookeeper.listen_urls, false, false),
             dynamodb: port("DynamoDB", &dynamodb.listen_urls, dynamodb.is_protected, true),
             zookeeper_caller,
+            name_bytes_max: NAME_BYTES_MIN
+                .max(config.max_request_bytes)
+                .max(zookeeper.settings.request_bytes_max),
         }
     }
 }

@@ -11,13 +11,17 @@ use serde::{Deserialize, Serialize};
 use super::browser::Browser;
 use super::refusal::Refusal;
 use super::search::{
-    ELEMENT_BYTES_MAX, Excerpt, PAGE_ENTRIES, Search, VALUE_BYTES_MAX, from_base64,
+    ELEMENT_BYTES_MAX, Excerpt, PAGE_ENTRIES, Search, VALUE_BYTES_MAX, from_base64, search_text,
 };
 use crate::memory::Charge;
 use crate::pb::quorate::command::RedisCommand;
 
 /// The number of bytes that are sent of the fields of one stream entry. Further fields are omitted.
 const ENTRY_BYTES_MAX: usize = 16 * 1024;
+
+/// The page can open a key only if it has its whole name. Long names are sent in full up to this total for a response,
+/// and truncated beyond it.
+const LONG_NAMES_BYTES_MAX: usize = 512 * 1024;
 
 /// The approximate size of an [`Excerpt`] in JSON, without its bytes.
 const EXCERPT_BYTES: usize = 32;
@@ -28,6 +32,7 @@ pub(super) struct KeysRequest {
     /// Only keys with this prefix are listed. The user needs a permission for the whole prefix, as for SCAN.
     #[serde(deserialize_with = "from_base64")]
     prefix: Vec<u8>,
+    #[serde(deserialize_with = "search_text")]
     search: String,
     /// Only keys of this type are listed.
     r#type: Option<String>,
@@ -93,7 +98,12 @@ impl<'a> Database<'a> {
     /// Executes `commands` on this member's state, so that they work even without a majority.
     async fn read_all(&self, commands: &[RedisCommand]) -> Result<Vec<Reply>, Refusal> {
         let Browser { member, client, .. } = self.browser;
-        Ok(member.redis_read_all(client, true, commands, |_| false).await?)
+        let mut replies = member.redis_read_all(client, true, commands, |_| false).await?;
+        // Unwrap the replies of commands that were slow enough for SLOWLOG.
+        for reply in &mut replies {
+            reply.take_calls();
+        }
+        Ok(replies)
     }
 
     async fn read(&self, words: &[&[u8]]) -> Result<Reply, Refusal> {
@@ -120,9 +130,17 @@ impl<'a> Database<'a> {
             typed.push((name, kind));
         }
         let replies = self.read_all(&commands_by_type).await?;
+        let mut bytes_left = LONG_NAMES_BYTES_MAX;
+        let mut excerpt = |name: &Bytes| {
+            if name.len() <= ELEMENT_BYTES_MAX || name.len() > bytes_left {
+                return Excerpt::new(name, ELEMENT_BYTES_MAX);
+            }
+            bytes_left -= name.len();
+            Excerpt::new(name, name.len())
+        };
         let key = |((name, kind), replies): ((&Bytes, String), &[Reply])| match *replies {
             [Reply::Integer(ttl_ms @ -1..), Reply::Integer(length)] => Some(Key {
-                name: Excerpt::new(name, ELEMENT_BYTES_MAX),
+                name: excerpt(name),
                 r#type: kind,
                 ttl_ms: (ttl_ms >= 0).then_some(ttl_ms),
                 length,
@@ -239,7 +257,6 @@ fn prefix_pattern(prefix: &[u8]) -> Vec<u8> {
 
 fn checked(reply: Reply) -> Result<Reply, Refusal> {
     match reply {
-        Reply::Traced(reply, _) => checked(*reply),
         Reply::Error(error) if error.0.starts_with("NOPERM") => Err(Refusal::denied(error.0)),
         Reply::Error(error) => Err(Refusal::invalid(error.0)),
         reply => Ok(reply),

@@ -17,7 +17,10 @@ const EXAMINED_BYTES_MAX: usize = 1 << 20;
 /// The number of bytes that are sent of a value that is shown by itself.
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// The number of bytes that are sent of a name, or of an element in a list.
+/// The longest text of a search. Each `*` in it costs a [`Finder`].
+const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+/// The number of bytes that are sent of an element in a list, and of a name that is not sent in full.
 pub(super) const ELEMENT_BYTES_MAX: usize = 4096;
 
 /// A search for names that contain a text, ignoring the case of ASCII letters. `*` stands for any bytes.
@@ -87,6 +90,15 @@ impl Excerpt {
 /// Deserializes bytes from base64.
 pub(super) fn from_base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     STANDARD.decode(String::deserialize(from)?).map_err(serde::de::Error::custom)
+}
+
+/// Deserializes the text of a search, and refuses one above [`TEXT_BYTES_MAX`].
+pub(super) fn search_text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let text = String::deserialize(from)?;
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(serde::de::Error::custom("the text of the search exceeds 64 KiB"));
+    }
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::browser::Browser;
 use super::refusal::Refusal;
-use super::search::{Excerpt, Search, VALUE_BYTES_MAX};
+use super::search::{Excerpt, Search, VALUE_BYTES_MAX, search_text};
 use crate::state::Access;
 
 /// A search descends this many levels at most, because each request opens all levels above its cursor again.
@@ -34,6 +34,7 @@ pub(super) struct ChildrenRequest {
     login: Option<Login>,
     path: String,
     /// Without a search, the children are listed. Otherwise, all descendants whose paths below `path` match.
+    #[serde(deserialize_with = "search_text")]
     search: String,
     /// The cursor: the last path that was examined, relative to `path`.
     after: Option<String>,
