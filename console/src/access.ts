@@ -13,6 +13,18 @@ export interface Grant {
 /** The path of the folder that `key` is in. */
 export const parentPath = (key: Bytes): Bytes => key.slice(0, key.lastIndexOf("/") + 1) as Bytes;
 
+/** The path of the innermost folder that has all of `keys`. */
+export function commonFolder(keys: Bytes[]): Bytes {
+  const narrowed = (path: Bytes, key: Bytes) => {
+    let length = 0;
+    while (length < path.length && path[length] === key[length]) {
+      length += 1;
+    }
+    return parentPath(path.slice(0, length) as Bytes);
+  };
+  return keys.reduce(narrowed, keys[0] ?? EMPTY);
+}
+
 export const everything = (): Folder => folder(EMPTY, "\0" as Bytes, OPEN_END);
 
 const ROOT_GRANT: Grant = { type: "READWRITE", start: "\0" as Bytes, end: OPEN_END };

@@ -154,8 +154,8 @@ function answered(raw: RawRange, revision: string | undefined): Range {
   };
 }
 
-export async function range(request: RangeRequest): Promise<Range> {
-  const raw = await post<RawRange>("v3/kv/range", rawRequest(request));
+export async function range(request: RangeRequest, timeoutMs = TIMEOUT_MS): Promise<Range> {
+  const raw = await post<RawRange>("v3/kv/range", rawRequest(request), timeoutMs);
   return answered(raw, raw.header?.revision);
 }
 

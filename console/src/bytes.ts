@@ -12,12 +12,25 @@ export const OPEN_END = "\0" as Bytes;
 export const fromBase64 = (text: string): Bytes => atob(text) as Bytes;
 export const toBase64 = (bytes: Bytes): string => btoa(bytes);
 
+/** The number of bytes that are converted in one call. Far more arguments would overflow the stack. */
+const ARGUMENTS_MAX = 8192;
+
+/** ASCII needs no conversion between text and bytes. */
+const isAscii = (text: string): boolean => !/[\x80-\uffff]/.test(text);
+
 export function fromText(text: string): Bytes {
-  return Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("") as Bytes;
+  if (isAscii(text)) {
+    return text as Bytes;
+  }
+  const [encoded, parts] = [new TextEncoder().encode(text), [] as string[]];
+  for (let at = 0; at < encoded.length; at += ARGUMENTS_MAX) {
+    parts.push(Reflect.apply(String.fromCharCode, null, encoded.subarray(at, at + ARGUMENTS_MAX)));
+  }
+  return parts.join("") as Bytes;
 }
 
 export function toArray(bytes: Bytes): Uint8Array {
-  return Uint8Array.from(bytes, (character) => character.charCodeAt(0));
+  return new Uint8Array(bytes.length).map((_, at) => bytes.charCodeAt(at));
 }
 
 /** The beginning of a longer value, without the first bytes of a UTF-8 character that it may end in. */
@@ -26,6 +39,9 @@ export const wholeCharacters = (bytes: Bytes): Bytes =>
 
 /** The bytes as text; undefined if they are not UTF-8. */
 export function toText(bytes: Bytes): string | undefined {
+  if (isAscii(bytes)) {
+    return bytes;
+  }
   try {
     return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(toArray(bytes));
   } catch {
@@ -62,6 +78,20 @@ export function readable(bytes: Bytes): string {
 }
 
 export const readableText = (text: string): string => readable(fromText(text));
+
+/** Longer names are shown without their middle. */
+const NAME_BYTES_MAX = 1024;
+const NAME_PART_BYTES = 100;
+
+/** Like `readable`, for a name that may have megabytes. */
+export function abbreviated(name: Bytes): string {
+  if (name.length <= NAME_BYTES_MAX) {
+    return readable(name);
+  }
+  const start = wholeCharacters(name.slice(0, NAME_PART_BYTES) as Bytes);
+  const end = name.slice(-NAME_PART_BYTES).replace(/^[\x80-\xbf]{1,3}/, "") as Bytes;
+  return `${readable(start)}…${readable(end)}`;
+}
 
 /** The first key after all keys that begin with `prefix`. */
 export function prefixEnd(prefix: Bytes): Bytes {

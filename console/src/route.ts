@@ -16,6 +16,9 @@ export const restText = computed(() => toText(rest.value) ?? "");
 export const address = (name: string, bytes: Bytes): string => `#/${name}/${toUrl(bytes)}`;
 export const textAddress = (name: string, text: string): string => address(name, fromText(text));
 
+/** Browsers refuse longer addresses: Firefox from 1 MiB on, Chromium from 2 MiB. */
+export const ADDRESS_LENGTH_MAX = 1_000_000;
+
 /** Changes the address without a new entry in the browser's history. */
 export function replaceAddress(to: string): void {
   history.replaceState(null, "", to);

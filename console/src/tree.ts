@@ -6,7 +6,7 @@
  */
 import { signal } from "@preact/signals";
 import { type Pair, type Range, type RangeRequest, range, ranges } from "./api";
-import { type Bytes, OPEN_END, prefixEnd, readable } from "./bytes";
+import { abbreviated, type Bytes, OPEN_END, prefixEnd } from "./bytes";
 
 export interface Key {
   kind: "key";
@@ -374,14 +374,16 @@ export class KeyTree {
 export function prefixName(entry: Entry, parent: Folder | undefined): string {
   if (parent !== undefined) {
     // A key may have the path of its folder.
-    return readable(entry.path.slice(parent.path.length) as Bytes) || ".";
+    return abbreviated(entry.path.slice(parent.path.length) as Bytes) || ".";
   }
   const { start, end } = entry as Folder;
   if (end === prefixEnd(start)) {
-    return `${readable(start)}…`;
+    return `${abbreviated(start)}…`;
   }
   const isSingle = end === `${start}\0`;
-  return isSingle ? readable(start) : `${readable(start)} to ${end === OPEN_END ? "the end" : readable(end)}`;
+  return isSingle
+    ? abbreviated(start)
+    : `${abbreviated(start)} to ${end === OPEN_END ? "the end" : abbreviated(end)}`;
 }
 
 function noteOf(target: Folder): Row["note"] {

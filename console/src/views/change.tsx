@@ -1,6 +1,6 @@
 /** The change of one key, in a history or in the review of a rollback. */
 import { useSignal } from "@preact/signals";
-import { EMPTY, readable } from "../bytes";
+import { abbreviated, EMPTY } from "../bytes";
 import type { KeyChange } from "../history";
 import { Difference, Value } from "./value";
 
@@ -34,7 +34,7 @@ function ChangeView({ change, hasKey, mayOpen }: { change: KeyChange; hasKey: bo
     <li>
       <details open={isOpen.value} onToggle={(event) => (isOpen.value = event.currentTarget.open)}>
         <summary>
-          <span class={`kind ${kind}`}>{kind}</span> {hasKey && <span class="path">{readable(key)}</span>}
+          <span class={`kind ${kind}`}>{kind}</span> {hasKey && <span class="path">{abbreviated(key)}</span>}
           {after?.lease && <span class="faint"> with lease {after.lease}</span>}
         </summary>
         {isOpen.value && <Values change={change} />}

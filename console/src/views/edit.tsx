@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { change, messageOf, type Pair, read } from "../api";
-import { type Bytes, EMPTY, fieldText, fromText, readable, toText } from "../bytes";
+import { abbreviated, type Bytes, EMPTY, fieldText, fromText, toText } from "../bytes";
 import { SHOWN_MAX } from "../values";
 import { Difference } from "./value";
 
@@ -110,7 +110,7 @@ export function EditKey({ name, pair, newest }: EditProps) {
           {newest && (
             <Careful
               text="Delete"
-              question={`Delete ${readable(name)}?`}
+              question={`Delete ${abbreviated(name)}?`}
               act={() => save(undefined, newest)}
             />
           )}

@@ -1,7 +1,7 @@
 /** One key: its value, who changed it last, and its history. */
 import { type Signal, useSignal, useSignalEffect } from "@preact/signals";
 import { changes, type Pair, read } from "../api";
-import { type Bytes, readable, shellWord } from "../bytes";
+import { abbreviated, type Bytes, shellWord } from "../bytes";
 import { isEditing, revision } from "../cluster";
 import * as format from "../format";
 import type { Revision } from "../history";
@@ -47,8 +47,8 @@ export function KeyView({ name }: { name: Bytes }) {
   const pair = deletion?.changes[0]?.before ?? state.value.pair;
   const last = deletion ?? (newest?.number === pair?.modRevision ? newest : undefined);
   return (
-    <article aria-label={`Key ${readable(name)}`}>
-      <h2 class="path">{readable(name)}</h2>
+    <article aria-label={`Key ${abbreviated(name)}`}>
+      <h2 class="path">{abbreviated(name)}</h2>
       {error && <p class="error">{error}</p>}
       {isGone && (
         <p class="error">{pair ? "The key was deleted. Its last version:" : "The key does not exist."}</p>

@@ -1,16 +1,17 @@
 /** The tree of etcd's keys, the search, and the selected key or folder. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { everything, readableRoots } from "../access";
+import { commonFolder, everything, readableRoots } from "../access";
 import { post } from "../api";
-import { type Bytes, fromBase64, prefixEnd, readable, toBase64 } from "../bytes";
+import { abbreviated, type Bytes, fromBase64, prefixEnd, toBase64 } from "../bytes";
 import { figure, isEditing, ownMember, user } from "../cluster";
 import type { Scope } from "../history";
 import { keepCurrent, liveness } from "../live";
 import { chained } from "../pager";
-import { address, replaceAddress, rest, view } from "../route";
+import { ADDRESS_LENGTH_MAX, address, replaceAddress, rest, view } from "../route";
 import { type Folder, KeyTree } from "../tree";
 import { NewKey } from "./edit";
+import { ImportKeys } from "./import";
 import { KeyView } from "./key";
 import { usePager } from "./loading";
 import { Detail } from "./parts";
@@ -26,13 +27,13 @@ function scopeOfAddress(): Scope | undefined {
   return view.value === "key" ? { key: rest.value } : undefined;
 }
 
+/** The address while a range that is no prefix, or a very long name, is selected. */
+const NO_ADDRESS = "#/keys";
+
 function addressOf({ key, end }: Scope): string {
   const prefix = end && prefixOf(key, end);
-  return end === undefined
-    ? address("key", key)
-    : prefix === undefined
-      ? "#/keys"
-      : address("prefix", prefix);
+  const own = end === undefined ? address("key", key) : prefix !== undefined && address("prefix", prefix);
+  return own && own.length <= ADDRESS_LENGTH_MAX ? own : NO_ADDRESS;
 }
 
 const LIVENESS = {
@@ -66,29 +67,48 @@ function useTree(): KeyTree | undefined {
   return tree.value;
 }
 
-function Matches({
-  roots,
-  search,
-  selected,
-}: {
+interface MatchesProps {
   roots: Folder[];
   search: string;
   selected: Scope | undefined;
-}) {
+  select: (scope: Scope) => void;
+}
+
+function Matches({ roots, search, selected, select }: MatchesProps) {
   const source = chained<Folder, Bytes, string>(roots, async ({ start, end }, key = toBase64(start)) => {
     const request = { key, range_end: toBase64(end), search };
     const found = await post<{ keys: string[]; next: string | null }>("etcd/keys", request);
     return { rows: found.keys.map(fromBase64), next: found.next ?? undefined };
   });
-  const link = (key: Bytes) => <a href={address("key", key)}>{readable(key)}</a>;
+  const link = (key: Bytes) => {
+    const href = addressOf({ key });
+    return (
+      <a href={href} onClick={() => href === NO_ADDRESS && select({ key })}>
+        {abbreviated(key)}
+      </a>
+    );
+  };
+  const pager = usePager(source, [search]);
+  const prefix = commonFolder(pager.page.value.rows);
   return (
-    <PagedTable
-      label="Matching keys"
-      pager={usePager(source, [search])}
-      columns={[{ title: "Key", class: "main code", cell: link }]}
-      empty="No keys match."
-      isSelected={(key) => key === selected?.key}
-    />
+    <>
+      <PagedTable
+        label="Matching keys"
+        pager={pager}
+        columns={[{ title: "Key", class: "main code", cell: link }]}
+        empty="No keys match."
+        isSelected={(key) => key === selected?.key}
+      />
+      {prefix && <RangeButton start={prefix} end={prefixEnd(prefix)} select={select} />}
+    </>
+  );
+}
+
+function RangeButton({ start, end, select }: { start: Bytes; end: Bytes; select: (scope: Scope) => void }) {
+  return (
+    <button type="button" class="quiet range" onClick={() => select({ key: start, end })}>
+      History and export of {rangeName(start, end)}
+    </button>
   );
 }
 
@@ -101,11 +121,7 @@ function Summary({ tree, select }: { tree: KeyTree; select: (scope: Scope) => vo
       <p role="status" class={`faint live ${state}`}>
         {isAlone ? NO_LEADER : LIVENESS[state]}
       </p>
-      {root && (
-        <button type="button" class="quiet" onClick={() => select({ key: root.start, end: root.end })}>
-          History of {rangeName(root.start, root.end)}
-        </button>
-      )}
+      {root && <RangeButton start={root.start} end={root.end} select={select} />}
     </div>
   );
 }
@@ -113,7 +129,7 @@ function Summary({ tree, select }: { tree: KeyTree; select: (scope: Scope) => vo
 export function KeysPage() {
   const [search, setSearch] = useState("");
   const tree = useTree();
-  // A range that is no prefix has no address, so the selection is kept here, too.
+  // Not every selection has an address, so it is kept here, too.
   const [chosen, setChosen] = useState<Scope | undefined>(undefined);
   const selected = scopeOfAddress() ?? chosen;
   const chosenAddress = useRef("");
@@ -134,11 +150,12 @@ export function KeysPage() {
       <div class="panel">
         <SearchForm label="Search keys" search={setSearch} />
         {isEditing.value && <NewKey created={(key) => location.assign(address("key", key))} />}
+        <ImportKeys />
         {tree?.roots.length === 0 && <p class="empty">There are no keys that you may read.</p>}
         {tree && tree.roots.length > 0 && (
           <>
             {search ? (
-              <Matches {...{ search, selected }} roots={tree.roots} />
+              <Matches {...{ search, selected, select }} roots={tree.roots} />
             ) : (
               <TreeView {...{ tree, selected, select }} />
             )}

@@ -3,6 +3,9 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../api";
 
+/** A longer command, which has a very long name in it, is not shown. */
+const COMMAND_LENGTH_MAX = 4096;
+
 /** A command for a terminal, with a button that copies it where browsers allow that. */
 export function Command({ text }: { text: string }) {
   const [isCopied, setCopied] = useState(false);
@@ -11,6 +14,9 @@ export function Command({ text }: { text: string }) {
     setCopied(true);
     setTimeout(() => setCopied(false), 1500);
   };
+  if (text.length > COMMAND_LENGTH_MAX) {
+    return null;
+  }
   return (
     <span class="command">
       <code>

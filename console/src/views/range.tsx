@@ -1,6 +1,7 @@
-/** A folder, or another range of keys: its history. */
+/** A folder, or another range of keys: its export and its history. */
 import { type Bytes, EMPTY, OPEN_END, prefixEnd, shellWord } from "../bytes";
 import { folder, prefixName } from "../tree";
+import { ExportKeys } from "./export";
 import { HistoryView, useHistory } from "./history";
 import { Command } from "./parts";
 
@@ -22,6 +23,7 @@ export function RangeView({ start, end }: { start: Bytes; end: Bytes }) {
   return (
     <article aria-label={`Range ${name}`}>
       <h2 class="path">{name}</h2>
+      <ExportKeys start={start} end={end} />
       <HistoryView history={history} />
       {prefix !== undefined && (
         <p class="same">

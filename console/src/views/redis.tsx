@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { grantsOf } from "../access";
 import type { Excerpt } from "../api";
-import { type Bytes, readable, shellWord } from "../bytes";
+import { abbreviated, type Bytes, readable, shellWord } from "../bytes";
 import { ownMember, user } from "../cluster";
 import * as format from "../format";
 import * as redis from "../redis";
@@ -98,8 +98,8 @@ function KeyView({ database, name }: KeyProps) {
   const text = value?.key.type === "string" ? value.rows[0]?.cells[0] : undefined;
   const command = COMMANDS[value?.key.type ?? ""]?.replace("$", () => shellWord(name));
   return (
-    <article aria-label={`Key ${readable(name)}`}>
-      <h2 class="path">{readable(name)}</h2>
+    <article aria-label={`Key ${abbreviated(name)}`}>
+      <h2 class="path">{abbreviated(name)}</h2>
       <Problem error={error} />
       {value && (
         <>
@@ -143,7 +143,7 @@ function KeyList({ database, prefixes, search, type, selected }: ListProps) {
     name.bytes.length < name.length ? (
       <Cut text={name} />
     ) : (
-      <a href={keyAddress(database, name.bytes)}>{readable(name.bytes) || '""'}</a>
+      <a href={keyAddress(database, name.bytes)}>{abbreviated(name.bytes) || '""'}</a>
     );
   const columns: Column<redis.Key>[] = [
     { title: "Key", class: "main code", cell: link },
@@ -191,7 +191,7 @@ export function RedisPage() {
             ))}
             {names.map((name) => (
               <a key={name} class="path" href={keyAddress(database, name)}>
-                {readable(name)}
+                {abbreviated(name)}
               </a>
             ))}
           </p>

@@ -115,7 +115,7 @@ function NameList<Details>({ noun, own, details, column, only = "" }: ListProps<
   const pager = usePager(sliced(matching, describe), [all, search]);
   const total = useLoaded(matching, [all, search]).value?.length;
   const columns: Column<Row<Details>>[] = [
-    { title: "Name", class: "code wrapped third", cell: (row) => readableText(row.name) },
+    { title: "Name", class: "code wrapped identifier", cell: (row) => <span>{readableText(row.name)}</span> },
     {
       ...column,
       cell: (row, at) =>

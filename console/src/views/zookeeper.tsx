@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { excerpt } from "../api";
-import { fromText, readableText, shellWord } from "../bytes";
+import { abbreviated, fromText, readableText, shellWord } from "../bytes";
 import * as format from "../format";
 import { restText, textAddress } from "../route";
 import * as zookeeper from "../zookeeper";
@@ -13,6 +13,8 @@ import { Value } from "./value";
 
 const znodeAddress = (path: string): string => textAddress("zookeeper", path.slice(1));
 
+const shown = (path: string): string => abbreviated(fromText(path));
+
 const parentOf = (path: string): string => path.slice(0, path.lastIndexOf("/")) || "/";
 
 function Ancestors({ path }: { path: string }) {
@@ -22,7 +24,7 @@ function Ancestors({ path }: { path: string }) {
       <a href={znodeAddress("/")}>root</a>
       {names.map((name, at) => (
         <a key={at} href={znodeAddress(`/${names.slice(0, at + 1).join("/")}`)}>
-          {readableText(name)}
+          {shown(name)}
         </a>
       ))}
     </nav>
@@ -39,7 +41,7 @@ function Children({ path, search, selected }: { path: string; search: string; se
   const pager = usePager<zookeeper.Entry, string>(source, [path, search, zookeeper.login.value]);
   const name = (entry: zookeeper.Entry) => (
     <a href={znodeAddress(entry.path)} class={entry.stat?.num_children ? "parent" : undefined}>
-      {readableText(entry.path.slice(path === "/" ? 1 : path.length + 1))}
+      {shown(entry.path.slice(path === "/" ? 1 : path.length + 1))}
     </a>
   );
   const pill = ({ stat }: zookeeper.Entry) =>
@@ -182,8 +184,8 @@ export function ZooKeeperPage() {
         {listed !== undefined && <Children path={listed} search={search} selected={path} />}
       </div>
       <Detail of={value && path !== listed ? path : undefined}>
-        <article aria-label={`Znode ${readableText(path)}`}>
-          <h2 class="path">{readableText(path)}</h2>
+        <article aria-label={`Znode ${shown(path)}`}>
+          <h2 class="path">{shown(path)}</h2>
           <Problem error={error} />
           {value && <ZnodeView path={path} znode={value} />}
           {(value || error) !== undefined && <Identities identities={value?.identities} />}

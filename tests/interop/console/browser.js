@@ -1,5 +1,6 @@
 // Tests the console in a headless Chromium, with clicks and keystrokes like those of a user. This file has the tests of
-// etcd's keys and of failures, and runs those of pages.js. test.sh describes the members in environment variables.
+// etcd's keys and of failures, and runs those of pages.js and transfer.js. test.sh describes the members in
+// environment variables.
 //
 // The members must be new and without users. Two of them are killed at the end.
 import assert from "node:assert/strict";
@@ -8,6 +9,7 @@ import { base64, call, endpoints, put } from "./clients.js";
 import { addUsers, fill, HOSTILE, SCRIPT } from "./data.js";
 import { allPages, overview, pageLooks } from "./pages.js";
 import { button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
+import { longNames, transfer, transferPermissions } from "./transfer.js";
 
 const processes = process.env.MEMBER_PIDS.split(" ").map(Number);
 
@@ -300,8 +302,8 @@ const browser = await chromium.launch({
   args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
 });
 try {
-  const parts = [fill, overview, looks, keyboard, keys, keyHistory, rollback, rollbackLimits];
-  for (const part of [...parts, users, allPages, pageLooks, failures]) {
+  const parts = [fill, overview, looks, keyboard, keys, keyHistory, rollback, rollbackLimits, transfer, longNames];
+  for (const part of [...parts, users, transferPermissions, allPages, pageLooks, failures]) {
     const begun = Date.now();
     await part(browser);
     console.log(`console: ${part.name}: ok, ${Math.round((Date.now() - begun) / 1000)} s`);

@@ -190,6 +190,8 @@ export async function pageLooks(browser) {
       // Long tables repeat the same row, and checking all of them is slow.
       await checkLooks(page, `${width}-${address.split("/")[0] || "overview"}`, "tbody tr:nth-child(n + 6)");
     }
+    const name = await page.getByText("user-000000", { exact: true }).boundingBox();
+    assert.ok(name.height < 30, "a short user name has one line");
     await close(page);
   }
 }
