@@ -213,16 +213,17 @@ impl Catalog {
         all
     }
 
-    /// The objects that are not needed to restore the moments from `cutoff_ms` on, nor the newest moment. Bases come
-    /// first, so that a deletion that is interrupted leaves no base without its log.
+    /// The objects that are not needed to restore the moments from `cutoff_ms` on, nor the last moment before it. Bases
+    /// come first, so that a deletion that is interrupted leaves no base without its log.
     pub(super) fn expired(&self, cutoff_ms: u64) -> Vec<String> {
         let spans = self.spans();
-        let Some(newest) = spans.iter().rposition(|span| !span.bases.is_empty()) else {
-            return Vec::new();
-        };
+        // If the cutoff is in a gap, keep the span before it. The cluster may have lost its data during the gap.
+        let begins_before =
+            |span: &Span<'_>| span.bases.iter().any(|it| it.at.unix_ms <= cutoff_ms);
+        let Some(oldest_kept) = spans.iter().rposition(begins_before) else { return Vec::new() };
         let (mut bases, mut segments) = (Vec::new(), Vec::new());
         for (number, span) in spans.iter().enumerate() {
-            if number < newest && span.end.unix_ms < cutoff_ms {
+            if number < oldest_kept && span.end.unix_ms < cutoff_ms {
                 bases.extend(span.bases.iter().copied());
                 segments.extend(span.segments.iter().copied());
             } else if let Some(kept) = span.bases.iter().rposition(|it| it.at.unix_ms <= cutoff_ms)
@@ -280,6 +281,14 @@ pub(super) mod tests {
         assert_eq!(catalog.expired(14_000), names("a:b1 b:b10 a:1-3 b:10-12"));
         assert_eq!(catalog.expired(u64::MAX), catalog.expired(14_000));
         assert_eq!(Catalog::of(names("a:1-3")).expired(u64::MAX), names(""));
+    }
+
+    /// Regression: after a pause longer than the retention, a base of an empty cluster replaced the only backup.
+    #[test]
+    fn retention_keeps_the_span_before_a_gap_that_contains_the_cutoff() {
+        let catalog = Catalog::of(names("a:b1 a:1-3 b:b5 b:5-7 b:b8 b:7-9 c:b90 c:90-91"));
+        assert_eq!(catalog.expired(89_000), names("a:b1 b:b5 a:1-3 b:5-7"));
+        assert_eq!(catalog.expired(90_000), names("a:b1 b:b5 b:b8 a:1-3 b:5-7 b:7-9"));
     }
 
     #[test]
