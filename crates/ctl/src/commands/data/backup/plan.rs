@@ -43,8 +43,10 @@ pub(super) fn select(catalog: &Catalog, target: Target) -> Result<Plan<'_>, Erro
             let snapshot = catalog.snapshots.last().map(|it| (it.unix_ms, Plan::Snapshot(it)));
             let newest = snapshot.into_iter().chain(replay).max_by_key(|(unix_ms, _)| *unix_ms);
             let restorable = newest.as_ref().map(|&(unix_ms, _)| Time { unix_ms });
-            let is_newer =
-                |span: &&Span<'_>| restorable.is_none_or(|it| it.unix_ms < span.end.unix_ms);
+            // An equal time counts as newer: segments share one time while the uploader catches up.
+            let is_newer = |span: &&Span<'_>| {
+                span.bases.is_empty() && restorable.is_none_or(|it| it.unix_ms <= span.end.unix_ms)
+            };
             if let Some(broken) = spans.last().filter(is_newer) {
                 return Err(incomplete(broken, restorable));
             }
@@ -158,6 +160,15 @@ mod tests {
         for target in [second(1), second(10), second(23), Target::Revision(15)] {
             assert!(selected(objects, target).unwrap_err().contains("does not cover"));
         }
+    }
+
+    /// Regression: the log before the missing segment was restored without an error.
+    #[test]
+    fn a_missing_segment_between_two_of_the_same_time_is_an_error() {
+        let mut objects = names("a:b1 a:1-4 a:6-9");
+        objects[2] = objects[2].replace("-9000-", "-4000-");
+        let error = select(&Catalog::of(objects), Target::Newest).unwrap_err().to_string();
+        assert!(error.contains("up to entry 6"), "{error}");
     }
 
     #[test]
