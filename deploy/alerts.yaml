@@ -269,9 +269,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} lacks the writes of {{ $value | humanizeDuration }}."
-          action: "Check the bucket and the output of quoratectl backup run: journalctl -u quorate-backup"
+          action: "Check the bucket and the output of quoratectl backup run, in the journal or the log of its pod."
       - alert: QuorateBackupGap
-        expr: increase(quorate_backup_gaps_total[1h]) > 0
+        # Not the increase of a counter: most gaps are found at a start, before the first scrape.
+        expr: time() - max_over_time(quorate_backup_last_gap_timestamp_seconds[1h]) < 3600
         labels: {severity: warning}
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} has a gap."

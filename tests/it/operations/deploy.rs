@@ -82,7 +82,7 @@ async fn rules_and_dashboards_use_existing_metrics() {
         "quorate_certificate_reload_failures_total",
         "quorate_backup_last_success_timestamp_seconds",
         "quorate_backup_continuous_timestamp_seconds",
-        "quorate_backup_gaps_total",
+        "quorate_backup_last_gap_timestamp_seconds",
     ] {
         assert!(asked.remove(name), "{name}");
     }
@@ -496,6 +496,10 @@ async fn image_needs_no_other_files() {
     assert_eq!(config["config"]["User"], "65532:65532");
     let layer = scratch.path().join("layer.tar.gz");
     fs::write(&layer, blob(&image, &manifest["layers"][0]["digest"])).unwrap();
+    let mut extract = Command::new("tar");
+    extract.arg("-xOf").arg(&layer).arg("./etc/ssl/certs/ca-certificates.crt");
+    let cas = String::from_utf8(output(&mut extract).stdout).unwrap();
+    assert!(cas.matches("-----BEGIN CERTIFICATE-----\n").count() > 50, "public buckets need CAs");
     if !rustix::process::geteuid().is_root() {
         skip("only root can enter the image");
         return;

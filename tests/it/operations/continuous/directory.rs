@@ -10,7 +10,7 @@ use quorate::pb::quorate::operate::{LogCursor, ReadLogRequest, ReadStateRequest}
 use tonic::Code;
 
 use super::*;
-use crate::support::client::{assert_same_data, hash};
+use crate::support::client::{assert_same_data, hash, http_get};
 use crate::support::cluster::Cluster;
 use crate::support::server::MemberAddresses;
 
@@ -172,7 +172,9 @@ async fn a_purged_log_leaves_a_reported_gap() {
     };
     operator.until("purge", is_purged).await;
     write_round(&member, 1).await;
-    let _uploader = operator.upload(&endpoints, "");
+    let metrics_url = MemberAddresses::free("uploader").client_url;
+    let _uploader =
+        operator.upload(&endpoints, &metrics_url.replace("http://", "--listen-metrics="));
     operator.until_covered(&member).await;
 
     let listed = operator.run("list URL");
@@ -184,7 +186,32 @@ async fn a_purged_log_leaves_a_reported_gap() {
     let metrics = fs::read_to_string(operator.path("backup/quorate_backup.prom")).unwrap();
     assert!(metrics.contains("\nquorate_backup_gaps_total 1\n"), "{metrics}");
     assert!(metrics.contains("\nquorate_backup_continuous_timestamp_seconds 1"), "{metrics}");
+    let served = http_get(&metrics_url, "/metrics").await;
+    assert!(served.contains("\nquorate_backup_last_gap_timestamp_seconds 1"), "{served}");
     assert_round(&operator.restore("").await.0, 1).await;
+}
+
+/// Regression: the uploader saved one base after another until the clock had caught up.
+#[tokio::test]
+async fn a_clock_that_was_set_back_causes_only_one_base() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    let uploader = operator.upload(&endpoints, "");
+    operator.until_covered(&member).await;
+    uploader.stop();
+    // Move the time in the name of the newest segment two hours ahead.
+    let newest = operator.objects("log-").pop().unwrap();
+    let name = newest.file_name().unwrap().to_str().unwrap();
+    let unix_ms: u64 = name.split('-').nth(4).unwrap().parse().unwrap();
+    let later = name.replace(&format!("-{unix_ms}-"), &format!("-{}-", unix_ms + 7_200_000));
+    fs::rename(&newest, newest.with_file_name(later)).unwrap();
+    write_round(&member, 1).await;
+    let _uploader = operator.upload(&endpoints, "");
+    let bases = || operator.log().matches("Saved ").count();
+    operator.until("second base", async || bases() > 1).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(bases(), 2, "{}", operator.log());
+    assert_round(&operator.restore("--keep-revision").await.0, 1).await;
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The flags of `backup run`.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -35,4 +36,7 @@ pub(super) struct RunArgs {
     /// Directory of quorate_backup.prom, for Prometheus; by default --dir, unless that is a bucket
     #[arg(long, value_name = "DIR")]
     pub(super) metrics_dir: Option<PathBuf>,
+    /// Also serve the metrics of --continuous over HTTP, such as at 0.0.0.0:2381
+    #[arg(long, value_name = "IP:PORT", requires = "continuous")]
+    pub(super) listen_metrics: Option<SocketAddr>,
 }

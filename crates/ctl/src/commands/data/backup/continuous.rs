@@ -19,11 +19,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
 use quorate_proto::quorate::operate::{
-    LogCursor, LogPage, ReadLogRequest, ReadStateRequest, StatePart,
+    LogCursor, LogEntry, LogPage, ReadLogRequest, ReadStateRequest, StatePart,
 };
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::Code;
@@ -32,9 +34,10 @@ use tonic::transport::Channel;
 use super::args::RunArgs;
 use super::catalog::{self, Catalog, Point};
 use super::frames::Writer;
-use super::metrics::Metrics;
+use super::metrics::{self, Metrics};
 use super::store::{Store, blocking};
 use crate::client::{Client, Repeat, Session};
+use crate::commands::keys::history::Time;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::go;
@@ -70,8 +73,22 @@ struct Place {
 /// A page that has not been uploaded.
 struct Queued {
     page: LogPage,
+    /// The memory that it uses.
     bytes: usize,
     end: Place,
+}
+
+impl Queued {
+    fn new(mut page: LogPage, end: Place) -> Queued {
+        let mut bytes = size_of::<Queued>();
+        page.entries.shrink_to_fit();
+        for entry in &mut page.entries {
+            // Copy, or a small entry would keep the whole receive buffer allocated.
+            entry.proposal = Bytes::copy_from_slice(&entry.proposal);
+            bytes += size_of::<LogEntry>() + entry.proposal.len();
+        }
+        Queued { page, bytes, end }
+    }
 }
 
 struct Uploader<'a> {
@@ -112,13 +129,21 @@ pub(super) async fn run(
         metrics: Cell::new(metrics),
         metrics_dir,
     };
+    let mut listener = None;
+    if let Some(address) = args.listen_metrics {
+        let failed = |error| Error::General(format!("cannot listen on {address}: {error}"));
+        listener = Some(TcpListener::bind(address).await.map_err(failed)?);
+    }
+    let mut serving = Box::pin(metrics::serve(listener, &uploader.metrics));
     tokio::select! {
         () = uploader.resume() => {}
+        never = &mut serving => match never {},
         () = signals.next() => return Ok(()),
     }
     tokio::select! {
         error = Box::pin(uploader.follow()) => return Err(error),
         never = uploader.upload_log() => match never {},
+        never = &mut serving => match never {},
         error = Box::pin(uploader.maintain_bases(out)) => return Err(error.into()),
         () = signals.next() => {}
     }
@@ -248,7 +273,10 @@ impl Uploader<'_> {
                 let time = before.map(|place| place.point).unwrap_or_default().time();
                 let cause = status.message();
                 eprintln!("Warning: the backup has a gap from {time} until the next base: {cause}");
-                self.update_metrics(|metrics| metrics.gaps = metrics.gaps.map(|gaps| gaps + 1));
+                self.update_metrics(|metrics| {
+                    metrics.gaps = metrics.gaps.map(|gaps| gaps + 1);
+                    metrics.last_gap = Time::now().unix_ms / 1000;
+                });
                 self.read.replace(None);
                 return Ok(true);
             }
@@ -268,7 +296,7 @@ impl Uploader<'_> {
             Some(last) if page.entries.is_empty() && last.end.chain == end.chain => {
                 (last.page.end, last.page.digest, last.end) = (page.end, page.digest, end);
             }
-            _ => queue.push_back(Queued { bytes: page.encoded_len(), page, end }),
+            _ => queue.push_back(Queued::new(page, end)),
         }
         Ok(has_more)
     }
@@ -434,8 +462,8 @@ impl Uploader<'_> {
     /// Streams the state of a member into a new base of `chain`.
     async fn upload_base(&self, chain: &str) -> Result<(String, Point), Error> {
         let place = self.read.borrow().clone().filter(|place| &*place.chain == chain);
-        let after = place.ok_or_else(|| Error::General("the chain has ended".to_owned()))?.cursor;
-        let request = ReadStateRequest { after: Some(after) };
+        let after = place.ok_or_else(|| Error::General("the chain has ended".to_owned()))?;
+        let request = ReadStateRequest { after: Some(after.cursor) };
         let opened = self.client.call(Repeat::Safe, &request, |session, request| {
             let mut operate = self.operate(&session);
             async move { operate.read_state(request).await }
@@ -444,6 +472,9 @@ impl Uploader<'_> {
         let first = parts.message().await?.unwrap_or_default();
         let at = first.digest.as_ref().map(Point::of);
         let at = at.ok_or_else(|| Error::General("the member has sent no state".to_owned()))?;
+        // Keep the times in order if the clock was set back. Otherwise the base would be due again at once, and the
+        // retention would take it for an old one.
+        let at = Point { unix_ms: at.unix_ms.max(after.point.unix_ms), ..at };
         let (store, name) = (self.store.clone(), catalog::base_name(chain, at));
         let (sender, received) = mpsc::channel(2);
         let written = blocking(move || {
@@ -499,4 +530,22 @@ fn code_of(error: &Error) -> Option<Code> {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: under light writes, the queue used many times its limit.
+    #[test]
+    fn a_queued_page_releases_the_receive_buffer_and_counts_its_overhead() {
+        let buffer = Bytes::from(vec![0; 8192]);
+        let entry = LogEntry { proposal: buffer.slice(..10), ..LogEntry::default() };
+        let page = LogPage { entries: vec![entry], ..LogPage::default() };
+        let end =
+            Place { chain: "a".into(), cursor: LogCursor::default(), point: Point::default() };
+        let queued = Queued::new(page, end);
+        assert!(buffer.is_unique());
+        assert!(queued.bytes > size_of::<Queued>());
+    }
 }

@@ -1,13 +1,28 @@
-//! The file `quorate_backup.prom`, for the textfile collector of Prometheus' node exporter.
+//! The metrics of `backup run`: in the file `quorate_backup.prom`, for the textfile collector of Prometheus' node
+//! exporter, and over HTTP.
 
-use std::fs;
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use futures_util::{StreamExt, stream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
 
 use crate::error::{Error, at};
 
 const FILE: &str = "quorate_backup.prom";
 const LAST_SUCCESS: &str = "quorate_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "quorate_backup_failures";
+
+/// Further connections wait, so that clients cannot use up the file descriptors of the backup.
+const CONNECTIONS_MAX: usize = 32;
+const REQUEST_BYTES_MAX: u64 = 16 * 1024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state of `backup run`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,6 +33,8 @@ pub(super) struct Metrics {
     pub(super) failures: u64,
     /// How often a continuous backup has lost the log; `None` for snapshots.
     pub(super) gaps: Option<u64>,
+    /// When it last did, in seconds of Unix time; 0 if it has not.
+    pub(super) last_gap: u64,
 }
 
 impl Metrics {
@@ -28,12 +45,15 @@ impl Metrics {
             let value = text.lines().find_map(|line| line.strip_prefix(name));
             value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
         };
-        Metrics { last_success: value(LAST_SUCCESS), failures: value(FAILURES), gaps: None }
+        Metrics {
+            last_success: value(LAST_SUCCESS),
+            failures: value(FAILURES),
+            ..Metrics::default()
+        }
     }
 
-    /// Replaces the file atomically, as the collector requires. Does nothing without a directory.
-    pub(super) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
-        let Some(dir) = dir else { return Ok(()) };
+    /// The metrics in Prometheus' text format.
+    fn text(&self) -> String {
         let mut text = String::new();
         let mut add = |name: &str, kind: &str, help: &str, value: u64| {
             text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
@@ -45,10 +65,53 @@ impl Metrics {
             add("quorate_backup_continuous_timestamp_seconds", "gauge", help, self.last_success);
             let help = "How often the log could not be continued, so that a new base was needed.";
             add("quorate_backup_gaps_total", "counter", help, gaps);
+            let help = "When that last happened in this process.";
+            add("quorate_backup_last_gap_timestamp_seconds", "gauge", help, self.last_gap);
         }
+        text
+    }
+
+    /// Replaces the file atomically, as the collector requires. Does nothing without a directory.
+    pub(super) fn write(&self, dir: Option<&Path>) -> Result<(), Error> {
+        let Some(dir) = dir else { return Ok(()) };
         // Two processes may share the directory.
         let part = dir.join(format!("{FILE}.{}.part", std::process::id()));
-        fs::write(&part, text).map_err(at(&part))?;
+        fs::write(&part, self.text()).map_err(at(&part))?;
         Ok(fs::rename(part, dir.join(FILE))?)
     }
+}
+
+/// Serves `GET /metrics` on `listener`, if there is one.
+pub(super) async fn serve(listener: Option<TcpListener>, metrics: &Cell<Metrics>) -> Infallible {
+    if let Some(listener) = &listener {
+        let accepted = stream::repeat(()).then(|()| listener.accept());
+        let served = accepted.for_each_concurrent(CONNECTIONS_MAX, |accepted| async move {
+            match accepted {
+                // Ignore errors: Prometheus reports a failed scrape.
+                Ok((socket, _)) => drop(timeout(REQUEST_TIMEOUT, respond(socket, metrics)).await),
+                // Sleep, or an immediate error would make this a busy loop.
+                Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
+            }
+        });
+        served.await;
+    }
+    std::future::pending().await
+}
+
+/// Responds to one request, and closes the connection.
+async fn respond(mut socket: TcpStream, metrics: &Cell<Metrics>) -> io::Result<()> {
+    let mut lines = BufReader::new((&mut socket).take(REQUEST_BYTES_MAX)).lines();
+    let request = lines.next_line().await?.unwrap_or_default();
+    // Read the headers, because closing a socket with unread data resets the connection.
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+    let (status, body) = match request.split([' ', '?']).take(2).eq(["GET", "/metrics"]) {
+        true => ("200 OK", metrics.get().text()),
+        false => ("404 Not Found", String::new()),
+    };
+    let response = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\
+         Connection: close\r\n\r\n{body}",
+        body.len()
+    );
+    socket.write_all(response.as_bytes()).await
 }

@@ -249,6 +249,7 @@ mod tests {
             retain: Duration::ZERO,
             encrypt_to: Vec::new(),
             metrics_dir: None,
+            listen_metrics: None,
         };
         let store = Store::open(Location::Directory(path.clone())).unwrap();
         let endpoint = format!("--endpoints=unix://{}/missing", path.display());
