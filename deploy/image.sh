@@ -12,11 +12,12 @@
 #
 #   docker run -p 2379:2379 -v quorate:/var/lib/quorate quorate:VERSION
 #
-# The image contains the two programs and the libraries that they link, without a shell, and runs as user 65532. The
-# programs also have the names etcd, etcdctl and etcdutl, for manifests written for etcd.
+# The image contains the two programs, the libraries that they link and CA certificates, without a shell, and runs as
+# user 65532. The programs also have the names etcd, etcdctl and etcdutl, for manifests written for etcd.
 #
-# QUORATE_BIN and QUORATECTL_BIN select prebuilt binaries instead of a cargo build. The same binaries give the same
-# archive, byte for byte.
+# QUORATE_BIN and QUORATECTL_BIN select prebuilt binaries instead of a cargo build. CA_BUNDLE selects a file of CAs
+# instead of Mozilla's, which come from Debian's package ca-certificates. The same files give the same archive, byte for
+# byte.
 set -euo pipefail
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 fail() { echo "image: $*" >&2; exit 2; }
@@ -42,6 +43,12 @@ case $tag in
     *) full_name=docker.io/library/$tag ;;
 esac
 
+# Not the bundle in /etc/ssl: it also has the private CAs that this machine trusts.
+cas=(/usr/share/ca-certificates/mozilla/*.crt)
+[ -z "${CA_BUNDLE:-}" ] || cas=("$CA_BUNDLE")
+grep -qs 'BEGIN CERTIFICATE' "${cas[0]}" ||
+    fail "no CAs in ${cas[0]}; install ca-certificates, or set CA_BUNDLE to a PEM file"
+
 . "$repository/deploy/programs.sh"
 
 # Fixes the umask: the image's user has to read its files, and the archive must not depend on the caller.
@@ -50,7 +57,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 root=$scratch/root
 blobs=$scratch/image/blobs/sha256
-mkdir -p "$root"/{etc,tmp,usr/local/bin,var/lib/quorate} "$blobs"
+mkdir -p "$root"/{etc/ssl/certs,tmp,usr/local/bin,var/lib/quorate} "$blobs"
 
 # Strips debug information, which is larger than the rest. The names of functions stay for crash reports.
 command -v strip >/dev/null || fail "strip is missing; install binutils"
@@ -64,6 +71,10 @@ ln -s quoratectl "$root/usr/local/bin/etcdutl"
 for library in $(ldd "$server" "$client" | grep -o '/[^ ]*' | grep -v ':$' | sort -u); do
     install -D -m 755 "$library" "$root$library"
 done
+# For buckets with HTTPS. The order must not depend on the locale, and awk adds missing final newlines.
+printf '%s\0' "${cas[@]}" | LC_ALL=C sort -z | xargs -0 awk 1 >"$root/etc/ssl/certs/ca-certificates.crt"
+license=/usr/share/doc/ca-certificates/copyright
+if [ -z "${CA_BUNDLE:-}" ] && [ -f "$license" ]; then install -D -m 644 "$license" "$root$license"; fi
 echo 'quorate:x:65532:65532::/var/lib/quorate:/sbin/nologin' >"$root/etc/passwd"
 echo 'quorate:x:65532:' >"$root/etc/group"
 # Docker mounts its own /etc/hosts over this one; other engines may not.

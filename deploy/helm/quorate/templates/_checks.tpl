@@ -30,15 +30,6 @@
 {{- end -}}
 
 {{- $backup := .Values.backup -}}
-{{- $isHttps := not (hasPrefix "http://" ($backup.bucket.endpoint | default "")) -}}
-{{- $hasCas := $backup.bucket.caConfigMap -}}
-{{- range $backup.extraEnv -}}
-{{- $hasCas = or $hasCas (has .name (list "AWS_CA_BUNDLE" "SSL_CERT_FILE" "SSL_CERT_DIR")) -}}
-{{- end -}}
-{{- if and $backup.bucket.url $isHttps (not $hasCas) -}}
-{{- fail "backup.bucket.caConfigMap is required for a bucket with HTTPS, because the image has no CA certificates" -}}
-{{- end -}}
-
 {{- if ne .Values.restore.step "none" -}}
 {{- if not .Values.selfRepair -}}
 {{- fail "restore.step needs selfRepair: without it, the empty members could form a cluster without the data" -}}
