@@ -17,3 +17,16 @@ scrape_configs:
       # Separates the clusters of several namespaces.
       - source_labels: [__meta_kubernetes_namespace]
         target_label: namespace
+  # The continuous backup of the Helm chart. It needs another job name, because it is not a member.
+  - job_name: quorate-backup
+    scrape_interval: 15s
+    kubernetes_sd_configs:
+      - role: pod
+    relabel_configs:
+      - source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_name, __meta_kubernetes_pod_container_port_name]
+        regex: quorate;backup-metrics
+        action: keep
+      - source_labels: [__meta_kubernetes_pod_name]
+        target_label: instance
+      - source_labels: [__meta_kubernetes_namespace]
+        target_label: namespace

@@ -145,7 +145,7 @@ backup:
     endpoint: ""
     # A secret whose entries become variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     credentialsSecret: ""
-    # A config map whose entry ca.crt has the CAs of the S3 server. Required for HTTPS, because the image has no CAs.
+    # A config map whose entry ca.crt has the CA of a private S3 server. It replaces the public CAs of the image.
     caConfigMap: ""
   volume:
     # The default is a new claim NAME-backup, which `helm uninstall` keeps.
@@ -178,6 +178,7 @@ restore:
 
 monitoring:
   # These two need the Prometheus Operator. Add the labels by which your Prometheus selects them.
+  # With backups, this also adds what their alerts need. Periodic backups need kube-state-metrics for that.
   podMonitor:
     enabled: false
     labels: {}

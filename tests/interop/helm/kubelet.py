@@ -79,8 +79,8 @@ class Release:
     def all(self, kind: str) -> list[Object]:
         return [it for it in self.objects if it["kind"] == kind]
 
-    def one(self, kind: str) -> Object:
-        (found,) = self.all(kind)
+    def one(self, kind: str, name: str | None = None) -> Object:
+        (found,) = (it for it in self.all(kind) if name in (None, it["metadata"]["name"]))
         return found
 
 
@@ -161,7 +161,8 @@ class Kubelet:
 
         def translate(text: str) -> str:
             text = re.sub(r"\$\((\w+)\)", lambda it: env[it[1]], text)
-            text = re.sub(r"(?<=://)([\w.-]+):(\d+)", lambda it: self.address(name, it[1], int(it[2])), text)
+            address = r"(?:(?<=://)|(?<=^--listen-metrics=))([\w.-]+):(\d+)"
+            text = re.sub(address, lambda it: self.address(name, it[1], int(it[2])), text)
             return re.sub(r"(?:^|(?<==))/.*", mounted, text)
 
         env = {"PATH": os.environ["PATH"]}

@@ -36,6 +36,9 @@ from kubelet import (
 AGE_PUBLIC = "age19uxlekrlfeuzjarkpsgvhsd86scvj6f35lcrhm8lnnv6fe3vca4q2d9qd6"
 AGE_SECRET = "AGE-SECRET-KEY-1HCY9SA24NA5KMKM00MEUCNVY5QUELHA52AS9TAX46VMTMZDNNZ4Q2ZK303"
 
+PROMTOOL = os.environ.get("PROMTOOL", "promtool")
+BACKUP_JOB = f"{NAMESPACE}/db-quorate-backup"
+
 ALL_APIS: Object = {
     "redis": {"enabled": True},
     "zookeeper": {"enabled": True, "advertise": True, "port": 2281},
@@ -91,6 +94,7 @@ EVERYTHING: Object = {
     "backup": {
         **EXTRAS,
         "mode": "continuous",
+        "bucket": {"url": "s3://acme/quorate"},
         "serviceAccountName": "backup",
         "tolerations": TOLERATIONS,
         "resources": {"limits": {"memory": "1Gi"}},
@@ -132,6 +136,22 @@ def hosts_in(release: Release) -> set[str]:
     return {host.replace("$(POD_NAME)", pod) for host in hosts for pod in pods}
 
 
+def assert_backup_alert(release: Release, series: dict[str, str], alert: str | None) -> None:
+    """Checks with promtool that after four hours of `series`, `alert` is the only alert about backups that fires."""
+    groups = [group for it in release.all("PrometheusRule") for group in it["spec"]["groups"]]
+    firing = 'count by (alertname) (ALERTS{alertname=~"QuorateBackup.*",alertstate="firing"})'
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [{"expr": firing, "eval_time": "4h", "exp_samples": expected}],
+    }
+    with tempfile.TemporaryDirectory() as root:
+        (Path(root) / "rules.yaml").write_text(yaml.safe_dump({"groups": groups}))
+        (Path(root) / "test.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": [test]}))
+        run([PROMTOOL, "test", "rules", "test.yaml"], cwd=Path(root))
+
+
 class Rendering(unittest.TestCase):
     def test_objects_are_valid_and_members_accept_their_flags(self) -> None:
         sets = [{}, MINIMAL, TO_VOLUME, TO_BUCKET, EVERYTHING, EVERYTHING | RESTORE, TO_BUCKET | RESTORE]
@@ -158,7 +178,6 @@ class Rendering(unittest.TestCase):
             ({"preferredLeaders": [3]}, "there is no member 3"),
             ({"redis": {"enabled": True, "port": 2380}}, "are both 2380"),
             ({"redis": {"advertiseUrl": "redis://a:1"}}, "must start with rediss://"),
-            ({"backup": {"bucket": {"url": "s3://a"}}}, "caConfigMap is required"),
             ({"restore": {"step": "stop"}}, "needs a backup"),
             (TO_VOLUME | RESTORE | {"selfRepair": False}, "needs selfRepair"),
             (TO_VOLUME | {"restore": {"step": "stop"}}, "identitySecret is required"),
@@ -172,10 +191,41 @@ class Rendering(unittest.TestCase):
         member, backup = (release.one(it)["spec"]["template"]["metadata"] for it in ("StatefulSet", "Deployment"))
         selectors = [it["spec"]["selector"] for it in release.all("Service")]
         for kind in ("StatefulSet", "PodDisruptionBudget", "PodMonitor"):
-            selectors.append(release.one(kind)["spec"]["selector"]["matchLabels"])
+            selectors.append(release.one(kind, "db-quorate")["spec"]["selector"]["matchLabels"])
         for selector in selectors:
             self.assertTrue(selector.items() <= member["labels"].items(), selector)
             self.assertFalse(selector.items() <= backup["labels"].items(), selector)
+
+    def test_only_the_uploader_is_scraped_for_backups(self) -> None:
+        release = Release.render("db", EVERYTHING)
+        member, backup = (release.one(it)["spec"]["template"] for it in ("StatefulSet", "Deployment"))
+        monitor = release.one("PodMonitor", "db-quorate-backup")["spec"]
+        selector = monitor["selector"]["matchLabels"].items()
+        self.assertTrue(selector <= backup["metadata"]["labels"].items())
+        self.assertFalse(selector <= member["metadata"]["labels"].items())
+        (endpoint,), (port,) = monitor["podMetricsEndpoints"], backup["spec"]["containers"][0]["ports"]
+        self.assertEqual(endpoint["port"], port["name"])
+        self.assertEqual(endpoint["relabelings"][0]["replacement"], BACKUP_JOB)
+
+    @unittest.skipUnless(shutil.which(PROMTOOL), "there is no promtool")
+    def test_alerts_fire_when_backups_stop(self) -> None:
+        uploader = f'{{namespace="{NAMESPACE}",job="{BACKUP_JOB}"}}'
+        cron_job = f'{{namespace="{NAMESPACE}",cronjob="db-quorate-backup"}}'
+        created, succeeded = f"kube_cronjob_created{cron_job}", f"kube_cronjob_status_last_successful_time{cron_job}"
+        saved = f"quorate_backup_last_success_timestamp_seconds{uploader}"
+        current, stuck = "0+60x240", "0x240"
+        cases: list[tuple[str, dict[str, str], str | None]] = [
+            ("continuous", {saved: current}, None),
+            ("continuous", {saved: stuck}, "QuorateBackupOld"),
+            ("continuous", {}, "QuorateBackupMissing"),
+            ("periodic", {created: stuck, succeeded: current}, None),
+            ("periodic", {created: stuck, succeeded: stuck}, "QuorateBackupOld"),
+            ("periodic", {created: stuck}, "QuorateBackupOld"),
+            ("periodic", {}, "QuorateBackupMissing"),
+        ]
+        for mode, series, alert in cases:
+            with self.subTest(mode=mode, series=series):
+                assert_backup_alert(Release.render("db", EVERYTHING | {"backup": {"mode": mode}}), series, alert)
 
     def test_cert_manager_is_asked_for_all_names(self) -> None:
         release = Release.render("db", EVERYTHING)
@@ -195,7 +245,8 @@ class Rendering(unittest.TestCase):
             run(["helm", "package", str(CHART)], cwd=Path(root))
             release = Release.render("db", EVERYTHING, Path(root) / f"quorate-{version[1]}.tgz")
         self.assertEqual(release.one("StatefulSet")["metadata"]["labels"]["app.kubernetes.io/version"], version[1])
-        self.assertEqual(release.one("PrometheusRule")["spec"], yaml.safe_load((DEPLOY / "alerts.yaml").read_text()))
+        alerts = yaml.safe_load((DEPLOY / "alerts.yaml").read_text())
+        self.assertEqual(release.one("PrometheusRule", "db-quorate")["spec"], alerts)
         dashboard = (DEPLOY / "grafana/quorate.json").read_text()
         self.assertEqual(release.one("ConfigMap")["data"], {"quorate.json": dashboard})
 
@@ -331,6 +382,10 @@ class Lifecycle(unittest.TestCase):
         until("there is a base", lambda: "continuous" in backup.exec("quoratectl", "backup", "list", "/backup"))
         revision = json.loads(self.ctl("put", "late", "1", "--write-out=json"))["header"]["revision"]
         until("the log is saved", lambda: f" to {revision}\n" in backup.exec("quoratectl", "backup", "list", "/backup"))
+        (port,) = backup.container["ports"]
+        with closing(HTTPConnection("127.0.0.1", self.kubelet.port("backup", port["containerPort"]))) as connection:
+            connection.request("GET", "/metrics")
+            self.assertIn(b"\nquorate_backup_continuous_timestamp_seconds ", connection.getresponse().read())
         self.kubelet.write("secrets/backup-key/backup.key", AGE_SECRET)
         restore = self.kubelet.create("restore", Release.render("db", TO_VOLUME | RESTORE).one("Job"))
         restore.exec("quoratectl", "backup", "verify", "/backup", "--identity=/etc/quorate/identity/backup.key")

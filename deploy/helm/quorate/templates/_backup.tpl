@@ -107,6 +107,7 @@ spec:
         - --continuous
         - --every={{ $backup.continuous.every }}
         - --retain={{ $backup.continuous.retain }}
+        - --listen-metrics=0.0.0.0:2381
         {{- else }}
         - --once
         - --keep={{ int $backup.periodic.keep }}
@@ -117,6 +118,11 @@ spec:
         {{- range $backup.extraArgs }}
         - {{ quote . }}
         {{- end }}
+      {{- if eq $backup.mode "continuous" }}
+      ports:
+        # Not `metrics`: deploy/kubernetes/prometheus.yaml takes every pod with that port for a member.
+        - {name: backup-metrics, containerPort: 2381}
+      {{- end }}
       env:
         {{- if eq $backup.mode "continuous" }}
         # All members, so that the uploader can choose one that still has the next entry.
