@@ -191,6 +191,20 @@ async fn a_purged_log_leaves_a_reported_gap() {
     assert_round(&operator.restore("").await.0, 1).await;
 }
 
+/// Regression: the member ended the stream at the deadline of the request, so a large store never got a base.
+#[tokio::test]
+async fn a_base_may_take_longer_than_the_command_timeout() {
+    let operator = Operator::new("backup");
+    let (member, endpoints) = start_alone(&[]).await;
+    let value: Vec<u8> = (0..1 << 20).map(|_| fastrand::u8(..)).collect();
+    for number in 0..64 {
+        let request = put(format!("large/{number}"), value.clone());
+        kv(channel(member.endpoint(), DEADLINE)).put(request).await.unwrap();
+    }
+    let _uploader = operator.upload(&endpoints, "--command-timeout=300ms");
+    operator.until("base", async || operator.log().contains("Saved ")).await;
+}
+
 /// Regression: the uploader saved one base after another until the clock had caught up.
 #[tokio::test]
 async fn a_clock_that_was_set_back_causes_only_one_base() {

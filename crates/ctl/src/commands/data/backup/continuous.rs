@@ -466,6 +466,8 @@ impl Uploader<'_> {
         let request = ReadStateRequest { after: Some(after.cursor) };
         let opened = self.client.call(Repeat::Safe, &request, |session, request| {
             let mut operate = self.operate(&session);
+            // Remove the deadline, or the member would end the stream after `--command-timeout`.
+            let request = session.request(request.into_inner());
             async move { operate.read_state(request).await }
         });
         let mut parts = opened.await?;
@@ -536,7 +538,7 @@ fn millis(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// Regression: under light writes, the queue used many times its limit.
+    /// Regression: under light writes, the queue used several times its limit.
     #[test]
     fn a_queued_page_releases_the_receive_buffer_and_counts_its_overhead() {
         let buffer = Bytes::from(vec![0; 8192]);
