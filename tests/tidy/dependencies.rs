@@ -1,7 +1,8 @@
 //! Checks the dependencies that an application gets with `quorate-client`. They must include none of the server's
-//! crates, and no features that are meant for tests.
+//! crates, and no features that are meant for tests. Also checks that the tests and the programs share their builds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
 
 use crate::Finding;
 
@@ -51,4 +52,31 @@ fn dependencies_that_applications_must_not_get_are_found() {
     assert_eq!(count("[dependencies]\ntokio = { workspace = true }\n"), 1);
     assert_eq!(count("[dependencies]\nquorate-tls.workspace = true\ntokio = \"1\"\n"), 0);
     assert_eq!(count("[dev-dependencies]\nquorate-state.workspace = true\n"), 0);
+}
+
+/// If the tests enabled more features of a dependency, `cargo test` would compile it again after `cargo run`, and with it
+/// everything that depends on it.
+#[test]
+fn tests_reuse_the_dependencies_of_the_programs() {
+    let builds = |edges: &str| -> BTreeSet<String> {
+        let output = Command::new(env!("CARGO"))
+            .args([
+                "tree",
+                "--locked",
+                "--offline",
+                "--prefix=none",
+                "--format={p} {f}",
+                "-e",
+                edges,
+            ])
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let lines = str::from_utf8(&output.stdout).unwrap().lines();
+        lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let tests = builds("normal,build,dev");
+    let not_reused: Vec<_> = builds("normal,build").difference(&tests).cloned().collect();
+    assert!(not_reused.is_empty(), "the tests need other features of {not_reused:#?}");
 }
